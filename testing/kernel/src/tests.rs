@@ -30,6 +30,9 @@ macro_rules! own_process {
 }
 
 /// Starts this program again for the current test alone, unless it is that child.
+///
+/// `oarlock-virtual-time` has the same helper, but depends on this crate. Using it here would link the replaced
+/// functions of the C library twice.
 fn has_run_in_child() -> bool {
     const ALONE: [&str; 2] = ["--exact", "--test-threads=1"];
 

@@ -28,6 +28,13 @@ fn a_sleep_of_an_hour_ends_at_once() {
 }
 
 #[test]
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn the_body_of_a_test_runs_on_the_simulated_kernel_unless_real_time_is_requested() {
+    let wants_real_time = env::var(crate::TIME_VARIABLE).is_ok_and(|time| time == "real");
+    crate::run_test(|| assert_eq!(oarlock_kernel::Host::current().is_none(), wants_real_time));
+}
+
+#[test]
 fn a_failure_in_the_child_process_fails_the_test() {
     if env::var_os(FAIL_VARIABLE).is_some() {
         return crate::run_test(|| panic!("this failure is expected"));
