@@ -109,7 +109,8 @@ fn list(query: &str, objects: &Objects) -> String {
                 "<CommonPrefixes><Prefix>{prefix}{folder}{delimiter}</Prefix></CommonPrefixes>"
             ));
         } else {
-            let (size, tag) = (bytes.len(), crc32fast::hash(bytes));
+            let size = bytes.len();
+            let tag = crc32fast::hash(bytes);
             contents.push(format!(
                 "<Contents><Key>{key}</Key><Size>{size}</Size><ETag>{tag:08x}</ETag></Contents>"
             ));

@@ -70,7 +70,8 @@ fn record(archive: &Path) {
 
     // Each request has a client of its own, so that no later request acknowledges its result and frees it.
     let submit_and_store = |name: &str| {
-        let (command, deadline) = (Append(format!("{name};")), Instant::now() + PATIENCE);
+        let command = Append(format!("{name};"));
+        let deadline = Instant::now() + PATIENCE;
         let numbered = Numbers::default().number(command, || node.status().last_applied, deadline);
         let (_, request) = numbered.expect("the client's first request");
         node.submit(&request).expect("a majority").expect("a new session");
@@ -114,13 +115,15 @@ fn a_backup_and_a_directory_of_the_library_of_0_4_0_become_new_clusters() {
     let work = tempfile::tempdir().expect("a temporary directory");
     let unpacked = unpack("0.4.0/library", work.path());
 
-    let (backup, dir) = (unpacked.join("backup"), work.path().join("restored"));
+    let backup = unpacked.join("backup");
+    let dir = work.path().join("restored");
     let address = free_addr().to_string();
     let restored = restore(&backup, &dir, NEW_ID, &address).expect("a complete backup");
     assert_eq!(restored.last_entry, last_entry(&backup).expect("a readable backup"));
     check_new_cluster(&unpacked, &dir, address, "snapshot;log;");
 
-    let (dir, address) = (unpacked.join("node-1"), free_addr().to_string());
+    let dir = unpacked.join("node-1");
+    let address = free_addr().to_string();
     let recovered = recover(&dir, NEW_ID, &address).expect("a readable directory");
     assert!(recovered.given_up.is_empty(), "{recovered:?}");
     check_new_cluster(&unpacked, &dir, address, "snapshot;log;after the backup;");

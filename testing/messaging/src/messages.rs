@@ -133,8 +133,7 @@ pub struct MessageOrder {
 impl MessageOrder {
     /// Adds messages that one connection received consecutively. They must agree with all earlier calls.
     pub fn check(&mut self, numbers: &[usize]) -> Result<(), String> {
-        for pair in numbers.windows(2) {
-            let (first, second) = (pair[0], pair[1]);
+        for (&first, &second) in numbers.iter().zip(numbers.iter().skip(1)) {
             let next = *self.next.entry(first).or_insert(second);
             if next != second {
                 return Err(format!(
