@@ -193,12 +193,17 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         thread::scope(|scope| {
-            scope.spawn(|| listener.accept().unwrap().0.write_all(reply.as_bytes()).unwrap());
+            scope.spawn(|| {
+                let (mut stream, _) = listener.accept().unwrap();
+                // Closing a socket with unread bytes would reset the connection.
+                assert_ne!(stream.read(&mut [0; 64]).unwrap(), 0);
+                stream.write_all(reply.as_bytes()).unwrap();
+            });
             likely_cause(&addr)
         })
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_full_node_is_not_taken_for_one_that_does_not_run() {
         let error = error_after("-ERR max number of clients reached\r\n");
         assert!(error.contains("the node runs, but has as many clients as it takes"), "{error}");
