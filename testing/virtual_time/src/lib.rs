@@ -3,7 +3,20 @@
 //!
 //! Write `#[virtual_time::test]` instead of `#[test]`. The test then runs unchanged on `oarlock-kernel`: one thread
 //! runs at a time, the clock jumps ahead when all threads wait, and TCP is simulated. Computation takes no virtual
-//! time, so such a test cannot measure speed. It cannot start processes either.
+//! time, so such a test cannot measure speed. A process that it starts is not simulated.
+//!
+//! ```
+//! #[virtual_time::test]
+//! fn a_test() {}
+//! ```
+//!
+//! The attribute rejects `#[should_panic]`:
+//!
+//! ```compile_fail
+//! #[virtual_time::test]
+//! #[should_panic]
+//! fn a_test() {}
+//! ```
 //!
 //! | environment variable | effect |
 //! |---|---|
@@ -54,11 +67,14 @@ pub fn requested_seed() -> Option<u64> {
 /// The code that [`macro@test`] generates calls this function with the body of the test.
 #[doc(hidden)]
 pub fn run_test(body: impl FnOnce() + Send) {
+    let seed = requested_seed().unwrap_or(DEFAULT_SEED);
     if !is_enabled() {
         body();
     } else if process::is_own_process() {
-        simulate(requested_seed().unwrap_or(DEFAULT_SEED), FAST_SYNC, body);
+        simulate(seed, FAST_SYNC, body);
     } else {
+        // The output is shown if the test fails.
+        println!("in virtual time, with {SEED_VARIABLE}={seed}");
         process::run(process::command_for(&process::this_executable()));
     }
 }

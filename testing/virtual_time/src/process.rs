@@ -40,7 +40,8 @@ pub fn command_for(executable: &Path) -> Command {
 pub fn run(mut command: Command) {
     // Simulations with the same seed draw the same names for temporary files. A private directory keeps them apart,
     // and also removes the files of threads that were still running when the test ended.
-    let temporary = tempfile::tempdir().expect("a temporary directory can be created");
+    let temporary = tempfile::TempDir::with_prefix("oarlock-");
+    let temporary = temporary.expect("a temporary directory can be created");
     let output = command.env("TMPDIR", temporary.path()).output().expect("the executable starts");
 
     let stdout = String::from_utf8_lossy(&output.stdout);

@@ -4,12 +4,17 @@ use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
 /// Like `#[test]`, but the function runs in virtual time, in a process of its own.
 ///
-/// The function must return `()`, and cannot be marked `#[should_panic]`.
+/// The function must return `()`. It cannot be marked `#[should_panic]`, because that attribute would apply in both
+/// processes, and the test would pass exactly when its body does not panic.
 #[proc_macro_attribute]
 pub fn test(arguments: TokenStream, function: TokenStream) -> TokenStream {
     assert!(arguments.is_empty(), "#[virtual_time::test] takes no arguments");
     let mut signature: Vec<TokenTree> = function.into_iter().collect();
     let body = signature.pop().expect("a function ends with its body");
+    assert!(
+        !signature.iter().any(is_should_panic),
+        "#[virtual_time::test] does not support #[should_panic]: use std::panic::catch_unwind in the test"
+    );
 
     let mut closure = tokens("||");
     closure.extend([body]);
@@ -20,6 +25,11 @@ pub fn test(arguments: TokenStream, function: TokenStream) -> TokenStream {
     test.extend(signature);
     test.extend([group(Delimiter::Brace, call)]);
     test
+}
+
+fn is_should_panic(tree: &TokenTree) -> bool {
+    let TokenTree::Group(attribute) = tree else { return false };
+    attribute.stream().into_iter().next().is_some_and(|name| name.to_string() == "should_panic")
 }
 
 fn tokens(source: &str) -> TokenStream {
