@@ -1,4 +1,4 @@
-//! Accepts filters in the course's spelling, such as `2A` or `TestBasicAgree2B`.
+//! Accepts filters in the course's spelling, such as `2A`, `2A|2B` or `TestBasicAgree2B`.
 //!
 //! The test framework compares filters case-sensitively, and reports success if they select nothing. It has no hook
 //! for its arguments, so a constructor runs before `main`, and restarts the executable with the names of the tests
@@ -47,21 +47,37 @@ pub(crate) fn tests_in(executable: &Path) -> Vec<String> {
     list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect()
 }
 
-/// Whether `argument` is a part such as `2A` or `2a`, or the name of a Go test such as `TestBasicAgree2B`,
+/// Splits a filter such as `2A|2B` or `^TestBasicAgree2B$` into its names. Go's filters are regular expressions.
+fn names_in(filter: &str) -> impl Iterator<Item = &str> {
+    filter.split(['|', ',']).map(|name| name.trim_start_matches('^').trim_end_matches('$'))
+}
+
+/// Whether `argument` names a part such as `2A` or `2a`, a lab such as `lab2`, or a Go test such as `TestBasicAgree2B`,
 /// `BasicAgree2B` or `TestBasicAgree`. `cargo test FILTER` passes any other filter to this executable too, although
 /// it is meant for another crate, and that must not be an error.
 fn is_course_filter(argument: &str) -> bool {
-    let is_alphanumeric = argument.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    is_alphanumeric
-        && matches!(
-            argument.as_bytes(),
-            [b'1'..=b'9', b'a'..=b'z']
-                | [.., b'1'..=b'9', b'A'..=b'Z']
-                | [b'T', b'e', b's', b't', b'A'..=b'Z', ..]
-        )
+    names_in(argument).any(|name| {
+        let is_alphanumeric = name.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        is_alphanumeric
+            && matches!(
+                name.as_bytes(),
+                [b'1'..=b'9', b'a'..=b'z']
+                    | [.., b'1'..=b'9', b'A'..=b'Z']
+                    | [b'L' | b'l', b'a', b'b', b'1'..=b'9', ..]
+                    | [b'T', b'e', b's', b't', b'A'..=b'Z', ..]
+            )
+    })
 }
 
-/// Replaces each filter in the course's spelling by the tests that it means. Fails with a filter that means none.
+/// The tests that a name in the course's spelling means. Fails with the name if there are none.
+fn tests_named(name: &str, tests: &[String]) -> Result<Vec<String>, String> {
+    let wanted = name.strip_prefix("Test").unwrap_or(name).to_lowercase();
+    let meant: Vec<_> =
+        tests.iter().filter(|test| test.replace('_', "").contains(&wanted)).cloned().collect();
+    if meant.is_empty() { Err(name.to_owned()) } else { Ok(meant) }
+}
+
+/// Replaces each filter in the course's spelling by the tests that it means. Fails with a name that means none.
 fn translate(arguments: &[String], tests: &[String]) -> Result<Vec<String>, String> {
     let mut translated: Vec<String> = Vec::new();
     for argument in arguments {
@@ -70,17 +86,12 @@ fn translate(arguments: &[String], tests: &[String]) -> Result<Vec<String>, Stri
             continue;
         }
 
-        let wanted = argument.strip_prefix("Test").unwrap_or(argument).to_lowercase();
-        let meant: Vec<_> =
-            tests.iter().filter(|test| test.replace('_', "").contains(&wanted)).cloned().collect();
-        if meant.is_empty() {
-            return Err(argument.clone());
-        }
-
         let is_skipped = translated.pop_if(|previous| previous == "--skip").is_some();
-        for test in meant {
-            translated.extend(is_skipped.then(|| "--skip".to_owned()));
-            translated.push(test);
+        for name in names_in(argument).filter(|name| !name.is_empty()) {
+            for test in tests_named(name, tests)? {
+                translated.extend(is_skipped.then(|| "--skip".to_owned()));
+                translated.push(test);
+            }
         }
     }
     Ok(translated)
@@ -119,6 +130,7 @@ mod tests {
             ("TestBasicAgree2B", "raft_2b::basic_agree_2b"),
             ("RPCBytes2B", "raft_2b::rpc_bytes_2b"),
             ("TestFigure82C", "raft_2c::figure_8_2c"),
+            ("^TestFigure82C$", "raft_2c::figure_8_2c"),
             ("TestInitialElection", "raft_2a::initial_election_2a"),
         ];
         for (go, ours) in names {
@@ -127,8 +139,19 @@ mod tests {
     }
 
     #[test]
+    fn a_list_of_parts_selects_the_tests_of_each_part() {
+        let expected = selected(&["2a", "2b"]);
+        for filter in ["2A|2B", "2A,2B", "2a|2b|"] {
+            assert_eq!(selected(&[filter]), expected, "{filter}");
+        }
+
+        let message = selected(&["2A|2E"]).unwrap_err();
+        assert!(message.contains("no lab test matches `2E`"), "{message}");
+    }
+
+    #[test]
     fn a_course_filter_that_selects_nothing_is_an_error() {
-        for filter in ["2E", "3c", "3D", "TestNoSuchThing"] {
+        for filter in ["2E", "3c", "3D", "TestNoSuchThing", "lab2"] {
             let message = selected(&[filter]).unwrap_err();
             assert!(message.contains(&format!("no lab test matches `{filter}`")), "{message}");
         }
