@@ -20,7 +20,7 @@ use super::report::{self, Points, Report, check_folder_of, points_table};
 use super::schedule::Schedule;
 use super::seeds::{Seeds, one_seed};
 use super::student::files::current_crate;
-use super::summary::{failure_message, show_progress, summary};
+use super::summary::{Repetition, failure_message, show_progress, summary};
 use super::tally::Tally;
 use super::{binary, course};
 
@@ -181,8 +181,8 @@ impl Args {
         .collect()
     }
 
-    /// The flags needed to repeat a failed run, besides its persister and its seed.
-    fn repeated_options(&self) -> String {
+    /// How the command that repeats a failed run differs from the default.
+    fn repetition(&self) -> Repetition {
         let named = [
             ("raft", self.raft.as_ref()),
             ("mistake", self.mistake.as_ref()),
@@ -190,7 +190,14 @@ impl Args {
         ];
         let named = named.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let options = named.map(|(name, value)| format!(" --{name} {value}"));
-        options.chain(self.strict.then(|| " --strict".to_owned())).collect()
+        let options = options.chain(self.strict.then(|| " --strict".to_owned())).collect();
+
+        // A seed gives another run on the other clock.
+        let variables = match std::env::var("OARLOCK_TIME").as_deref() {
+            Ok(time @ ("virtual" | "real")) => format!("OARLOCK_TIME={time} "),
+            _ => String::new(),
+        };
+        Repetition { variables, options }
     }
 
     fn cases(&self, tests: &[Test], is_student: bool) -> Vec<Case> {
@@ -230,7 +237,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 
     let report = Report::new(&tally, rounds, ended, &all, &points);
     args.files.write(&report)?;
-    let summary = summary(&tally, elapsed, &args.repeated_options()) + &points_table(&report);
+    let summary = summary(&tally, elapsed, &args.repetition()) + &points_table(&report);
     output::write(summary.as_bytes())?;
     if let Some(table) = args.table.as_ref().filter(|_| ended == Ended::Done) {
         let cores = thread::available_parallelism()?.get();

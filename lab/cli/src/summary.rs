@@ -34,13 +34,20 @@ pub(crate) fn failure_message(case: &Case, round: u32, run: &Run) -> Option<Stri
     Some(format!("FAILED {name} ({persister}, run {round}, {seconds:.1} s): {why}{files}"))
 }
 
-/// The summary: a line for each test, a line for each part, and the logs of failed runs. `options`
-/// are the flags needed to repeat a run, besides its persister and its seed.
-pub(crate) fn summary(tally: &Tally, elapsed: Duration, options: &str) -> String {
+/// What the command that repeats a run needs, besides the test, its persister and its seed.
+pub(crate) struct Repetition {
+    /// Assignments to environment variables, each followed by a space.
+    pub(crate) variables: String,
+    /// Flags, each preceded by a space.
+    pub(crate) options: String,
+}
+
+/// The summary: a line for each test, a line for each part, and the logs of failed runs.
+pub(crate) fn summary(tally: &Tally, elapsed: Duration, repetition: &Repetition) -> String {
     let parts: String = tally.parts().iter().map(part_line).collect();
     let passed = tally.passed();
     let runs = tally.runs();
-    let logs = logs(tally, options);
+    let logs = logs(tally, repetition);
     let warning = tally.warning.as_ref().map(|it| format!("\n{it}\n")).unwrap_or_default();
     format!(
         "\n{}\n{parts}{passed} of {runs} runs passed, in {}\n{logs}{warning}",
@@ -49,13 +56,13 @@ pub(crate) fn summary(tally: &Tally, elapsed: Duration, options: &str) -> String
     )
 }
 
-fn logs(tally: &Tally, options: &str) -> String {
+fn logs(tally: &Tally, repetition: &Repetition) -> String {
     if tally.failures.is_empty() {
         return String::new();
     }
     let failures: String =
-        tally.failures.iter().map(|failure| failure_lines(tally, failure, options)).collect();
-    format!("\nLogs, and how to draw the same chances again:\n{failures}")
+        tally.failures.iter().map(|failure| failure_lines(tally, failure, repetition)).collect();
+    format!("\nLogs, and the commands that repeat the failed runs:\n{failures}")
 }
 
 fn tests(tally: &Tally) -> String {
@@ -125,15 +132,16 @@ fn part_line(part: &PartTally) -> String {
     )
 }
 
-fn failure_lines(tally: &Tally, failure: &Failure, options: &str) -> String {
+fn failure_lines(tally: &Tally, failure: &Failure, repetition: &Repetition) -> String {
+    let Repetition { variables, options } = repetition;
     let case = &tally.cases[failure.case];
     let name = case.test.short();
     let persister = case.persister.name();
     let seed = failure.seed.map(|seed| format!(" --seed {seed}")).unwrap_or_default();
     let page = failure.page.as_ref().map(|page| format!("  {}\n", page.display()));
     format!(
-        "  {}\n{}    {name} on {persister}, run {}: {}\n    oarlock lab run {name} --persister \
-         {persister}{seed}{options}\n",
+        "  {}\n{}    {name} on {persister}, run {}: {}\n    {variables}oarlock lab run {name} \
+         --persister {persister}{seed}{options}\n",
         failure.log.display(),
         page.unwrap_or_default(),
         failure.round,
@@ -178,11 +186,15 @@ y_3b  memory  2     1       1       1          7.5    7.5     7.5  0.75   7     
 3B on memory, 2 tests: 0 of 0 whole runs passed; sum of medians - s, CPU - s; undecided 1
 3 of 4 runs passed, in 1:01
 
-Logs, and how to draw the same chances again:
+Logs, and the commands that repeat the failed runs:
   logs/9.log
     y_3b on memory, run 1: no
-    oarlock lab run y_3b --persister memory --seed 9 --raft other
+    OARLOCK_TIME=virtual oarlock lab run y_3b --persister memory --seed 9 --raft other
 ";
-        assert_eq!(summary(&tally, Duration::from_secs(61), " --raft other"), expected);
+        let repetition = Repetition {
+            variables: "OARLOCK_TIME=virtual ".to_owned(),
+            options: " --raft other".to_owned(),
+        };
+        assert_eq!(summary(&tally, Duration::from_secs(61), &repetition), expected);
     }
 }
