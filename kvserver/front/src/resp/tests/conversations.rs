@@ -10,7 +10,7 @@ fn check(lines: &str, replies: &str) {
     assert_eq!(TestClient::new().send_lines(lines), replies, "{lines}");
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_on_data_reply_as_in_redis() {
     check("SET k v\nGET k\nGET none", "+OK\r\n$1\r\nv\r\n$-1\r\n");
     check("SET k v NX\nSET k w NX\nGET k", "+OK\r\n$-1\r\n$1\r\nv\r\n");
@@ -38,7 +38,7 @@ fn commands_on_data_reply_as_in_redis() {
     check("SCAN 0 TYPE hash", "*2\r\n$1\r\n0\r\n*0\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn invalid_commands_get_the_errors_of_redis() {
     check("GET", "-ERR wrong number of arguments for 'get' command\r\n");
     check("FLY to moon", "-ERR unknown command 'FLY', with args beginning with: 'to' 'moon' \r\n");
@@ -50,7 +50,7 @@ fn invalid_commands_get_the_errors_of_redis() {
     assert!(TestClient::new().send_lines(&long).len() < 250, "only the beginning is repeated");
 }
 
-#[test]
+#[virtual_time::test]
 fn replies_keep_the_order_of_commands() {
     check(
         "SET k v\nPING\nGET k\nNONSENSE\nINCR k\nECHO x\nGET k",
@@ -66,7 +66,7 @@ fn replies_keep_the_order_of_commands() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn errors_keep_the_order_of_commands() {
     let refused = "-ERR value is not an integer or out of range\r\n";
     check("SET k 1\nEXPIRE k x\nINCR k\nSET k 3 EX x", &format!("+OK\r\n{refused}:2\r\n{refused}"));
@@ -76,7 +76,7 @@ fn errors_keep_the_order_of_commands() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn pipelined_commands_share_a_request() {
     let mut client = TestClient::new();
     client.send_lines(&"INCR n\n".repeat(100));
@@ -90,7 +90,7 @@ fn pipelined_commands_share_a_request() {
     assert_eq!(client.send_lines("GET n"), "$4\r\n1600\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn pipeline_of_large_commands_is_split_into_several_requests() {
     let mut client = TestClient::new();
     let replies = client.send_lines(&format!("SET a {}\n", "x".repeat(60_000)).repeat(40));
@@ -99,7 +99,7 @@ fn pipeline_of_large_commands_is_split_into_several_requests() {
     assert!(requests.len() >= 3 && requests.iter().sum::<usize>() == 40, "{requests:?}");
 }
 
-#[test]
+#[virtual_time::test]
 fn pipelined_reads_whose_answers_do_not_fit_one_request_are_sent_again() {
     let mut client = TestClient::new();
     let value = "x".repeat(VALUE_BYTES_MAX);
@@ -115,7 +115,7 @@ fn pipelined_reads_whose_answers_do_not_fit_one_request_are_sent_again() {
     assert!(!replies.contains("-ERR"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transaction_is_one_request() {
     let mut client = TestClient::new();
     let replies =
@@ -143,7 +143,7 @@ fn a_transaction_is_one_request() {
     assert_eq!(client.requests(), [0; 0]);
 }
 
-#[test]
+#[virtual_time::test]
 fn misuse_of_transactions_gets_the_errors_of_redis() {
     check("EXEC\nDISCARD", "-ERR EXEC without MULTI\r\n-ERR DISCARD without MULTI\r\n");
     check(
@@ -178,7 +178,7 @@ fn misuse_of_transactions_gets_the_errors_of_redis() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn exec_with_an_argument_ends_the_transaction() {
     check(
         "MULTI\nSET k v\nEXEC x\nEXEC\nGET k",
@@ -192,7 +192,7 @@ fn exec_with_an_argument_ends_the_transaction() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn transaction_after_a_refused_watch_is_aborted() {
     let mut client = TestClient::new();
     let write = "MULTI\nSET k v\nEXEC";
@@ -211,7 +211,7 @@ fn transaction_after_a_refused_watch_is_aborted() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn unsupported_command_aborts_its_transaction() {
     for never in ["MODULE LOAD x", "SCRIPT DEBUG YES"] {
         let mut client = TestClient::new();
@@ -221,7 +221,7 @@ fn unsupported_command_aborts_its_transaction() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn transaction_of_many_small_commands_fits_into_a_request() {
     const COMMANDS: usize = 100_000;
     let mut client = TestClient::new();
@@ -231,7 +231,7 @@ fn transaction_of_many_small_commands_fits_into_a_request() {
     assert_eq!(replies.matches("+QUEUED\r\n").count(), COMMANDS);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transaction_too_large_is_not_executed() {
     let mut client = TestClient::new();
     assert_eq!(client.send_lines("MULTI"), "+OK\r\n");
@@ -248,7 +248,7 @@ fn a_transaction_too_large_is_not_executed() {
     assert_eq!(client.requests(), [0; 0]);
 }
 
-#[test]
+#[virtual_time::test]
 fn replies_of_local_commands_are_bounded() {
     let mut client = TestClient::new();
     let replies = client.send_lines(&format!("MULTI\n{}EXEC\nPING", "COMMAND\n".repeat(20_000)));
@@ -265,7 +265,7 @@ fn replies_of_local_commands_are_bounded() {
     assert!(keys.starts_with("*1000\r\n"), "the limit is on command names, not on keys");
 }
 
-#[test]
+#[virtual_time::test]
 fn kept_memory_of_a_client_is_counted_once() {
     let kept = |commands: &str| {
         let mut client = TestClient::new();
@@ -287,7 +287,7 @@ fn kept_memory_of_a_client_is_counted_once() {
     within(kept(&format!("MULTI\r\n{}", too_large.repeat(3))), 0);
 }
 
-#[test]
+#[virtual_time::test]
 fn long_patterns_are_refused() {
     let long = format!("*[{}", "x".repeat(PATTERN_BYTES_MAX));
     let error = "-ERR pattern exceeds maximum allowed size (1024 bytes)\r\n";
@@ -300,7 +300,7 @@ fn long_patterns_are_refused() {
     check(&format!("SET ax 1\nKEYS {at_most}"), "+OK\r\n*1\r\n$2\r\nax\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn errors_of_the_store_begin_with_their_code() {
     let mut client = TestClient::new();
     let id = Some(oarlock_raft::EntryId::new(812, 7));
@@ -342,7 +342,7 @@ fn errors_of_the_store_begin_with_their_code() {
 }
 
 /// Some clients retry all commands that they sent together, so none of those may be executed.
-#[test]
+#[virtual_time::test]
 fn commands_sent_together_with_a_refused_one_are_refused() {
     let mut client = TestClient::new();
     let refused = "-TRYAGAIN the node is busy: too many requests are waiting to be replicated or executed, \
@@ -372,7 +372,7 @@ fn commands_sent_together_with_a_refused_one_are_refused() {
     assert_eq!(client.send_lines("GET n"), "$1\r\n2\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn protocol_error_ends_the_conversation() {
     let (reply, flow) = TestClient::new().send(b"PING\r\n*1\r\n+x\r\nPING\r\n");
     assert_eq!(reply, "+PONG\r\n-ERR Protocol error: expected '$', got '+'\r\n");
@@ -381,7 +381,7 @@ fn protocol_error_ends_the_conversation() {
     assert_eq!(flow, Flow::Close);
 }
 
-#[test]
+#[virtual_time::test]
 fn many_replies_are_sent_in_parts() {
     let mut client = TestClient::new();
     let echo = format!("ECHO {}\r\n", "x".repeat(60_000));
@@ -392,7 +392,7 @@ fn many_replies_are_sent_in_parts() {
 }
 
 proptest::proptest! {
-    #[test]
+    #[virtual_time::test]
     fn no_input_makes_a_conversation_panic(
         pieces in proptest::collection::vec(proptest::prop_oneof![
             proptest::sample::select(vec![

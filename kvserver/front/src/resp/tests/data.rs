@@ -35,7 +35,7 @@ fn check(dialogue: &str) {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn key_lives_for_its_time_and_no_longer() {
     check(
         "SET k v PX 1500; TTL k; PTTL k; PEXPIRETIME k => +OK :2 :1500 :2000000001500
@@ -48,7 +48,7 @@ fn key_lives_for_its_time_and_no_longer() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn edits_keep_the_expiry_and_new_values_drop_it() {
     for (edit, replies) in [
         ("INCR k", ":2"),
@@ -75,7 +75,7 @@ fn edits_keep_the_expiry_and_new_values_drop_it() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn expire_obeys_its_conditions() {
     check(
         "SET k v; EXPIRE k 9 XX; EXPIRE k 9 GT; EXPIRE k 9 LT; EXPIRE k 5 NX => +OK :0 :0 :1 :0
@@ -85,7 +85,7 @@ fn expire_obeys_its_conditions() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn read_counts_down_but_only_an_entry_expires_a_key() {
     let mut client = TestClient::new();
     client.check_dialogue("SET k v PX 100 => +OK");
@@ -95,7 +95,7 @@ fn read_counts_down_but_only_an_entry_expires_a_key() {
     client.check_dialogue("PTTL k; 0; PTTL k => :0 :-2");
 }
 
-#[test]
+#[virtual_time::test]
 fn many_keys_are_gone_at_once_and_removed_in_slices() {
     let mut client = TestClient::new();
     (0..2000).for_each(|n| client.check_dialogue(&format!("SET {n} 7 PX 5 => +OK")));
@@ -106,7 +106,7 @@ fn many_keys_are_gone_at_once_and_removed_in_slices() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn databases_are_independent() {
     check(
         "SETEX k 9 v; COPY k k DB 1; MOVE k 1; MOVE k 2; DBSIZE => +OK :1 :0 :1 :0
@@ -117,7 +117,7 @@ fn databases_are_independent() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn transaction_fails_exactly_if_a_watched_key_has_changed() {
     let no_edits = "5; SETNX k w; INCR k; SETBIT k 0 0 => \
                     :0 -ERR value is not an integer or out of range :0";
@@ -148,7 +148,7 @@ fn transaction_fails_exactly_if_a_watched_key_has_changed() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn watch_is_forgotten_only_after_many_others() {
     for (rounds, end) in [(1, "*0"), (2, "*-1")] {
         let mut client = TestClient::new();
@@ -158,7 +158,7 @@ fn watch_is_forgotten_only_after_many_others() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn range_bit_and_float_commands_reply_as_in_redis() {
     check(
         "SET k rowlock; SETRANGE k 0 oar; GETRANGE k 1 -3; GETRANGE k -1 -2 => +OK :7 $4 arlo $0
@@ -175,7 +175,7 @@ fn range_bit_and_float_commands_reply_as_in_redis() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn work_of_one_request_is_bounded() {
     let mut client = TestClient::new();
     client.check_dialogue("SETRANGE k 4194303 x; MULTI => :4194304 +OK");
@@ -193,7 +193,7 @@ fn command(client: &TestClient, db: u8, writes: bool, words: &[&[u8]]) -> Answer
     client.store.execute(vec![op]).unwrap()[0].clone()
 }
 
-#[test]
+#[virtual_time::test]
 fn restore_takes_dumps_of_this_store_and_of_redis() {
     let mut client = TestClient::new();
     client.check_dialogue(
@@ -207,7 +207,7 @@ fn restore_takes_dumps_of_this_store_and_of_redis() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn several_keys_are_set_with_one_expiry_or_not_at_all() {
     TestClient::at_highest_level().check_dialogue(
         "MSETEX 2 a 1 b 2 NX PX 500; MSETEX 2 c 3 b 3 NX; MSETEX 2 a 3 c 3 XX; MGET a c => :1 :0 :0 *2 $1 1 $-1
@@ -216,7 +216,7 @@ fn several_keys_are_set_with_one_expiry_or_not_at_all() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn any_member_may_be_the_first_of_a_pop() {
     let mut client = TestClient::at_highest_level();
     let mut first_of_pop =
@@ -225,7 +225,7 @@ fn any_member_may_be_the_first_of_a_pop() {
     assert_eq!(Vec::from_iter(firsts), ["a", "b", "c", "d"]);
 }
 
-#[test]
+#[virtual_time::test]
 fn rules_may_name_what_other_servers_have_and_a_missing_command_says_why() {
     TestClient::at_highest_level().check_dialogue(
         "ACL SETUSER a alldbs -@array -xackdel -client|pause +select|0 (~a +get alldbs) => +OK

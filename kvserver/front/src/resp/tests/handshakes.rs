@@ -13,7 +13,7 @@ const HELLO_3: &str = concat!(
     "$7\r\nmodules\r\n*0\r\n"
 );
 
-#[test]
+#[virtual_time::test]
 fn hello_chooses_the_version() {
     check("HELLO 3\nGET k", &format!("{HELLO_3}_\r\n"));
     check(
@@ -39,7 +39,7 @@ fn hello_chooses_the_version() {
     assert!(no_password.starts_with("-ERR AUTH <password> called without"), "{no_password}");
 }
 
-#[test]
+#[virtual_time::test]
 fn password_is_needed_for_all_commands_but_auth() {
     let options = RespOptions { password: Some("secret".to_owned()), ..RespOptions::default() };
     let mut client = TestClient::with(options);
@@ -61,7 +61,7 @@ fn password_is_needed_for_all_commands_but_auth() {
     assert_eq!(client.send(bytes.as_bytes()).1, Flow::Close, "small limits before authentication");
 }
 
-#[test]
+#[virtual_time::test]
 fn connection_commands_reply_as_in_redis() {
     check("PING\nPING hello\nECHO you", "+PONG\r\n$5\r\nhello\r\n$3\r\nyou\r\n");
     check("SELECT 15\nSELECT 16", "+OK\r\n-ERR DB index is out of range\r\n");
@@ -80,7 +80,7 @@ fn connection_commands_reply_as_in_redis() {
     assert_eq!((reply.as_str(), flow), ("+OK\r\n", Flow::Close));
 }
 
-#[test]
+#[virtual_time::test]
 fn client_subcommands_reply_as_in_redis() {
     check(
         "CLIENT ID\nCLIENT GETNAME\nCLIENT SETNAME me\nCLIENT GETNAME",
@@ -106,7 +106,7 @@ fn client_subcommands_reply_as_in_redis() {
     assert_eq!((reply.as_str(), flow), (":1\r\n", Flow::Close));
 }
 
-#[test]
+#[virtual_time::test]
 fn replies_can_be_turned_off() {
     check("CLIENT REPLY SKIP\nSET k 1\nGET k", "$1\r\n1\r\n");
     check(
@@ -115,7 +115,7 @@ fn replies_can_be_turned_off() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn errors_are_counted_and_handshakes_have_none() {
     let mut client = TestClient::new();
     client.send_lines("HELLO 3\nCLIENT SETINFO LIB-NAME x\nCLIENT MAINT_NOTIFICATIONS ON\nSET k v");
@@ -124,7 +124,7 @@ fn errors_are_counted_and_handshakes_have_none() {
     assert!(client.send_lines("INFO stats").contains("total_error_replies:3\r\n"));
 }
 
-#[test]
+#[virtual_time::test]
 fn info_returns_the_requested_sections() {
     let mut client = TestClient::new();
     client.send_lines("MSET a 1 b 2");
@@ -151,7 +151,7 @@ fn info_returns_the_requested_sections() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn command_describes_the_command_table() {
     let mut client = TestClient::new();
     assert!(client.send_lines("COMMAND COUNT")[1..].trim().parse::<u32>().unwrap() > 80);
@@ -171,7 +171,7 @@ fn command_describes_the_command_table() {
     assert!(all.matches("*10\r\n").count() > 60);
 }
 
-#[test]
+#[virtual_time::test]
 fn members_are_shown_as_a_redis_cluster() {
     let mut client = TestClient::new();
     let slots = client.send_lines("CLUSTER SLOTS");
@@ -186,7 +186,7 @@ fn members_are_shown_as_a_redis_cluster() {
     assert!(client.send_lines("CLUSTER SHARDS").contains("$6\r\nhealth\r\n$6\r\nonline\r\n"));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_front_end_without_other_nodes_names_itself_as_the_master_while_it_has_a_leader() {
     let mut client = TestClient::new();
     client.check_dialogue(
@@ -212,7 +212,7 @@ fn a_sentinel_that_listens_on_all_addresses_names_the_one_that_its_client_has_re
     port::exchange(&mut port.connect(), question, "*2\r\n$9\r\n127.0.0.1\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_without_a_leader_gives_all_slots_to_another_node() {
     let mut client = TestClient::new();
     client.store.state.lock().has_no_leader = true;
@@ -221,14 +221,14 @@ fn a_node_without_a_leader_gives_all_slots_to_another_node() {
     assert!(master.is_some_and(|it| it.starts_with(['1', '3'])), "{slots}");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_node_that_stops_gives_a_blocked_client_no_error() {
     let mut client = TestClient::new();
     client.fail_next(ExecuteError::Stopped);
     assert_eq!(client.send(b"PING\r\nBRPOP jobs 1\r\n"), ("+PONG\r\n".to_owned(), Flow::Close));
 }
 
-#[test]
+#[virtual_time::test]
 fn number_of_clients_is_limited() {
     let client = TestClient::with(RespOptions { clients_max: 2, ..RespOptions::default() });
     let second = client.front.connect().unwrap();
@@ -237,7 +237,7 @@ fn number_of_clients_is_limited() {
     assert!(client.front.connect().is_some());
 }
 
-#[test]
+#[virtual_time::test]
 fn invalid_client_commands_disconnect_no_client() {
     for (command, error) in [
         ("CLIENT KILL SKIPME maybe", "syntax error"),
@@ -257,13 +257,13 @@ fn invalid_client_commands_disconnect_no_client() {
     check("CLIENT KILL TYPE pubsub SKIPME no\nCLIENT KILL MAXAGE 1000 SKIPME no", ":0\r\n:0\r\n");
 }
 
-#[test]
+#[virtual_time::test]
 fn client_list_shows_the_command_that_asks() {
     let list = TestClient::new().send_lines("CLIENT LIST");
     assert!(list.contains(" qbuf=13 ") && list.contains(" cmd=client|list "), "{list}");
 }
 
-#[test]
+#[virtual_time::test]
 fn wait_checks_its_arguments() {
     let not_an_integer = "value is not an integer or out of range";
     let expected = format!(
@@ -272,7 +272,7 @@ fn wait_checks_its_arguments() {
     check("WAIT x 0\nWAIT 0 x\nWAIT 0 -1", &expected);
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_are_listed_by_pattern_and_category() {
     check("COMMAND LIST FILTERBY PATTERN GET?E*", "*2\r\n$6\r\ngetdel\r\n$6\r\ngetset\r\n");
     check("COMMAND LIST FILTERBY PATTERN config|re*t", "*1\r\n$16\r\nconfig|resetstat\r\n");
@@ -290,7 +290,7 @@ fn commands_are_listed_by_pattern_and_category() {
     assert!(help.contains("+CONFIG <subcommand> ") && help.contains("+RESETSTAT\r\n"), "{help}");
 }
 
-#[test]
+#[virtual_time::test]
 fn commands_and_errors_are_counted_until_the_counters_are_reset() {
     let mut client = TestClient::new();
     client.send_lines("SET k v\nSET k v\nINCR k\nGET\nMULTI\nGET k\nEXEC\nCLIENT ID");
@@ -308,7 +308,7 @@ fn commands_and_errors_are_counted_until_the_counters_are_reset() {
     assert!(stats.contains("total_error_replies:0\r\n"), "{stats}");
 }
 
-#[test]
+#[virtual_time::test]
 fn info_has_the_sections_that_monitoring_tools_ask_for() {
     let mut client = TestClient::new();
     let cpu = client.send_lines("INFO cpu");
@@ -322,7 +322,7 @@ fn info_has_the_sections_that_monitoring_tools_ask_for() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn a_store_of_several_groups_shows_one_master_on_request_and_keeps_their_rules() {
     let mut client = TestClient::new();
     client.store.state.lock().has_two_groups = true;

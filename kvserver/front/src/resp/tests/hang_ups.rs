@@ -29,7 +29,7 @@ fn hangs_up(client: &mut TestClient, burst: &str, errors: &[ExecuteError]) -> bo
     !replies.contains('-')
 }
 
-#[test]
+#[virtual_time::test]
 fn only_a_client_that_may_have_come_by_a_sentinel_is_sent_away() {
     for (greeting, is_sent_away) in [
         (PYTHON, true),
@@ -45,7 +45,7 @@ fn only_a_client_that_may_have_come_by_a_sentinel_is_sent_away() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn a_write_in_doubt_gets_its_error_unless_a_worker_can_repeat_it_without_harm() {
     for (burst, is_closed) in [
@@ -67,7 +67,7 @@ fn a_write_in_doubt_gets_its_error_unless_a_worker_can_repeat_it_without_harm() 
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn the_hang_up_waits_for_the_end_of_a_pipeline_whose_beginning_may_be_executed() {
     let mut client = client(PYTHON, true);
     client.send_lines(&"INCR n\n".repeat(600));
@@ -76,7 +76,7 @@ fn the_hang_up_waits_for_the_end_of_a_pipeline_whose_beginning_may_be_executed()
     assert!(hangs_up(&mut client, "INCR n", &[no_leader()]));
 }
 
-#[test]
+#[virtual_time::test]
 fn redis_py_that_comes_back_to_a_former_master_is_sent_away_again() {
     let returned = || {
         let mut client = TestClient::at_highest_level();
@@ -93,7 +93,7 @@ fn redis_py_that_comes_back_to_a_former_master_is_sent_away_again() {
     assert_eq!(other.send(b"INCR n\r\nINCR m\r\n"), (errors, Flow::Close));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_that_names_no_library_is_sent_away_after_its_error_if_sentinels_are_in_use() {
     for (greeting, flow) in [("SENTINEL MASTERS", Flow::Close), ("PING", Flow::NeedsInput)] {
         let other = client(greeting, true);
@@ -104,7 +104,7 @@ fn a_client_that_names_no_library_is_sent_away_after_its_error_if_sentinels_are_
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_client_stays_after_an_error_at_a_node_that_has_a_leader() {
     let mut client = client("SENTINEL MASTERS", true);
     client.store.state.lock().has_no_leader = false;
@@ -113,14 +113,14 @@ fn a_client_stays_after_an_error_at_a_node_that_has_a_leader() {
     assert_eq!(client.send(b"INCR n\r\n").1, Flow::NeedsInput);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_worker_gets_no_error_in_doubt_even_if_its_node_has_found_a_leader_again() {
     let mut worker = client(PYTHON, true);
     worker.store.state.lock().has_no_leader = false;
     assert!(hangs_up(&mut worker, "HSET rq:job:1 status started", &[UNKNOWN]));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_long_write_whose_last_read_is_short_may_be_the_beginning_of_a_pipeline() {
     let mut client = client(PYTHON, true);
     client.send(format!("APPEND k {}", "x".repeat(8000)).as_bytes());

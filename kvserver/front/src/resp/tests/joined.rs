@@ -15,7 +15,7 @@ fn client_at(level: oarlock_keyspace::Level) -> TestClient {
     client
 }
 
-#[test]
+#[virtual_time::test]
 fn a_pipeline_is_one_request_as_soon_as_the_level_allows() {
     use oarlock_keyspace::Level;
     for (level, transactions, mixed) in [(Level::TWO, 50, 1), (Level::THREE, 1, 1)] {
@@ -40,7 +40,7 @@ fn a_pipeline_is_one_request_as_soon_as_the_level_allows() {
 #[cfg(feature = "scripts")]
 const LONG_SCRIPT: &str = "EVAL \"for i = 1, 1500000 do end return redis.call('incr', 'n')\" 0";
 
-#[test]
+#[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn nothing_overtakes_a_postponed_command_of_its_pipeline() {
     let mut client = client_at(Level::THREE);
@@ -50,7 +50,7 @@ fn nothing_overtakes_a_postponed_command_of_its_pipeline() {
     assert_eq!(client.requests()[..2], [5, 3], "the long transaction comes again alone");
 }
 
-#[test]
+#[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn commands_get_the_same_replies_however_they_arrive() {
     let usual = [
@@ -99,7 +99,7 @@ fn commands_get_the_same_replies_however_they_arrive() {
     }
 }
 
-#[test]
+#[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn the_rest_of_a_pipeline_is_not_logged_again_for_each_postponed_command() {
     let mut client = client_at(Level::THREE);

@@ -60,6 +60,8 @@ struct TestState {
     needs_turn: bool,
     /// Delays the answer to every request.
     delay: Option<Duration>,
+    /// How long a call of `status` blocks its thread. This makes a command such as `INFO` take virtual time.
+    status_time: Option<Duration>,
     /// Withholds the answer to the next request until the test waits at this barrier too.
     release: Option<Arc<std::sync::Barrier>>,
     /// Blocks the thread that sends the next request. The test's first wait at this barrier returns
@@ -169,6 +171,11 @@ impl Store for TestStore {
     }
 
     fn status(&self) -> NodeStatus {
+        let status_time = self.state.lock().status_time;
+        if let Some(time) = status_time {
+            std::thread::sleep(time);
+        }
+
         let state = self.state.lock();
         let totals = state.machine.keyspace.tree.counted();
         let host = |id| if state.listens_on_all { String::new() } else { format!("10.0.0.{id}") };

@@ -81,7 +81,7 @@ fn command() -> impl Strategy<Value = &'static str> {
 }
 
 proptest! {
-    #[test]
+    #[virtual_time::test]
     fn pipelining_does_not_change_the_replies(
         commands in prop::collection::vec((command(), any::<bool>()), 1..40),
     ) {
@@ -156,7 +156,7 @@ fn converse<const N: usize>(
 const DEFERRED: Answer = Answer::Error(OpError::Deferred);
 const NEEDS_TURN: Answer = Answer::Error(OpError::NeedsTurn);
 
-#[test]
+#[virtual_time::test]
 fn only_postponed_commands_are_sent_again_and_replies_keep_their_order() {
     use Answer::Integer;
     let (replies, asked) = converse(
@@ -171,7 +171,7 @@ fn only_postponed_commands_are_sent_again_and_replies_keep_their_order() {
     assert_eq!(asked, [("abcd".into(), false), ("b".into(), true), ("d".into(), false)]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_long_command_shares_its_time_with_no_later_transaction() {
     use Answer::Integer;
     let (replies, asked) = converse(
@@ -186,7 +186,7 @@ fn a_long_command_shares_its_time_with_no_later_transaction() {
     assert_eq!(asked, [("abc".into(), false), ("a".into(), true), ("bc".into(), false)]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_refused_turn_fails_the_rest_of_the_pipeline_and_invites_no_repeat_of_a_write() {
     for (executed, code) in [("STRLEN", "-TRYAGAIN"), ("INCR", "-UNKNOWNRESULT")] {
         let (replies, asked) = converse(
@@ -200,7 +200,7 @@ fn a_refused_turn_fails_the_rest_of_the_pipeline_and_invites_no_repeat_of_a_writ
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn a_postponed_transaction_is_sent_again_whole_and_a_too_large_one_is_aborted() {
     let too_large = Answer::Error(OpError::TransactionTooManyScriptSteps);
     let (replies, asked) = converse(
@@ -212,7 +212,7 @@ fn a_postponed_transaction_is_sent_again_whole_and_a_too_large_one_is_aborted() 
     assert_eq!(asked, [("ab".into(), false), ("ab".into(), false), ("ab".into(), true)]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transaction_that_another_group_has_executed_is_neither_repeated_nor_failed() {
     use Answer::Integer;
     let (replies, asked) = converse(
@@ -227,7 +227,7 @@ fn a_transaction_that_another_group_has_executed_is_neither_repeated_nor_failed(
     assert_eq!(asked, [("abcde".into(), false), ("ab".into(), true)]);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_transaction_keeps_its_order_with_the_commands_for_other_groups() {
     let (_, asked) = converse(
         "INCR A\nMULTI\nINCR b\nEXEC\nINCR c\nINCR D\n",
@@ -236,7 +236,7 @@ fn a_transaction_keeps_its_order_with_the_commands_for_other_groups() {
     assert_eq!(asked, ["A", "bc", "D"].map(|keys| (keys.into(), false)));
 }
 
-#[test]
+#[virtual_time::test]
 fn an_unknown_result_is_the_error_of_exec_itself() {
     let error = format!("-UNKNOWNRESULT {}\r\n", ExecuteError::UnknownResult { id: None, term: 0 });
     let answers = vec![Answer::Ok, Answer::Reply(error.as_str().into())];

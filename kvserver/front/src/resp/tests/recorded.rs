@@ -170,17 +170,17 @@ fn check_all_cases(pipeline_len: usize) {
     assert!(differences.is_empty(), "testdata/redis-dialogues.txt\n{}", differences.join("\n"));
 }
 
-#[test]
+#[virtual_time::test]
 fn single_commands_get_the_replies_of_redis() {
     check_all_cases(1);
 }
 
-#[test]
+#[virtual_time::test]
 fn pipelined_commands_get_the_replies_of_redis() {
     check_all_cases(usize::MAX);
 }
 
-#[test]
+#[virtual_time::test]
 fn a_recorded_reply_leaves_open_only_what_it_marks() {
     for (recorded, reply, is_allowed) in [
         (r#"*2 $"a b" :1"#, "*2\r\n$3\r\na b\r\n:1\r\n", true),

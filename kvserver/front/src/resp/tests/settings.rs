@@ -18,7 +18,7 @@ fn client_of_full_store() -> TestClient {
     client
 }
 
-#[test]
+#[virtual_time::test]
 fn settings_take_the_units_and_give_the_errors_of_redis() {
     client().check_dialogue(
         "CONFIG SET maxmemory 100mb; CONFIG GET maxmemory => +OK *2 $9 maxmemory $9 104857600
@@ -42,7 +42,7 @@ fn settings_take_the_units_and_give_the_errors_of_redis() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn the_limits_of_encodings_are_accepted_and_change_nothing() {
     client().check_dialogue(
         "CONFIG SET List-max-ziplist-size 5 maxmemory 7; CONFIG GET list-max-zip* => +OK *2 $21 list-max-ziplist-size $2 -2
@@ -51,7 +51,7 @@ fn the_limits_of_encodings_are_accepted_and_change_nothing() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn config_get_asks_the_store_for_settings_and_answers_without_it_if_need_be() {
     let mut client = client();
     client.store.state.lock().is_lagging = true;
@@ -67,7 +67,7 @@ fn config_get_asks_the_store_for_settings_and_answers_without_it_if_need_be() {
     client.check_dialogue("CONFIG GET maxmemory => %1 $9 maxmemory $1 0");
 }
 
-#[test]
+#[virtual_time::test]
 fn a_held_level_refuses_config_set_before_the_log() {
     let mut client = TestClient::new();
     client.store.state.lock().level_obstacle = Some("node 3 is behind".to_owned());
@@ -79,7 +79,7 @@ fn a_held_level_refuses_config_set_before_the_log() {
     assert_eq!(client.requests(), []);
 }
 
-#[test]
+#[virtual_time::test]
 fn maxmemory_refuses_growth_and_serves_reads_deletes_and_expiry() {
     let mut client = client_of_full_store();
     for command in
@@ -104,7 +104,7 @@ fn maxmemory_refuses_growth_and_serves_reads_deletes_and_expiry() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn maxmemory_refuses_a_transaction_whole_or_not_at_all() {
     client_of_full_store().check_dialogue(&format!(
         "MULTI; DEL a; SET c 10; EXEC => +OK +QUEUED +QUEUED -EXECABORT Transaction discarded because of: {}
@@ -116,7 +116,7 @@ fn maxmemory_refuses_a_transaction_whole_or_not_at_all() {
     ));
 }
 
-#[test]
+#[virtual_time::test]
 fn a_name_that_is_too_long_is_told_its_limit() {
     let name = "n".repeat(257);
     client().check_dialogue(&format!(
@@ -124,7 +124,7 @@ fn a_name_that_is_too_long_is_told_its_limit() {
     ));
 }
 
-#[test]
+#[virtual_time::test]
 fn restore_takes_the_dump_of_the_longest_value() {
     let mut client = client();
     client.check_dialogue(&format!(
@@ -151,7 +151,7 @@ mod scripts {
         assert!(reply.starts_with(beginning), "{source}: {reply}");
     }
 
-    #[test]
+    #[virtual_time::test]
     fn maxmemory_refuses_the_scripts_that_add_to_the_data() {
         let mut client = client_of_full_store();
         let set = "return redis.call('set', 'c', 1)";
@@ -172,7 +172,7 @@ mod scripts {
         client.check_dialogue(&format!("EVALSHA {hash} 0 => {OOM}"));
     }
 
-    #[test]
+    #[virtual_time::test]
     fn the_error_of_a_long_script_names_the_setting_that_bounds_it() {
         let mut client = client();
         let long = "local s = ('x'):rep(1e6) for i = 1, 20 do tonumber(s) end return 1";
@@ -184,7 +184,7 @@ mod scripts {
         check_script(&mut client, long, error);
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_script_is_told_which_command_is_unknown_and_cannot_change_settings() {
         let mut client = client();
         let unknown = "-ERR Unknown Redis command called from script";
@@ -197,7 +197,7 @@ mod scripts {
         }
     }
 
-    #[test]
+    #[virtual_time::test]
     fn errors_of_level_1_for_what_level_2_has_name_the_node_that_holds_the_level() {
         let mut client = TestClient::new();
         let hset = "EVAL \"return redis.call('hset', 'h', 'a', 1)\" 0";
@@ -221,13 +221,13 @@ mod scripts {
         );
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_command_that_only_the_front_end_knows_yet_is_to_be_tried_again() {
         let reply = TestClient::new().send_lines("RPUSH list a");
         assert!(reply.ends_with("group has yet to rise (try again)\r\n"), "{reply}");
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_script_scans_at_a_price_that_fits_a_large_store() {
         let mut client = client();
         let fill = "for n = 1, 5000 do redis.call('set', 'other:' .. n, 1) end return 1";
@@ -242,7 +242,7 @@ mod scripts {
         assert!((5..60).contains(&steps_per_key), "{steps_per_key} steps for each key");
     }
 
-    #[test]
+    #[virtual_time::test]
     fn a_script_changes_one_large_value_often_but_copies_only_so_many() {
         let mut client = client();
         let often = "for n = 1, 2000 do redis.call('setbit', 'a', 3e7 + n, 1) end return 1";
@@ -254,7 +254,7 @@ mod scripts {
     }
 }
 
-#[test]
+#[virtual_time::test]
 fn config_get_tells_how_many_databases_can_be_selected() {
     client().check_dialogue(
         "CONFIG GET databases => *2 $9 databases $2 16
@@ -262,7 +262,7 @@ fn config_get_tells_how_many_databases_can_be_selected() {
     );
 }
 
-#[test]
+#[virtual_time::test]
 fn slowlog_len_counts_the_entries_up_to_their_limit() {
     client().check_dialogue(
         "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 3 => +OK

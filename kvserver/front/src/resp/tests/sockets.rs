@@ -171,8 +171,7 @@ fn client_that_reads_nothing_is_disconnected_and_delays_no_other() {
     drop(slow);
 }
 
-/// This test needs real time, because a client yields when its commands have computed for long enough.
-#[test]
+#[virtual_time::test]
 fn client_with_replies_turned_off_still_yields_to_others() {
     const COMMANDS: usize = 300;
     let port = Port::with_one_event_loop();
@@ -183,12 +182,14 @@ fn client_with_replies_turned_off_still_yields_to_others() {
         exchange(client, "PING\r\n", "+PONG\r\n");
     }
 
+    port.store.state.lock().status_time = Some(Duration::from_micros(200));
+
     // The event loop is held in the store until both clients have sent their commands.
     let gate = Arc::new(Barrier::new(2));
     port.store.state.lock().gate = Some(Arc::clone(&gate));
     first.write_all(b"GET k\r\n").unwrap();
     gate.wait();
-    let commands = "COMMAND\r\n".repeat(COMMANDS);
+    let commands = "INFO server\r\n".repeat(COMMANDS);
     busy.write_all(format!("CLIENT REPLY OFF\r\n{commands}CLIENT REPLY ON\r\n").as_bytes())
         .unwrap();
     other.write_all(b"INFO commandstats\r\n").unwrap();
@@ -197,7 +198,7 @@ fn client_with_replies_turned_off_still_yields_to_others() {
     let mut stats = [0; 4096];
     let len = other.read(&mut stats).unwrap();
     let stats = String::from_utf8_lossy(&stats[..len]);
-    let calls = stats.split_once("cmdstat_command:calls=").expect("some are executed").1;
+    let calls = stats.split_once("cmdstat_info:calls=").expect("some are executed").1;
     let calls: usize = calls.split_once(',').unwrap().0.parse().unwrap();
     assert!(calls < COMMANDS, "the other client had to wait for all of them");
 
