@@ -55,9 +55,6 @@ pub struct Readiness {
     pub is_ready: bool,
     /// Whether the node is a sound voter in each of its groups.
     pub is_sound_voter: bool,
-    /// Whether a group has a leader that the node has not reached for longer than an election takes.
-    #[serde(skip)]
-    pub(crate) is_cut_off: bool,
     pub sentence: String,
 }
 
@@ -177,7 +174,6 @@ impl Health {
 
         let mut summary = HealthSummary::default();
         summary.is_ready = self.readiness.is_ready;
-        summary.is_cut_off = self.readiness.is_cut_off;
         summary.may_stop_one_more = self.verdict.may_stop_one_more;
         summary.groups = self.groups.len();
         summary.groups_without_leader = unserved.clone().count();

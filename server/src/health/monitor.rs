@@ -28,7 +28,7 @@ use super::picture::{
     Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources, StopStage,
 };
 use super::restorable::Restorable;
-use super::rules::{DEAD_AFTER, assess};
+use super::rules::{DEAD_AFTER, assess, is_cut_off};
 use super::set_aside;
 use super::stop_turn::StopTurn;
 use super::trends::Trends;
@@ -106,8 +106,12 @@ impl Monitor {
 
     /// Lets `front` show the health, and adds what the node uses of its machine. `dir` is the node's directory.
     pub(crate) fn watch(self: &Arc<Self>, front: &Arc<FrontEnd>, dir: PathBuf) {
+        let summary = {
+            let monitor = Arc::clone(self);
+            move || monitor.health().for_redis_clients()
+        };
         let monitor = Arc::clone(self);
-        front.show_health_of(move || monitor.health().for_redis_clients());
+        front.follow_health(summary, move || is_cut_off(&monitor.picture_with_trends()));
 
         let advice = set_aside::advice(self.me, &dir);
         self.add_source(move |notes| notes.advice.extend(advice()));
@@ -161,10 +165,14 @@ impl Monitor {
 
     /// The health of the cluster, as far as this node knows it now.
     pub(crate) fn health(&self) -> Health {
+        assess(&self.picture_with_trends())
+    }
+
+    fn picture_with_trends(&self) -> Picture {
         let now = Instant::now();
         let mut picture = self.picture(now);
         self.trends.lock().add_to(&mut picture, now);
-        assess(&picture)
+        picture
     }
 
     /// Like [`health`](Self::health), with what only tools and the console show: the gateways, and the backups.

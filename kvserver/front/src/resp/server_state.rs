@@ -265,7 +265,7 @@ impl FrontEnd {
 
     /// Whether other nodes reach the leader of a group that this node does not reach.
     pub(super) fn is_cut_off(&self) -> bool {
-        self.health().is_some_and(|health| health.is_cut_off)
+        self.health.get().is_some_and(|source| (source.is_cut_off)())
     }
 
     /// The number of other nodes that surveys go to, whether they answer or not. A gateway makes none.
@@ -456,12 +456,24 @@ impl FrontEnd {
     /// Lets `INFO` and `CLUSTER` show the health of the whole cluster, and `SENTINEL` go by it. `source` runs
     /// on an event loop for each such command, and must not block. Only the first call has an effect.
     pub fn show_health_of(&self, source: impl Fn() -> HealthSummary + Send + Sync + 'static) {
-        _ = self.health.set(Box::new(source));
+        self.follow_health(source, || false);
+    }
+
+    /// Like [`show_health_of`](Self::show_health_of). `is_cut_off` tells whether a group has a leader that this node
+    /// has not reached for longer than an election takes. It runs at every heartbeat, so it must be cheap.
+    #[doc(hidden)]
+    pub fn follow_health(
+        &self,
+        summary: impl Fn() -> HealthSummary + Send + Sync + 'static,
+        is_cut_off: impl Fn() -> bool + Send + Sync + 'static,
+    ) {
+        let source = HealthSource { summary: Box::new(summary), is_cut_off: Box::new(is_cut_off) };
+        _ = self.health.set(source);
     }
 
     /// The health of the cluster, if the program knows it.
     pub(super) fn health(&self) -> Option<HealthSummary> {
-        self.health.get().map(|source| source())
+        self.health.get().map(|source| (source.summary)())
     }
 
     /// The present values of the counters. `CONFIG RESETSTAT` sets most of them to zero.

@@ -339,9 +339,17 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
         }
     };
     let sentence = format!("Node {me} {predicate}.");
-    let is_cut_off =
-        needed().any(|group| cut_off.contains(&group.id) && !may_be_electing(picture, group));
-    Readiness { is_ready: obstacle.is_none(), is_sound_voter, is_cut_off, sentence }
+    Readiness { is_ready: obstacle.is_none(), is_sound_voter, sentence }
+}
+
+/// Whether a group has a leader that this node has not reached for longer than an election takes.
+///
+/// The front end asks at every heartbeat, so this avoids the findings and the verdict of a full assessment.
+pub(crate) fn is_cut_off(picture: &Picture) -> bool {
+    let groups = picture.slots().into_iter().map(|(id, slots)| group(picture, id, slots));
+    groups.filter(Group::is_needed).any(|group| {
+        group.leader.is_some() && !group.is_served_here && !may_be_electing(picture, &group)
+    })
 }
 
 /// Whether this node's member of `group` has only just lost its leader. The reports of the other nodes are

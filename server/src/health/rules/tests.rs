@@ -177,7 +177,6 @@ fn nodes_stay_ready_while_one_of_two_groups_has_lost_its_majority() {
 
 #[test]
 fn a_node_counts_as_cut_off_neither_in_an_election_nor_while_a_group_has_no_leader() {
-    let is_cut_off = |picture: &Picture| assess(picture).for_redis_clients().is_cut_off;
     let mut picture = cluster(&[&[1, 2, 3], &[2, 1, 3]]);
     picture.nodes.insert(2, Contact::Silent(LONG));
     member(&mut picture, 1, 2).leader = None;

@@ -7,19 +7,18 @@ use std::collections::BTreeMap;
 
 use oarlock_raft::PeerId;
 
-/// Sums up what the program knows now. It must not block.
-pub(in crate::resp) type HealthSource = Box<dyn Fn() -> HealthSummary + Send + Sync>;
+/// The functions by which the front end asks the program. They must not block.
+pub(in crate::resp) struct HealthSource {
+    pub(super) summary: Box<dyn Fn() -> HealthSummary + Send + Sync>,
+    pub(super) is_cut_off: Box<dyn Fn() -> bool + Send + Sync>,
+}
 
 /// The health of all members of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[expect(clippy::struct_excessive_bools, reason = "each answers a question of its own")]
 pub struct HealthSummary {
     /// Whether this node should get clients.
     pub is_ready: bool,
-    /// Whether a group has a leader that this node has not reached for longer than an election takes.
-    #[doc(hidden)]
-    pub is_cut_off: bool,
     /// Whether each group keeps its majority if any one node stops.
     pub may_stop_one_more: bool,
     /// The number of groups.
