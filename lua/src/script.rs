@@ -298,7 +298,7 @@ impl Script {
         host: &mut dyn Host,
     ) -> ScriptResult {
         let Compiled { dialect, image, code_scan_steps, .. } = &*self.compiled;
-        Engine::with(*dialect, |engine| {
+        let result = Engine::with(*dialect, |engine| {
             engine.vm.enter(image, input.steps, *code_scan_steps, Some(host), |lua| {
                 let reply = self.execute(lua, &input);
                 let reply = reply.unwrap_or_else(|_| Reply::Error("ERR execution failure".into()));
@@ -308,7 +308,9 @@ impl Script {
                 let reply = meter.spend(0).map(|()| reply);
                 ScriptResult { reply, steps: meter.steps_taken() }
             })
-        })
+        });
+        oarlock_sync::simulated_process::pass_time_for(result.steps);
+        result
     }
 
     /// Sets `KEYS` and `ARGV`, calls the script's function, and converts its result or its error.

@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::simulated_process::ProcessLocal;
+
 /// A kept permit passes on after this time, because the snapshot may never be written.
 const KEEP_MAX: Duration = Duration::from_secs(30);
 
@@ -28,7 +30,7 @@ const TRANSFER_MAX: Duration = Duration::from_secs(1);
 /// A shorter message is no transfer. The entries of a log are shorter.
 pub const TRANSFER_BYTES_MIN: usize = 16 << 20;
 
-static PERMIT: Permit = Permit::new();
+static PERMIT: ProcessLocal<Permit> = ProcessLocal::new(Permit::new);
 
 thread_local! {
     static SCOPES: Cell<usize> = const { Cell::new(0) };

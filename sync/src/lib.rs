@@ -23,6 +23,8 @@ pub mod random;
 #[cfg(feature = "interleavings")]
 mod scheduler;
 #[doc(hidden)]
+pub mod simulated_process;
+#[doc(hidden)]
 pub mod stages;
 #[doc(hidden)]
 pub mod threads;

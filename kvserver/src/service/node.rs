@@ -23,6 +23,7 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{Completion, End};
 use oarlock_sessions::table::Refused;
 use oarlock_sync::large_work::TRANSFER_BYTES_MIN;
+use oarlock_sync::simulated_process::ProcessLocal;
 use parking_lot::Mutex;
 
 use crate::machine::sharded::CommandCheck;
@@ -43,7 +44,7 @@ use crate::service::workload::{STALL_ENTRY_INTERVAL, Workload, WorkloadWatch};
 
 /// A reply takes twice its length while it is decoded. So a process decodes one long reply at a time, however many
 /// leaders send it one. The reply's callback decodes it further, and so runs under this lock too.
-static LONG_DECODING: Mutex<()> = Mutex::new(());
+static LONG_DECODING: ProcessLocal<Mutex<()>> = ProcessLocal::new(Mutex::default);
 
 /// Where a request goes.
 pub(crate) enum Route {

@@ -6,8 +6,10 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 use std::time::{Duration, Instant};
+
+use oarlock_sync::simulated_process::ProcessLocal;
 
 use super::system::Limits;
 
@@ -19,8 +21,8 @@ const READING_AGE_MAX: Duration = Duration::from_millis(100);
 /// Stands for a limit that is not set.
 const UNLIMITED: u64 = u64::MAX;
 
-static TRACKER: LazyLock<Tracker> =
-    LazyLock::new(|| Tracker::new(Limits::read().unwrap_or_default(), real_now()));
+static TRACKER: ProcessLocal<Tracker> =
+    ProcessLocal::new(|| Tracker::new(Limits::read().unwrap_or_default(), real_now()));
 
 /// How much memory a process has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,6 +33,7 @@ use limit::address_bytes;
 pub use limit::{Limit, Source, limit, set_limit};
 #[doc(hidden)]
 pub use limit::{Watch, watch};
+use oarlock_sync::simulated_process::ProcessLocal;
 use system::Quota;
 
 /// However many peers share the memory, each counts on this much of it.
@@ -48,7 +49,7 @@ const PEER_RESERVED_BYTES: u64 = 64 << 20;
 pub(crate) const NO_ROOM_TO_MAP: &str =
     "ulimit -v leaves no room to map it; raise that, or use ulimit -d instead";
 
-static PEERS: AtomicU64 = AtomicU64::new(0);
+static PEERS: ProcessLocal<AtomicU64> = ProcessLocal::new(AtomicU64::default);
 
 /// The memory that this process shares with the processes that it starts: the least of the machine's
 /// and that of its control groups.

@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use oarlock_sync::simulated_process::SimulatedProcess;
+
 const MACHINE_FILE: &str = "/proc/meminfo";
 const MACHINE_FIELD: &str = "MemTotal:";
 const RESOURCES_FILE: &str = "/proc/self/limits";
@@ -40,6 +42,10 @@ impl Limits {
     /// Returns `None` if the process lacked the descriptor or the memory to read a file. That must not
     /// look like a limit that was lifted.
     pub(super) fn read() -> Option<Self> {
+        if let Some(process) = SimulatedProcess::current() {
+            return Some(Self { machine: Some(process.memory_bytes), ..Self::default() });
+        }
+
         let is_whole = Cell::new(true);
         let read = |file: &Path| {
             let text = fs::read_to_string(file);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use oarlock_rpc_core::Completion;
 use oarlock_rpc_core::codec::{self, Wire};
 use oarlock_storage::Scrubber;
+use oarlock_sync::simulated_process::ProcessLocal;
 
 use super::jobs::TakenView;
 use super::{Shared, State};
@@ -33,7 +34,7 @@ const ASKED_SHARE: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// How many verifiers of this process are examining their peers.
-static EXAMINING: AtomicU32 = AtomicU32::new(0);
+static EXAMINING: ProcessLocal<AtomicU32> = ProcessLocal::new(AtomicU32::default);
 
 enum Work {
     Chore(VerifierChore),

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use crate::c_library;
 use crate::disk::Disk;
 use crate::host::Host;
-use crate::kernel::{Kernel, WALL_START};
+use crate::kernel::{Kernel, WALL_START, new_process_id};
 use crate::turn::{Call, Identity};
 
 /// Runs `main` as the first thread of a new simulation. The threads that are left when it returns never run
@@ -29,12 +29,14 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
 
     let mut kernel = Kernel::new(seed);
     let first = kernel.scheduler.add_thread(Host::default());
-    let identity = Identity { kernel: Box::leak(Box::new(Mutex::new(kernel))), thread: first };
+    let kernel = Box::leak(Box::new(Mutex::new(kernel)));
+    let identity = Identity { kernel, thread: first, host: Host::default() };
 
     // A new thread has drawn no keys for hash maps yet.
     let result = thread::scope(|scope| {
         let simulate = || {
             c_library::stay_on_this_processor();
+            c_library::avoid_preemption_by_woken_threads();
             c_library::enlarge_futex_table();
             c_library::enter(identity);
             let _leave = Leave;
@@ -72,12 +74,29 @@ pub fn switches() -> u64 {
 
 /// Lets no packet pass between two hosts, in either direction.
 pub fn cut(one: Host, other: Host) {
-    call().kernel().network.set_cut(one, other, true);
+    cut_one_way(one, other);
+    cut_one_way(other, one);
 }
 
-/// Ends a [`cut`]. A connection goes on at its next retransmission.
+/// Drops the packets that `from` sends to `to`. Those include its acknowledgements, so the data in the other direction
+/// also stops after its first few packets.
+pub fn cut_one_way(from: Host, to: Host) {
+    call().kernel().network.links.link(from, to).is_cut = true;
+}
+
+/// Ends a [`cut`] or a [`cut_one_way`]. A connection goes on at its next retransmission.
 pub fn mend(one: Host, other: Host) {
-    call().kernel().network.set_cut(one, other, false);
+    for (from, to) in [(one, other), (other, one)] {
+        call().kernel().network.links.link(from, to).is_cut = false;
+    }
+}
+
+/// Limits how many bytes per second pass between two hosts in each direction, or with `None` lifts the limit. The
+/// connections between the hosts share that bandwidth equally.
+pub fn set_bandwidth(one: Host, other: Host, bytes_per_second: Option<u64>) {
+    for (from, to) in [(one, other), (other, one)] {
+        call().kernel().network.links.link(from, to).bytes_per_second = bytes_per_second;
+    }
 }
 
 /// Sets how long a packet takes.
@@ -93,7 +112,7 @@ pub fn set_send_buffer_bytes(bytes: usize) {
 impl Host {
     /// The host of the current thread, or `None` if the thread is not simulated.
     pub fn current() -> Option<Self> {
-        Call::begin().map(|call| call.host)
+        Identity::current().map(|identity| identity.host)
     }
 
     /// Starts a thread on this host.
@@ -102,24 +121,25 @@ impl Host {
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
-        let move_to = |host| {
-            let call = call();
-            call.kernel().scheduler.thread(call.identity.thread).host = host;
-            call.host
-        };
-
-        let own = move_to(self);
+        // A new thread belongs to the host in the identity of the thread that starts it.
+        let own = call().identity;
+        Identity { host: self, ..own }.assume();
         let spawned = thread::Builder::new().name(name.to_owned()).spawn(work);
-        move_to(own);
+        own.assume();
         spawned.expect("the machine has room for a thread")
     }
 
-    /// Ends all threads of the host, and closes their sockets and files, as `kill -9` does.
+    /// Ends all threads of the host, and closes their sockets and files, as `kill -9` does. Its next threads
+    /// belong to a new process.
     pub fn kill(self) {
         let call = call();
         assert_ne!(call.host, self, "a thread cannot kill its own host");
         let mut kernel = call.kernel();
 
+        if let Some(process) = kernel.process(self) {
+            process.id = new_process_id();
+        }
+        c_library::reset_heap_count(self);
         for thread in kernel.scheduler.threads_of(self) {
             kernel.scheduler.remove_thread(thread);
         }
@@ -166,6 +186,22 @@ impl Host {
     /// Sets the host's wall clock ahead of the true time, or with a negative number behind it.
     pub fn set_wall_error_millis(self, millis: i64) {
         call().kernel().wall_errors.insert(self, millis);
+    }
+
+    /// Sets the memory that the host's next threads find, and how long they take for one step of a script. The defaults
+    /// are 8 GiB and 20 ns. Host 0 is the real machine, on which a script takes no virtual time.
+    pub fn set_hardware(self, memory_bytes: u64, step_time: Duration) {
+        let call = call();
+        let mut kernel = call.kernel();
+        let process = kernel.process(self).expect("host 0 has the real machine's hardware");
+        process.memory_bytes = memory_bytes;
+        process.step_time = step_time;
+    }
+
+    /// The most bytes that the host has had allocated at one time, since it was last killed. This is 0 unless the
+    /// program uses the [`CountingAllocator`](crate::CountingAllocator).
+    pub fn peak_heap_bytes(self) -> u64 {
+        c_library::peak_heap_bytes(self)
     }
 
     /// Changes the host's disk.

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 /// A simulated machine, with an address, a wall clock and a disk. A thread belongs to the host of the
 /// thread that started it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Host(u8);
 
 impl Host {

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::c_int;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use oarlock_sync::random::SplitMix64;
+use oarlock_sync::simulated_process::SimulatedProcess;
 
 use crate::descriptors::Descriptors;
 use crate::disk::{Disk, OpenFiles};
@@ -18,12 +20,25 @@ pub(crate) const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
 /// The true Unix time at the start.
 pub(crate) const WALL_START: Duration = Duration::from_secs(1_800_000_000);
 
+const DEFAULT_MEMORY_BYTES: u64 = 8 << 30;
+
+/// The time for which the prices of a script's steps are calibrated.
+const DEFAULT_STEP_TIME: Duration = Duration::from_nanos(20);
+
+/// An id that no process of this run, or of an earlier one, has had.
+pub(crate) fn new_process_id() -> u64 {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    LAST.fetch_add(1, Ordering::Relaxed)
+}
+
 pub(crate) struct Kernel {
     pub(crate) scheduler: Scheduler,
     pub(crate) network: Network,
     pub(crate) descriptors: Descriptors,
     pub(crate) files: OpenFiles,
     pub(crate) disks: BTreeMap<Host, Disk>,
+    /// The process that runs on each host other than host 0.
+    processes: BTreeMap<Host, SimulatedProcess>,
     /// By how many milliseconds each wrong wall clock is ahead.
     pub(crate) wall_errors: BTreeMap<Host, i64>,
     /// The hosts whose threads lose their processor for milliseconds now and then.
@@ -42,6 +57,7 @@ impl Kernel {
             descriptors: Descriptors::default(),
             files: OpenFiles::new(),
             disks: BTreeMap::new(),
+            processes: BTreeMap::new(),
             wall_errors: BTreeMap::new(),
             overloaded: BTreeSet::new(),
             pthreads: BTreeMap::new(),
@@ -58,6 +74,16 @@ impl Kernel {
 
     pub(crate) fn disk(&mut self, host: Host) -> &mut Disk {
         self.disks.entry(host).or_default()
+    }
+
+    /// The process on `host`. That of host 0 is the real one, so it has no entry.
+    pub(crate) fn process(&mut self, host: Host) -> Option<&mut SimulatedProcess> {
+        let new = || SimulatedProcess {
+            id: new_process_id(),
+            memory_bytes: DEFAULT_MEMORY_BYTES,
+            step_time: DEFAULT_STEP_TIME,
+        };
+        (host != Host::default()).then(|| self.processes.entry(host).or_insert_with(new))
     }
 
     pub(crate) fn socket_id(&self, descriptor: c_int) -> Result<ObjectId, Errno> {
@@ -77,12 +103,14 @@ impl Kernel {
     /// Wakes the threads that wait for `object`, directly or through `epoll`.
     pub(crate) fn announce(&mut self, object: ObjectId) {
         self.scheduler.wake(Signal::Object(object), usize::MAX);
-        for (&epoll, watched) in &self.descriptors.epolls {
-            if let Some(watch) = watched.get(&object)
-                && self.descriptors.ready_flags(object, watch.flags, &self.network) != 0
-            {
-                self.scheduler.wake(Signal::Object(epoll), usize::MAX);
-            }
+        self.descriptors.announce(object, &self.network, |epoll| {
+            self.scheduler.wake(Signal::Object(epoll), usize::MAX);
+        });
+    }
+
+    pub(crate) fn announce_changed_sockets(&mut self) {
+        while let Some(socket) = self.network.changed.pop() {
+            self.announce(socket);
         }
     }
 
@@ -93,9 +121,7 @@ impl Kernel {
             while let Some(timer) = self.scheduler.take_due_timer() {
                 self.fire(timer);
             }
-            while let Some(object) = self.network.changed.pop() {
-                self.announce(object);
-            }
+            self.announce_changed_sockets();
 
             if let Some(thread) = self.scheduler.take_runnable() {
                 return thread;

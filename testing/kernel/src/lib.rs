@@ -7,11 +7,14 @@
 //! - **Threads** are real, but only one runs at a time. It runs until it waits, or is preempted at a
 //!   system call. The seed chooses the next one.
 //! - **Time** is virtual. It jumps to the next deadline when all threads wait.
-//! - **TCP** connects simulated [`Host`]s, and no byte reaches the real network.
+//! - **TCP** connects simulated [`Host`]s, and no byte reaches the real network. A link can be slow, or cut in
+//!   one or both directions.
 //! - **Files** are real, but a [`Disk`] decides how long a sync takes, and whether there is room.
 //! - **Random bytes** come from the seed.
 //!
-//! All hosts share the process, and so its static variables. A seed gives the same run in each new process.
+//! All hosts share the real process, and so its static variables, except for those that are a `ProcessLocal` of
+//! `oarlock-sync`. Scripts take virtual time in proportion to their steps; other computation takes almost none.
+//! A seed gives the same run in each new process.
 //!
 //! ```
 //! use std::io::{Read, Write};
@@ -41,7 +44,7 @@
 //! - `control`: what a test calls.
 //! - `c_library`: the replaced functions. They turn pointers into values, and have all `unsafe` code.
 //! - `turn`: passes the turn from thread to thread.
-//! - `kernel`: the whole state, made of `descriptors`, `tcp`, `disk` and `scheduler`.
+//! - `kernel`: the whole state, made of `descriptors`, `tcp` with its `links`, `disk` and `scheduler`.
 
 mod c_library;
 mod control;
@@ -49,15 +52,18 @@ mod descriptors;
 mod disk;
 mod host;
 mod kernel;
+mod links;
+mod number_map;
 mod scheduler;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod turn;
 
+pub use c_library::CountingAllocator;
 pub use control::{
-    cut, elapsed, fingerprint, mend, run, set_latency, set_send_buffer_bytes, switches,
-    true_wall_time,
+    cut, cut_one_way, elapsed, fingerprint, mend, run, set_bandwidth, set_latency,
+    set_send_buffer_bytes, switches, true_wall_time,
 };
 pub use disk::Disk;
 pub use host::Host;

@@ -1,6 +1,7 @@
 //! Which threads can run, what the others wait for, and the virtual clock with its timers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,8 +9,10 @@ use std::time::Duration;
 use oarlock_sync::random::{SplitMix64, mix};
 
 use crate::host::Host;
+use crate::number_map::NumberMap;
 
-pub(crate) type ThreadId = u64;
+/// The position of a thread in the scheduler's table. None is given twice.
+pub(crate) type ThreadId = usize;
 
 /// The number of a socket, an `epoll` instance or an `eventfd`.
 pub(crate) type ObjectId = u64;
@@ -18,7 +21,7 @@ pub(crate) type ObjectId = u64;
 const STEP: Range<Duration> = Duration::from_micros(1)..Duration::from_micros(8);
 
 /// What a thread can wait for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Signal {
     /// A wake-up of the futex at this address.
     Futex(usize),
@@ -31,7 +34,7 @@ pub(crate) enum Signal {
 }
 
 /// What happens when a timer is due.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     Deadline(ThreadId),
     /// A socket sends what it has queued.
@@ -85,12 +88,13 @@ pub(crate) struct Scheduler {
     pub(crate) paused: BTreeSet<Host>,
     /// The thread that gets the next turn if it can run, where that is not left to chance.
     pub(crate) next: Option<ThreadId>,
-    threads: BTreeMap<ThreadId, Thread>,
+    threads: Vec<Option<Thread>>,
     /// The threads by the first address of their thread-local variables.
     by_locals: BTreeMap<usize, ThreadId>,
     runnable: Vec<ThreadId>,
-    waiting: BTreeMap<Signal, Vec<ThreadId>>,
-    timers: BTreeMap<TimerKey, Timer>,
+    waiting: NumberMap<Signal, Vec<ThreadId>>,
+    /// Most waits end before their deadline. Their timers stay here until they reach the top, and are then skipped.
+    timers: BinaryHeap<Reverse<(TimerKey, Timer)>>,
     last_number: u64,
 }
 
@@ -102,17 +106,17 @@ impl Scheduler {
             fingerprint: 0,
             switches: 0,
             paused: BTreeSet::new(),
-            threads: BTreeMap::new(),
+            threads: Vec::new(),
             by_locals: BTreeMap::new(),
             runnable: Vec::new(),
             next: None,
-            waiting: BTreeMap::new(),
-            timers: BTreeMap::new(),
+            waiting: NumberMap::default(),
+            timers: BinaryHeap::new(),
             last_number: 0,
         }
     }
 
-    /// A number that no thread, object or timer has had.
+    /// A number that no object or timer has had.
     pub(crate) fn new_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -124,41 +128,44 @@ impl Scheduler {
     }
 
     pub(crate) fn thread(&mut self, id: ThreadId) -> &mut Thread {
-        self.threads.get_mut(&id).expect("the thread lives")
+        self.threads[id].as_mut().expect("the thread lives")
     }
 
     pub(crate) fn lives(&self, id: ThreadId) -> bool {
-        self.threads.contains_key(&id)
+        self.threads[id].is_some()
     }
 
     /// Adds a thread that is neither runnable nor waiting, as the one that runs is.
     pub(crate) fn add_thread(&mut self, host: Host) -> ThreadId {
-        let id = self.new_number();
         let gate = Arc::default();
         let thread =
             Thread { host, gate, has_timed_out: false, locals: 0..0, signal: None, deadline: None };
-        self.threads.insert(id, thread);
-        id
+        self.threads.push(Some(thread));
+        self.threads.len() - 1
     }
 
     /// Takes a thread out of the run. It gets no further turn.
     pub(crate) fn remove_thread(&mut self, id: ThreadId) {
         self.end_wait(id);
         self.runnable.retain(|&other| other != id);
-        if let Some(thread) = self.threads.remove(&id) {
+        if let Some(thread) = self.threads[id].take() {
             self.by_locals.remove(&thread.locals.start);
         }
         self.wake(Signal::Exit(id), usize::MAX);
     }
 
     pub(crate) fn threads_of(&self, host: Host) -> Vec<ThreadId> {
-        self.threads.iter().filter(|(_, thread)| thread.host == host).map(|(&id, _)| id).collect()
+        (0..self.threads.len()).filter(|&id| self.host_of(id) == Some(host)).collect()
+    }
+
+    fn host_of(&self, id: ThreadId) -> Option<Host> {
+        self.threads[id].as_ref().map(|thread| thread.host)
     }
 
     /// The thread that has a thread-local variable at `address`.
     pub(crate) fn owner_of(&self, address: usize) -> Option<ThreadId> {
         let (_, &id) = self.by_locals.range(..=address).next_back()?;
-        self.threads[&id].locals.contains(&address).then_some(id)
+        self.threads[id].as_ref()?.locals.contains(&address).then_some(id)
     }
 
     pub(crate) fn set_locals(&mut self, id: ThreadId, locals: Range<usize>) {
@@ -173,18 +180,19 @@ impl Scheduler {
 
     pub(crate) fn begin_wait(&mut self, id: ThreadId, signal: Signal, deadline: Option<Duration>) {
         let deadline = deadline.map(|at| self.set_timer(at, Timer::Deadline(id)));
-        self.waiting.entry(signal).or_default().push(id);
+        let signal = Some(signal).filter(|&signal| signal != Signal::Never);
+        if let Some(signal) = signal {
+            self.waiting.entry(signal).or_default().push(id);
+        }
 
         let thread = self.thread(id);
         thread.has_timed_out = false;
-        thread.signal = Some(signal);
+        thread.signal = signal;
         thread.deadline = deadline;
     }
 
     fn end_wait(&mut self, id: ThreadId) {
-        if let Some(key) = self.thread(id).deadline.take() {
-            self.timers.remove(&key);
-        }
+        self.thread(id).deadline = None;
         if let Some(signal) = self.thread(id).signal.take()
             && let Some(waiters) = self.waiting.get_mut(&signal)
         {
@@ -197,23 +205,37 @@ impl Scheduler {
 
     /// Wakes at most `count` of the threads that wait for `signal`, the oldest first. Returns how many.
     pub(crate) fn wake(&mut self, signal: Signal, count: usize) -> usize {
-        let Some(waiters) = self.waiting.get(&signal) else { return 0 };
-        let woken: Vec<ThreadId> = waiters.iter().copied().take(count).collect();
-        for &id in &woken {
-            self.make_runnable(id);
+        let mut woken = 0;
+        while woken < count
+            && let Some(waiters) = self.waiting.get(&signal)
+        {
+            self.make_runnable(waiters[0]);
+            woken += 1;
         }
-        woken.len()
+        woken
     }
 
     pub(crate) fn set_timer(&mut self, at: Duration, timer: Timer) -> TimerKey {
         let key = (at, self.new_number());
-        self.timers.insert(key, timer);
+        self.timers.push(Reverse((key, timer)));
         key
     }
 
+    /// When the next timer is due.
+    fn next_timer_at(&mut self) -> Option<Duration> {
+        loop {
+            let &Reverse((key, timer)) = self.timers.peek()?;
+            let Timer::Deadline(id) = timer else { return Some(key.0) };
+            if self.threads[id].as_ref().is_some_and(|thread| thread.deadline == Some(key)) {
+                return Some(key.0);
+            }
+            self.timers.pop();
+        }
+    }
+
     pub(crate) fn take_due_timer(&mut self) -> Option<Timer> {
-        let first = self.timers.first_entry()?;
-        (first.key().0 <= self.now).then(|| first.remove())
+        self.next_timer_at().filter(|&at| at <= self.now)?;
+        self.timers.pop().map(|Reverse((_, timer))| timer)
     }
 
     /// Lets the time pass that the running thread has used.
@@ -223,8 +245,8 @@ impl Scheduler {
     }
 
     pub(crate) fn jump_to_next_timer(&mut self) {
-        let first = self.timers.first_key_value();
-        let (&(at, _), _) = first.expect("deadlock: every thread waits, and none has a deadline");
+        let at =
+            self.next_timer_at().expect("deadlock: every thread waits, and none has a deadline");
         self.now = self.now.max(at);
     }
 
@@ -234,12 +256,14 @@ impl Scheduler {
         let decided =
             self.next.take().and_then(|next| self.runnable.iter().position(|&id| id == next));
         let first = decided.unwrap_or_else(|| self.random.below(count.max(1) as u64) as usize);
-        let may_run = |&at: &usize| !self.paused.contains(&self.threads[&self.runnable[at]].host);
+        let may_run = |&at: &usize| {
+            self.host_of(self.runnable[at]).is_some_and(|host| !self.paused.contains(&host))
+        };
         let position = (first..count).chain(0..first).find(may_run)?;
 
         let id = self.runnable.swap_remove(position);
         self.switches += 1;
-        self.fingerprint = mix(mix(self.fingerprint ^ id) ^ self.now.as_nanos() as u64);
+        self.fingerprint = mix(mix(self.fingerprint ^ id as u64) ^ self.now.as_nanos() as u64);
         Some(id)
     }
 }

@@ -3,8 +3,11 @@
 //! A socket queues what it sends, and a timer moves that to the other socket after the network's latency.
 //! Bytes are acknowledged at the moment of their arrival. While the link is cut, the timer is set again at
 //! doubling intervals, as a retransmission is. A reset is sent only once.
+//!
+//! On a link with limited bandwidth, each socket has one segment at a time in the link's queue. So the sockets take
+//! turns, and a short message waits for one segment of each other socket.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ffi::c_int;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
@@ -14,6 +17,8 @@ use libc::{EADDRINUSE, EADDRNOTAVAIL, EAGAIN, ECONNREFUSED, ECONNRESET, EINVAL};
 use libc::{ENETUNREACH, ENOTCONN, EPIPE, ETIMEDOUT};
 
 use crate::host::Host;
+use crate::links::Links;
+use crate::number_map::NumberMap;
 use crate::scheduler::{ObjectId, Scheduler, Timer};
 
 /// The value of `errno` after a call that failed.
@@ -21,6 +26,10 @@ pub(crate) type Errno = c_int;
 
 /// The capacity of each socket's buffer for receiving, and by default also of that for sending.
 const BUFFER_BYTES: usize = 128 << 10;
+/// The most bytes that a socket queues on a link with limited bandwidth.
+const SEGMENT_BYTES: usize = 16 << 10;
+/// What Linux sends before it needs an acknowledgement: ten packets.
+const INITIAL_WINDOW_BYTES: usize = 10 * 1460;
 const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 /// A connection without `TCP_USER_TIMEOUT` breaks when nothing was acknowledged for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(924);
@@ -75,6 +84,10 @@ enum State {
 struct Sending {
     /// The bytes that the other side has not acknowledged.
     bytes: VecDeque<u8>,
+    /// How many of those have arrived, although their acknowledgement was lost.
+    arrived_bytes: usize,
+    /// How many of the following bytes are in the queue of a link with limited bandwidth.
+    queued_bytes: usize,
     is_shut: bool,
     is_end_acknowledged: bool,
     has_timer: bool,
@@ -115,6 +128,11 @@ impl Socket {
         self.received.len()
     }
 
+    /// Whether it can still take bytes from its peer.
+    fn is_receiving(&self) -> bool {
+        self.state != State::Broken && !self.is_closed
+    }
+
     /// What `TIOCOUTQ` gives. It counts the end of the stream as one byte.
     pub(crate) fn unacknowledged_bytes(&self) -> usize {
         self.sending.bytes.len() + usize::from(self.has_end_to_send())
@@ -151,9 +169,8 @@ pub(crate) struct Network {
     pub(crate) send_buffer_bytes: usize,
     /// The sockets whose readiness may have changed, until the kernel has woken their waiters.
     pub(crate) changed: Vec<ObjectId>,
-    /// Each pair has its lower host first.
-    cut_links: BTreeSet<(Host, Host)>,
-    sockets: BTreeMap<ObjectId, Socket>,
+    pub(crate) links: Links,
+    sockets: NumberMap<ObjectId, Socket>,
     listeners: BTreeMap<(Host, u16), ObjectId>,
     ports_given: u16,
 }
@@ -164,8 +181,8 @@ impl Default for Network {
             latency: Duration::from_micros(50)..Duration::from_micros(400),
             send_buffer_bytes: BUFFER_BYTES,
             changed: Vec::new(),
-            cut_links: BTreeSet::new(),
-            sockets: BTreeMap::new(),
+            links: Links::default(),
+            sockets: NumberMap::default(),
             listeners: BTreeMap::new(),
             ports_given: 0,
         }
@@ -174,15 +191,6 @@ impl Default for Network {
 
 /// The calls of a program. None of them waits: where a program would, they fail with `EAGAIN`.
 impl Network {
-    pub(crate) fn set_cut(&mut self, one: Host, other: Host, is_cut: bool) {
-        let link = (one.min(other), one.max(other));
-        if is_cut {
-            self.cut_links.insert(link);
-        } else {
-            self.cut_links.remove(&link);
-        }
-    }
-
     pub(crate) fn get(&self, id: ObjectId) -> Option<&Socket> {
         self.sockets.get(&id)
     }
@@ -273,13 +281,14 @@ impl Network {
         Ok(count)
     }
 
-    /// As in Linux, bytes that came before a reset can still be read.
+    /// Gives `copy` at most `len` bytes, in pieces. As in Linux, bytes that came before a reset can still be read.
     pub(crate) fn receive(
         &mut self,
         id: ObjectId,
-        buffer: &mut [u8],
+        len: usize,
         peeks: bool,
         scheduler: &mut Scheduler,
+        copy: impl FnMut(&[u8]),
     ) -> Result<usize, Errno> {
         let socket = self.socket(id);
         if socket.received.is_empty() {
@@ -292,8 +301,8 @@ impl Network {
         }
 
         let was_full = socket.received.len() >= BUFFER_BYTES;
-        let count = buffer.len().min(socket.received.len());
-        buffer[..count].copy_from_slice(&socket.received.make_contiguous()[..count]);
+        let count = len.min(socket.received.len());
+        pieces(&socket.received, 0..count).into_iter().for_each(copy);
         if !peeks {
             socket.received.drain(..count);
         }
@@ -380,10 +389,21 @@ impl Network {
         }
     }
 
-    fn is_cut_off(&self, id: ObjectId) -> bool {
+    /// The host of the socket, and that of its peer.
+    fn hosts(&self, id: ObjectId) -> (Host, Host) {
         let Socket { host, peer, .. } = self.sockets[&id];
-        let other = peer.and_then(|peer| host_at(*peer.ip(), host)).unwrap_or(host);
-        self.cut_links.contains(&(host.min(other), host.max(other)))
+        (host, peer.and_then(|peer| host_at(*peer.ip(), host)).unwrap_or(host))
+    }
+
+    fn reaches_peer(&self, id: ObjectId) -> bool {
+        let (own, other) = self.hosts(id);
+        !self.links.get(own, other).is_cut
+    }
+
+    /// Whether the socket's packets, or their acknowledgements, are lost.
+    fn is_cut_off(&self, id: ObjectId) -> bool {
+        let (own, other) = self.hosts(id);
+        self.links.get(own, other).is_cut || self.links.get(other, own).is_cut
     }
 
     /// Handles [`Timer::Transmit`].
@@ -397,11 +417,14 @@ impl Network {
         };
 
         if has_work && self.is_cut_off(id) {
+            if self.socket(id).sending.silent_since.is_none() {
+                self.send_first_window(id);
+            }
             self.retransmit_later(id, scheduler);
         } else if has_work {
             self.socket(id).sending.silent_since = None;
             match self.socket(id).state {
-                State::Connected(remote) => self.deliver(id, remote),
+                State::Connected(remote) => self.send_over_link(id, remote, scheduler),
                 _ => self.establish(id, scheduler),
             }
         }
@@ -421,6 +444,7 @@ impl Network {
         }
 
         socket.sending.has_timer = true;
+        socket.sending.queued_bytes = 0;
         let pause = scheduler.now.saturating_sub(since) + FIRST_RETRANSMISSION;
         scheduler.set_timer(limit.min(scheduler.now + pause), Timer::Transmit(id));
     }
@@ -452,39 +476,87 @@ impl Network {
         self.changed.extend([id, listener]);
     }
 
-    fn deliver(&mut self, id: ObjectId, remote: ObjectId) {
+    /// Delivers what has passed the link. If the link's bandwidth is limited, queues the next segment on it.
+    fn send_over_link(&mut self, id: ObjectId, remote: ObjectId, scheduler: &mut Scheduler) {
+        let (own, other) = self.hosts(id);
+        let queued_bytes = std::mem::take(&mut self.socket(id).sending.queued_bytes);
+        if self.links.get(own, other).bytes_per_second.is_none() {
+            return self.deliver(id, remote, usize::MAX);
+        }
+
+        self.deliver(id, remote, queued_bytes);
+        let room = self.room_at(remote).unwrap_or(0);
+        let Some(Socket { sending, .. }) = self.sockets.get_mut(&id) else { return };
+        sending.queued_bytes = sending.bytes.len().min(room).min(SEGMENT_BYTES);
+        if sending.queued_bytes > 0 {
+            sending.has_timer = true;
+            let arrival = self.links.link(own, other).enqueue(sending.queued_bytes, scheduler.now);
+            scheduler.set_timer(arrival, Timer::Transmit(id));
+        }
+    }
+
+    /// How many more bytes the socket can receive; `None` if it answers bytes with a reset.
+    fn room_at(&self, id: ObjectId) -> Option<usize> {
+        let socket = self.sockets.get(&id).filter(|socket| socket.is_receiving())?;
+        Some(BUFFER_BYTES.saturating_sub(socket.received.len()))
+    }
+
+    /// Lets at most `count_max` bytes arrive, and acknowledges all that has arrived.
+    fn deliver(&mut self, id: ObjectId, remote: ObjectId, count_max: usize) {
         let has_bytes = !self.socket(id).sending.bytes.is_empty();
-        let room = match self.sockets.get(&remote) {
-            Some(other) if other.state != State::Broken && !other.is_closed => {
-                BUFFER_BYTES.saturating_sub(other.received.len())
-            }
+        let is_remote_broken = self.get(remote).is_none_or(|other| other.state == State::Broken);
+        let room = match self.room_at(remote) {
+            Some(room) => room,
             // A socket that was closed in order still acknowledges the end of the stream.
-            _ if !has_bytes && self.sockets[&id].is_at_end => {
+            None if !has_bytes && self.sockets[&id].is_at_end => {
                 self.socket(id).sending.is_end_acknowledged = true;
                 return;
             }
-            Some(other) if !has_bytes && other.state != State::Broken => 0,
-            _ => {
+            None if !has_bytes && !is_remote_broken => 0,
+            None => {
                 self.fail(remote, ECONNRESET);
                 return self.fail(id, ECONNRESET);
             }
         };
 
+        self.let_arrive(id, remote, room.min(count_max));
         let sending = &mut self.socket(id).sending;
-        let count = room.min(sending.bytes.len());
-        let bytes = sending.bytes.make_contiguous()[..count].to_vec();
-        sending.bytes.drain(..count);
-        let is_at_end = sending.is_shut && sending.bytes.is_empty();
-        sending.is_end_acknowledged = is_at_end;
-
-        let other = self.socket(remote);
-        other.received.extend(bytes);
-        other.is_at_end |= is_at_end;
-        self.changed.extend([id, remote]);
+        sending.bytes.drain(..std::mem::take(&mut sending.arrived_bytes));
+        sending.is_end_acknowledged = sending.is_shut && sending.bytes.is_empty();
+        self.changed.push(id);
     }
 
+    /// Copies at most `count_max` more bytes to the other socket, and the end of the stream if that is next.
+    fn let_arrive(&mut self, id: ObjectId, remote: ObjectId, count_max: usize) {
+        let [Some(Socket { sending, .. }), Some(other)] =
+            self.sockets.get_disjoint_mut([&id, &remote])
+        else {
+            return;
+        };
+
+        let start = sending.arrived_bytes;
+        sending.arrived_bytes += count_max.min(sending.bytes.len() - start);
+        for piece in pieces(&sending.bytes, start..sending.arrived_bytes) {
+            other.received.extend(piece);
+        }
+        other.is_at_end |= sending.is_shut && sending.arrived_bytes == sending.bytes.len();
+        self.changed.push(remote);
+    }
+
+    /// Lets the bytes arrive that a socket sends without waiting for an acknowledgement.
+    fn send_first_window(&mut self, id: ObjectId) {
+        if let State::Connected(remote) = self.sockets[&id].state
+            && let Some(room) = self.room_at(remote)
+            && self.reaches_peer(id)
+        {
+            self.let_arrive(id, remote, room.min(INITIAL_WINDOW_BYTES));
+        }
+    }
+
+    /// The reset follows the packets that were already on their way.
     fn send_reset(&mut self, id: ObjectId, remote: ObjectId) {
-        if !self.is_cut_off(id) {
+        if self.reaches_peer(id) {
+            self.send_first_window(id);
             self.fail(remote, ECONNRESET);
         }
     }
@@ -525,6 +597,16 @@ impl Network {
             self.changed.push(id);
         }
     }
+}
+
+/// The bytes in `range` of a queue, which stores them in up to two pieces.
+fn pieces(bytes: &VecDeque<u8>, range: Range<usize>) -> [&[u8]; 2] {
+    let (front, back) = bytes.as_slices();
+    let split = front.len();
+    [
+        &front[range.start.min(split)..range.end.min(split)],
+        &back[range.start.saturating_sub(split)..range.end.saturating_sub(split)],
+    ]
 }
 
 /// The host that a socket of `own` reaches at `address`.

@@ -3,19 +3,26 @@
 use std::collections::HashSet;
 use std::env;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Write};
+use std::hint::black_box;
+use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant, SystemTime};
 
+use oarlock_sync::simulated_process::{ProcessLocal, pass_time_for};
 use parking_lot::Mutex;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use socket2::SockRef;
 
-use crate::{Host, cut, elapsed, fingerprint, mend, run};
+use crate::{
+    CountingAllocator, Host, cut, cut_one_way, elapsed, fingerprint, mend, run, set_bandwidth,
+};
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const SERVER: Host = Host::new(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -257,6 +264,106 @@ fn a_cut_link_delays_bytes_and_a_long_cut_breaks_the_connection() {
         stream.write_all(b"b").unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::TimedOut);
         assert_eq!(elapsed().as_secs(), 9);
+    });
+}
+
+#[test]
+fn a_link_that_is_cut_one_way_delivers_the_first_bytes_of_the_other_direction_once() {
+    own_process!();
+    run(1, || {
+        let (sender, arrivals) = crossbeam_channel::unbounded();
+        let mut stream = connect_to(move |stream| {
+            for byte in BufReader::new(stream).bytes() {
+                sender.send((byte.unwrap(), elapsed().as_secs())).unwrap();
+            }
+        });
+
+        cut_one_way(SERVER, Host::default());
+        stream.write_all(b"a").unwrap();
+        sleep(2 * SECOND);
+        stream.write_all(b"b").unwrap();
+        mend(SERVER, Host::default());
+        sleep(5 * SECOND);
+
+        // The second byte waits for the retransmission of the first, 3 s after the cut.
+        assert_eq!(arrivals.try_iter().collect::<Vec<_>>(), [(b'a', 1), (b'b', 4)]);
+    });
+}
+
+#[test]
+fn connections_share_the_bandwidth_of_their_link() {
+    own_process!();
+    run(1, || {
+        let listener = SERVER.spawn("listener", || TcpListener::bind("0.0.0.0:80").unwrap());
+        let listener = listener.join().unwrap();
+        set_bandwidth(Host::default(), SERVER, Some(1_000_000));
+
+        let transfers = [3_000_000, 1_000_000].map(|len| {
+            let mut near = TcpStream::connect((SERVER.address(), 80)).unwrap();
+            let mut far = listener.accept().unwrap().0;
+            thread::spawn(move || near.write_all(&vec![7; len]).unwrap());
+            thread::spawn(move || {
+                assert_eq!(far.read_to_end(&mut Vec::new()).unwrap(), len);
+                elapsed().as_secs_f64().round() as i64
+            })
+        });
+        assert_eq!(transfers.map(|transfer| transfer.join().unwrap()), [4, 2]);
+    });
+}
+
+#[test]
+fn bytes_that_are_written_just_before_a_reset_arrive() {
+    own_process!();
+    on_both(|mut near, mut far| {
+        SockRef::from(&far).set_linger(Some(Duration::ZERO)).unwrap();
+        far.write_all(b"a").unwrap();
+        drop(far);
+
+        assert_eq!(near.read(&mut [0; 8]).unwrap(), 1);
+        assert_eq!(near.read(&mut [0; 8]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    });
+}
+
+#[test]
+fn a_host_that_is_killed_with_a_process_local_lock_blocks_no_other_process() {
+    static LOCK: ProcessLocal<Mutex<()>> = ProcessLocal::new(Mutex::default);
+
+    own_process!();
+    run(1, || {
+        let is_free_at = |host: Host| host.spawn("probe", || !LOCK.is_locked()).join().unwrap();
+        SERVER.spawn("holder", || {
+            let _guard = LOCK.lock();
+            sleep(3600 * SECOND);
+        });
+        sleep(SECOND);
+
+        assert_eq!([SERVER, Host::new(2)].map(is_free_at), [false, true]);
+        SERVER.kill();
+        assert!(is_free_at(SERVER));
+    });
+}
+
+#[test]
+fn the_steps_of_a_script_take_time_in_proportion() {
+    own_process!();
+    run(1, || {
+        SERVER.set_hardware(1 << 30, Duration::from_micros(1));
+        SERVER.spawn("script", || pass_time_for(3_000_000)).join().unwrap();
+        assert_eq!(elapsed().as_secs(), 3);
+    });
+}
+
+#[test]
+fn the_heap_is_counted_for_each_host_until_it_is_killed() {
+    own_process!();
+    run(1, || {
+        let allocate_twice =
+            || (0..2).for_each(|_| drop(black_box(vec![1_u8; (5 << 20) + 100_000])));
+        SERVER.spawn("allocator", allocate_twice).join().unwrap();
+
+        assert_eq!([SERVER, Host::new(2)].map(|host| host.peak_heap_bytes() >> 20), [5, 0]);
+        SERVER.kill();
+        assert_eq!(SERVER.peak_heap_bytes(), 0);
     });
 }
 

@@ -23,6 +23,7 @@ const STALL: Range<Duration> = Duration::ZERO..Duration::from_millis(20);
 pub(crate) struct Identity {
     pub(crate) kernel: &'static Mutex<Kernel>,
     pub(crate) thread: ThreadId,
+    pub(crate) host: Host,
 }
 
 thread_local! {
@@ -34,6 +35,11 @@ impl Identity {
     /// Makes the current thread, which must have the turn, this simulated one.
     pub(crate) fn assume(self) {
         IDENTITY.set(Some(self));
+    }
+
+    /// `None` on a real thread, and within a call.
+    pub(crate) fn current() -> Option<Self> {
+        IDENTITY.get()
     }
 
     /// Makes the current thread a real one again.
@@ -66,8 +72,7 @@ impl Call {
     /// Returns `None` on a real thread, and within another call.
     pub(crate) fn begin() -> Option<Self> {
         let identity = IDENTITY.take()?;
-        let host = identity.lock().scheduler.thread(identity.thread).host;
-        Some(Self { identity, host })
+        Some(Self { identity, host: identity.host })
     }
 
     pub(crate) fn kernel(&self) -> MutexGuard<'static, Kernel> {

@@ -71,7 +71,7 @@ fn write_to_object(call: &Call, descriptor: c_int, bytes: &[u8]) -> Result<isize
         return send_bytes(call, descriptor, bytes, 0);
     }
 
-    kernel.descriptors.signalled.insert(object);
+    kernel.descriptors.signal(object);
     kernel.announce(object);
     drop(kernel);
     call.maybe_preempt();

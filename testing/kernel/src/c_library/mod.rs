@@ -13,6 +13,7 @@
 #![expect(unsafe_code, reason = "the functions of a C library take raw pointers")]
 
 mod files;
+mod heap;
 mod polling;
 mod sockets;
 mod threads;
@@ -23,7 +24,11 @@ use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
 pub(crate) use self::files::close_for_the_dead;
-pub(crate) use self::threads::{enlarge_futex_table, enter, stay_on_this_processor};
+pub use self::heap::CountingAllocator;
+pub(crate) use self::heap::{peak_heap_bytes, reset_heap_count};
+pub(crate) use self::threads::{
+    avoid_preemption_by_woken_threads, enlarge_futex_table, enter, stay_on_this_processor,
+};
 use crate::descriptors::is_simulated;
 use crate::tcp::Errno;
 use crate::turn::Call;

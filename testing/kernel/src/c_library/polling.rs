@@ -1,6 +1,5 @@
 //! `epoll`, `eventfd`, `poll` and `ppoll`.
 
-use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::time::Duration;
 
@@ -52,8 +51,7 @@ replace! {
     |call, _| {
         let mut kernel = call.kernel();
         let object = kernel.scheduler.new_number();
-        kernel.descriptors.epolls.insert(object, BTreeMap::new());
-        Ok(kernel.descriptors.add(call.host, object))
+        Ok(kernel.descriptors.add_epoll(call.host, object))
     }
 
     fn epoll_ctl(epoll: c_int, operation: c_int, descriptor: c_int, event: *mut epoll_event) -> c_int
@@ -63,19 +61,21 @@ replace! {
         let epoll = kernel.descriptors.object(epoll)?;
         let object = kernel.descriptors.object(descriptor)?;
         let is_socket = kernel.network.get(object).is_some();
-        let watched = kernel.descriptors.epolls.get_mut(&epoll).ok_or(libc::EINVAL)?;
+        if !kernel.descriptors.is_epoll(epoll) {
+            return Err(libc::EINVAL);
+        }
 
-        match (operation, watched.contains_key(&object)) {
+        match (operation, kernel.descriptors.watch_of(epoll, object).is_some()) {
             (libc::EPOLL_CTL_ADD, true) => return Err(libc::EEXIST),
             (libc::EPOLL_CTL_MOD | libc::EPOLL_CTL_DEL, false) => return Err(libc::ENOENT),
-            (libc::EPOLL_CTL_DEL, true) => _ = watched.remove(&object),
+            (libc::EPOLL_CTL_DEL, true) => kernel.descriptors.set_watch(epoll, object, None),
             _ => {
                 // SAFETY: see the parent module.
                 let event = unsafe { event.read_unaligned() };
                 let flags = event.events.cast_signed();
                 let is_edge_triggered = flags & libc::EPOLLET != 0;
                 assert_ne!(is_edge_triggered, is_socket, "only an eventfd is edge-triggered here");
-                watched.insert(object, Watch { flags, token: event.u64 });
+                kernel.descriptors.set_watch(epoll, object, Some(Watch { flags, token: event.u64 }));
                 kernel.announce(object);
             }
         }
@@ -90,6 +90,7 @@ replace! {
         let deadline = deadline_in_millis(call, millis);
         let take_events = || {
             let kernel = &mut *call.kernel();
+            kernel.announce_changed_sockets();
             kernel.descriptors.take_events(epoll, count_max, &kernel.network)
         };
 

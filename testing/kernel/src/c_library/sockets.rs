@@ -178,11 +178,14 @@ replace! {
     |call, _| {
         let receive = |kernel: &mut Kernel, socket| {
             // The caller's buffer may be uninitialised, and so cannot be a slice.
-            let mut bytes = vec![0; len.min(kernel.network.socket(socket).unread_bytes())];
+            let mut end = buffer;
+            // SAFETY: the pieces have at most `len` bytes together.
+            let copy = |piece: &[u8]| unsafe {
+                end.copy_from_nonoverlapping(piece.as_ptr(), piece.len());
+                end = end.add(piece.len());
+            };
             let peeks = flags & libc::MSG_PEEK != 0;
-            let count = kernel.network.receive(socket, &mut bytes, peeks, &mut kernel.scheduler)?;
-            // SAFETY: `count` is at most `len`.
-            unsafe { buffer.copy_from_nonoverlapping(bytes.as_ptr(), count) };
+            let count = kernel.network.receive(socket, len, peeks, &mut kernel.scheduler, copy)?;
             Ok(count.cast_signed())
         };
         block_on(call, descriptor, flags, |options| options.read_timeout, receive)

@@ -67,6 +67,22 @@ pub(crate) fn stay_on_this_processor() {
     }
 }
 
+/// Gives this thread, and those that it starts, the policy `SCHED_BATCH`. A thread that passes the turn on then goes to
+/// sleep before the next one runs. By default Linux would often switch to the woken thread at once, and later switch
+/// back only to let the first one go to sleep.
+pub(crate) fn avoid_preemption_by_woken_threads() {
+    // SAFETY: the pointer is to a valid parameter. If a call fails, runs are only slower.
+    unsafe {
+        if libc::sched_getscheduler(0) == libc::SCHED_OTHER {
+            libc::sched_setscheduler(
+                0,
+                libc::SCHED_BATCH,
+                &libc::sched_param { sched_priority: 0 },
+            );
+        }
+    }
+}
+
 /// Since 6.17, Linux sizes a process's table of futexes by its processors. Here hundreds of threads wait at
 /// once, and each wake-up would search a long chain.
 pub(crate) fn enlarge_futex_table() {
@@ -100,7 +116,12 @@ fn wake(call: &Call, address: usize, count_max: usize) -> usize {
 
 /// Makes the current thread, which has the turn, the simulated one of `identity`.
 pub(crate) fn enter(identity: Identity) {
-    identity.lock().scheduler.set_locals(identity.thread, thread_locals());
+    let mut kernel = identity.lock();
+    kernel.scheduler.set_locals(identity.thread, thread_locals());
+    if let Some(process) = kernel.process(identity.host) {
+        process.enter();
+    }
+    drop(kernel);
     identity.assume();
 }
 
