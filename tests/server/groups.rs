@@ -12,6 +12,7 @@ use std::thread;
 use redis::{Commands as _, Connection, FromRedisValue, RedisResult, Value};
 
 use crate::links::Links;
+use crate::machine;
 use crate::processes::{Nodes, Start, info_number, oarlock, run, run_err, run_ok, wait_for};
 
 /// The number of keys that [`filled_cluster`] writes.
@@ -136,6 +137,7 @@ impl Drop for SetOnDrop<'_> {
 fn increments_take_effect_once_while_groups_are_added_and_removed() {
     const COUNTERS_PER_NODE: usize = 20;
 
+    let _machine = machine::reserve();
     let nodes = &filled_cluster();
     let done = &AtomicBool::new(false);
     thread::scope(|scope| {
@@ -192,6 +194,7 @@ pub(crate) fn wait_for_info(redis: &mut Connection, line: &str) {
 fn a_busy_list_moves_there_and_back_with_its_workers_and_leaves_no_chunk() {
     const JOBS: usize = 5000;
 
+    let _machine = machine::reserve();
     let nodes = &Nodes::start();
     let redis = &mut nodes.redis(nodes.leader());
     push_jobs(redis, 0..JOBS);
@@ -395,6 +398,7 @@ fn new_cluster_merges_more_data_than_fits_in_its_memory() {
     const VALUE_BYTES: usize = 1 << 20;
     const LIMITED: &str = r#"ulimit -d 65536 && exec "$0" "$@""#;
 
+    let _machine = machine::reserve();
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
     run_at(&nodes, leader, "group add");

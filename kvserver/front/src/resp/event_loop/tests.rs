@@ -9,7 +9,8 @@ use thread_priority::thread_schedule_policy;
 
 use super::scheduling::{set_policy, use_batch_scheduling, with_default_scheduling};
 
-#[virtual_time::test]
+/// The simulated kernel sets a policy of its own, so this runs on real threads.
+#[test]
 fn threads_started_by_an_event_loop_do_not_inherit_batch_scheduling() {
     let scheduling = || (thread_schedule_policy().unwrap(), getpriority_process(None).unwrap());
     let event_loop = thread::spawn(move || {
