@@ -13,6 +13,9 @@ use crate::engine::Simulation;
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
 use crate::mutant::Mutant;
+use crate::nodes::coverage::Coverage;
+use crate::nodes::features::Features;
+use crate::nodes::known_bugs::KnownBug;
 use crate::nodes::process::{Ending, run_in_child};
 use crate::placement::world::World;
 
@@ -62,6 +65,8 @@ pub struct RunOptions {
     pub subject: Subject,
     /// The bug to switch on.
     pub mutant: Option<Mutant>,
+    /// For whole nodes, the features that replace those which the seed draws.
+    pub features: Option<Features>,
     /// Whether to print every event on standard output.
     pub show: bool,
 }
@@ -69,12 +74,17 @@ pub struct RunOptions {
 impl RunOptions {
     /// A silent run of the unmodified code.
     pub fn new(subject: Subject) -> Self {
-        Self { subject, mutant: None, show: false }
+        Self { subject, mutant: None, features: None, show: false }
     }
 
-    /// A silent run with `mutant`, of the subject that can find it.
+    /// A silent run with `mutant`, of the subject and with the features that can find it.
     pub fn with_mutant(mutant: Mutant) -> Self {
-        Self { mutant: Some(mutant), ..Self::new(Subject::of(mutant)) }
+        Self { mutant: Some(mutant), features: mutant.features(), ..Self::new(Subject::of(mutant)) }
+    }
+
+    /// The features of a run of whole nodes with `seed`.
+    pub fn features_of(self, seed: u64) -> Features {
+        self.features.unwrap_or_else(|| Features::of_seed(seed))
     }
 }
 
@@ -85,6 +95,8 @@ pub struct PassedRun {
     pub counters: Counters,
     /// How often each invariant was checked.
     pub checks: Checks,
+    /// For whole nodes, which features were active together.
+    pub coverage: Coverage,
     /// The fingerprint of the whole trace.
     pub fingerprint: u64,
 }
@@ -94,12 +106,30 @@ pub struct PassedRun {
 pub struct FailedRun {
     /// The seed that replays the failure.
     pub seed: u64,
-    /// The panic's location and message, on one line.
-    pub message: String,
+    /// Only a run of whole nodes can have more than one.
+    pub violations: Vec<Violation>,
+    /// For whole nodes, which features were active together.
+    pub coverage: Coverage,
     /// The fingerprint of the trace up to the failure.
     pub fingerprint: u64,
-    /// How many events were handled up to the failure.
-    pub events: u64,
+    /// How often each kind of event happened up to the failure.
+    pub counters: Counters,
+}
+
+/// A broken invariant, or a failed assertion of the code under test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// What went wrong, on one line.
+    pub message: String,
+    /// The bug that explains it.
+    pub known_bug: Option<&'static KnownBug>,
+}
+
+impl FailedRun {
+    /// The first violation that no known bug explains.
+    pub fn unexpected(&self) -> Option<&Violation> {
+        self.violations.iter().find(|violation| violation.known_bug.is_none())
+    }
 }
 
 /// Runs one seed.
@@ -126,14 +156,20 @@ pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> 
 }
 
 fn run_nodes(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> {
-    let Ending { failure, counters, checks, fingerprint } =
-        run_in_child(seed, options.mutant, options.show);
-    match failure {
-        Some(message) => {
-            Err(FailedRun { seed, message, fingerprint, events: counters.get(Counter::Events) })
-        }
-        None => Ok(PassedRun { counters, checks, fingerprint }),
+    let features = options.features_of(seed);
+    let Ending { failures, covered, counters, checks, fingerprint } =
+        run_in_child(seed, features, options.mutant, options.show);
+    let coverage = Coverage::of_run(&covered);
+    if failures.is_empty() {
+        return Ok(PassedRun { counters, checks, coverage, fingerprint });
     }
+
+    let explain = |message: String| {
+        let known_bug = Invariant::number_in(&message).and_then(|it| KnownBug::find(it, features));
+        Violation { message, known_bug }
+    };
+    let violations = failures.into_iter().map(explain).collect();
+    Err(FailedRun { seed, violations, coverage, fingerprint, counters })
 }
 
 fn run(seed: u64, mut simulation: impl Simulation) -> Result<PassedRun, FailedRun> {
@@ -142,15 +178,23 @@ fn run(seed: u64, mut simulation: impl Simulation) -> Result<PassedRun, FailedRu
     let engine = simulation.engine();
     let fingerprint = engine.trace.fingerprint();
     if let Err(message) = result {
-        let events = engine.counters.get(Counter::Events);
+        let counters = engine.counters.clone();
         // The panic interrupted a step. Destructors could panic again on the half-changed state.
         std::mem::forget(simulation);
-        return Err(FailedRun { seed, message, fingerprint, events });
+        let violations = vec![Violation { message, known_bug: None }];
+        return Err(FailedRun {
+            seed,
+            violations,
+            coverage: Coverage::default(),
+            fingerprint,
+            counters,
+        });
     }
 
     engine.count(Counter::Seeds);
     engine.counters.add(Counter::SimulatedMillis, engine.elapsed().as_millis() as u64);
-    Ok(PassedRun { counters: engine.counters.clone(), checks: engine.checks.clone(), fingerprint })
+    let (counters, checks) = (engine.counters.clone(), engine.checks.clone());
+    Ok(PassedRun { counters, checks, coverage: Coverage::default(), fingerprint })
 }
 
 /// Runs `work`, and returns the location and message of its panic instead of printing them.
@@ -181,40 +225,66 @@ fn catch_panic(work: impl FnOnce()) -> Result<(), String> {
 /// The combined results of many runs.
 #[derive(Debug, Default)]
 pub struct Campaign {
-    /// The counters of the runs that passed.
+    /// The counters of all runs. [`Counter::Seeds`] counts those that passed.
     pub counters: Counters,
     /// The checks of the runs that passed.
     pub checks: Checks,
-    /// The runs that failed, in the order of their seeds.
+    /// The coverage of all runs of whole nodes.
+    pub coverage: Coverage,
+    /// The runs that failed unexpectedly, in the order of their seeds.
     pub failures: Vec<FailedRun>,
+    /// The runs that failed only by known bugs.
+    pub expected_failures: Vec<FailedRun>,
 }
 
-/// Runs `seeds` on `threads` threads, and calls `on_failure` as soon as a run fails. No further
-/// seed begins once `failures_max` runs have failed.
+impl Campaign {
+    /// How many runs have ended.
+    pub fn runs(&self) -> usize {
+        self.counters.get(Counter::Seeds) as usize
+            + self.failures.len()
+            + self.expected_failures.len()
+    }
+
+    fn add(&mut self, result: &Result<PassedRun, FailedRun>) {
+        match result {
+            Ok(passed) => {
+                self.counters.merge(&passed.counters);
+                self.checks.merge(&passed.checks);
+                self.coverage.merge(&passed.coverage);
+            }
+            Err(failed) => {
+                self.counters.merge(&failed.counters);
+                self.coverage.merge(&failed.coverage);
+                let list = if failed.unexpected().is_some() {
+                    &mut self.failures
+                } else {
+                    &mut self.expected_failures
+                };
+                list.insert(list.partition_point(|it| it.seed < failed.seed), failed.clone());
+            }
+        }
+    }
+}
+
+/// Runs `seeds` on `threads` threads. After each run it calls `go_on` with the results so far, and with that run if it
+/// has failed. No more seeds begin once `go_on` has returned false.
 pub fn run_seeds(
     seeds: Range<u64>,
     options: RunOptions,
     threads: usize,
-    failures_max: usize,
-    on_failure: impl Fn(&FailedRun) + Sync,
+    go_on: impl FnMut(&Campaign, Option<&FailedRun>) -> bool + Send,
 ) -> Campaign {
     let seeds = Mutex::new(seeds);
     let next_seed = || seeds.lock().next();
-    let campaign = Mutex::new(Campaign::default());
+    let state = Mutex::new((Campaign::default(), go_on));
 
     let work = || {
         while let Some(seed) = next_seed() {
-            let result = run_seed(seed, options).inspect_err(&on_failure);
+            let result = run_seed(seed, options);
 
-            let mut campaign = campaign.lock();
-            match result {
-                Ok(passed) => {
-                    campaign.counters.merge(&passed.counters);
-                    campaign.checks.merge(&passed.checks);
-                }
-                Err(failed) => campaign.failures.push(failed),
-            }
-            if campaign.failures.len() >= failures_max {
+            let (campaign, go_on) = &mut *state.lock();
+            campaign.add(&result);
+            if !go_on(campaign, result.as_ref().err()) {
                 *seeds.lock() = Range::default();
             }
         }
@@ -224,8 +294,5 @@ pub fn run_seeds(
             scope.spawn(work);
         }
     });
-
-    let mut campaign = campaign.into_inner();
-    campaign.failures.sort_by_key(|failure| failure.seed);
-    campaign
+    state.into_inner().0
 }

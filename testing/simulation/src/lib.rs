@@ -32,9 +32,14 @@ mod placement;
 mod queues;
 
 pub use cluster::scene::{Scene, SceneConfig};
-pub use driver::{Campaign, FailedRun, PassedRun, RunOptions, Subject, run_seed, run_seeds};
+pub use driver::{
+    Campaign, FailedRun, PassedRun, RunOptions, Subject, Violation, run_seed, run_seeds,
+};
 pub use engine::counters::{Counter, Counters};
 pub use engine::invariant::{Checks, Invariant};
 pub use mutant::{Mutant, ServiceMutant};
+pub use nodes::coverage::Coverage;
+pub use nodes::features::{Feature, Features};
+pub use nodes::known_bugs::KnownBug;
 #[doc(hidden)]
 pub use nodes::process::run_nodes_and_exit;

@@ -1,6 +1,8 @@
-//! `oarlock-sim`: runs seeds, replays one seed, and tests the simulations with mutants.
+//! `oarlock-sim`: runs seeds and campaigns, replays and reduces one seed, and tests the simulations with mutants.
 
+mod campaign;
 mod mutation;
+mod reduction;
 
 use std::env;
 use std::process::{self, ExitCode};
@@ -8,9 +10,15 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Parser, Subcommand};
+use oarlock_kernel::CountingAllocator;
 use oarlock_simulation::{
-    Counter, Mutant, RunOptions, Subject, run_nodes_and_exit, run_seed, run_seeds,
+    Counter, FailedRun, Features, Mutant, RunOptions, Subject, Violation, run_nodes_and_exit,
+    run_seed, run_seeds,
 };
+
+/// Lets the simulation of whole nodes check the memory of each host.
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Deterministic simulation of Oarlock, in virtual time.
 #[derive(Parser)]
@@ -31,10 +39,17 @@ enum Command {
     Placement(RunArguments),
     /// Run many seeds of whole nodes with Redis clients, on a simulated operating system.
     Nodes(RunArguments),
+    /// Run random seeds of whole nodes on all cores for a given time, and print what they have covered. Fails if a seed
+    /// fails, or if two workloads, or a workload and a fault, never ran together.
+    Campaign(campaign::Arguments),
+    /// Find fewer features with which a failing seed of whole nodes fails in the same way.
+    Reduce(reduction::Arguments),
     /// The process in which one seed of whole nodes runs.
     #[command(hide = true)]
     SeedOfNodes {
         seed: u64,
+        #[arg(long)]
+        features: Features,
         #[arg(long)]
         mutant: Option<Mutant>,
         #[arg(long)]
@@ -53,6 +68,9 @@ enum Command {
         /// Simulate whole nodes.
         #[arg(long, conflicts_with_all = ["upgrade", "placement"])]
         nodes: bool,
+        /// Give whole nodes these features, instead of those that the seed draws.
+        #[arg(long, requires = "nodes", value_name = "NAME,...")]
+        features: Option<Features>,
         /// Switch this bug on.
         #[arg(long, alias = "mistake")]
         mutant: Option<Mutant>,
@@ -77,6 +95,9 @@ struct RunArguments {
     /// Stop after this many seeds have failed.
     #[arg(long, default_value_t = 10)]
     failures: usize,
+    /// Give whole nodes these features, instead of those that each seed draws.
+    #[arg(long, value_name = "NAME,...")]
+    features: Option<Features>,
     /// Switch this bug on.
     #[arg(long, alias = "mistake")]
     mutant: Option<Mutant>,
@@ -91,15 +112,21 @@ fn main() -> ExitCode {
         Command::Upgrade(arguments) => run(Subject::Upgrade, &arguments),
         Command::Placement(arguments) => run(Subject::Placement, &arguments),
         Command::Nodes(arguments) => run(Subject::Nodes, &arguments),
-        Command::SeedOfNodes { seed, mutant, show } => run_nodes_and_exit(seed, mutant, show),
-        Command::Replay { seed, upgrade, placement, nodes, mutant } => {
+        Command::Campaign(arguments) => Ok(campaign::run(&arguments)),
+        Command::Reduce(arguments) => reduction::run(&arguments),
+        Command::SeedOfNodes { seed, features, mutant, show } => {
+            run_nodes_and_exit(seed, features, mutant, show)
+        }
+        Command::Replay { seed, upgrade, placement, nodes, features, mutant } => {
             let subject = match () {
                 () if upgrade => Subject::Upgrade,
                 () if placement => Subject::Placement,
                 () if nodes => Subject::Nodes,
                 () => Subject::Cluster,
             };
-            with_mutant(RunOptions { subject, mutant, show: true }, |options| replay(seed, options))
+            with_mutant(RunOptions { subject, mutant, features, show: true }, |options| {
+                replay(seed, options)
+            })
         }
         Command::Mutants(arguments) => mutation::run(&arguments),
     };
@@ -123,6 +150,9 @@ fn with_mutant(
     let subject = Subject::of(mutant);
     ensure!(subject == options.subject, "{mutant} is a mutant of the {subject:?} simulation");
 
+    let features = options.features.or(RunOptions::with_mutant(mutant).features);
+    let options = RunOptions { features, ..options };
+
     match mutant.environment() {
         Some((variable, value)) if env::var(variable).as_ref() != Ok(&value) => {
             let status = process::Command::new(env::current_exe()?)
@@ -137,15 +167,21 @@ fn with_mutant(
 }
 
 fn run(subject: Subject, arguments: &RunArguments) -> anyhow::Result<bool> {
-    let RunArguments { seeds, from, threads, failures, mutant, show } = *arguments;
+    let RunArguments { seeds, from, threads, failures, features, mutant, show } = *arguments;
+    ensure!(
+        features.is_none() || subject == Subject::Nodes,
+        "only the command `nodes` takes --features"
+    );
     let seeds = from..from.saturating_add(seeds);
     let threads = if show { 1 } else { threads };
 
-    with_mutant(RunOptions { subject, mutant, show }, |options| {
+    with_mutant(RunOptions { subject, mutant, features, show }, |options| {
         let began = Instant::now();
-        // `mutation` parses this line.
-        let campaign = run_seeds(seeds, options, threads, failures, |failure| {
-            println!("seed {}: {}", failure.seed, failure.message);
+        let campaign = run_seeds(seeds, options, threads, |campaign, failed| {
+            if let Some(failed) = failed {
+                print_violations(failed, options);
+            }
+            campaign.failures.len() < failures
         });
 
         for &invariant in subject.invariants() {
@@ -155,9 +191,26 @@ fn run(subject: Subject, arguments: &RunArguments) -> anyhow::Result<bool> {
         print!("{}", campaign.counters);
         let passed = campaign.counters.get(Counter::Seeds);
         let failed = campaign.failures.len();
-        println!("{passed} seeds passed, {failed} failed, in {:.1?}", began.elapsed());
+        let known = match campaign.expected_failures.len() {
+            0 => String::new(),
+            count => format!(" {count} met known bugs,"),
+        };
+        println!("{passed} seeds passed, {failed} failed,{known} in {:.1?}", began.elapsed());
         failed == 0
     })
+}
+
+fn print_violations(failed: &FailedRun, options: RunOptions) {
+    for Violation { message, known_bug } in &failed.violations {
+        match known_bug {
+            // `mutation` parses this line.
+            None => println!("seed {}: {message}", failed.seed),
+            Some(bug) => println!("known bug in seed {} ({}): {message}", failed.seed, bug.summary),
+        }
+    }
+    if options.subject == Subject::Nodes {
+        println!("  with the features {}", options.features_of(failed.seed));
+    }
 }
 
 fn replay(seed: u64, options: RunOptions) -> bool {
@@ -167,7 +220,10 @@ fn replay(seed: u64, options: RunOptions) -> bool {
             true
         }
         Err(failed) => {
-            println!("seed {seed} fails after {} events: {}", failed.events, failed.message);
+            let events = failed.counters.get(Counter::Events);
+            for violation in &failed.violations {
+                println!("seed {seed} fails after {events} events: {}", violation.message);
+            }
             println!("trace {:016x}", failed.fingerprint);
             false
         }

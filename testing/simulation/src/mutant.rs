@@ -8,6 +8,8 @@ use std::str::FromStr;
 
 use oarlock_storage::SimUnmade;
 
+use crate::nodes::features::Features;
+
 /// A bug that a run has on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
@@ -53,6 +55,15 @@ impl Mutant {
             Self::Shards(mistake) => mistake.needs_collections(),
             #[cfg(feature = "mistakes")]
             Self::Raft(_) | Self::Node(_) => false,
+        }
+    }
+
+    /// The features with which a mutant of whole nodes is sought.
+    pub(crate) fn features(self) -> Option<Features> {
+        match self {
+            #[cfg(feature = "mistakes")]
+            Self::Node(mistake) => Some(crate::nodes::aims::features_for(mistake)),
+            _ => None,
         }
     }
 

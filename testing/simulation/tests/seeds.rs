@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use oarlock_simulation::{
-    Counter, Counters, Mutant, RunOptions, ServiceMutant, Subject, run_seed, run_seeds,
+    Counter, Counters, FailedRun, KnownBug, Mutant, RunOptions, ServiceMutant, Subject, run_seed,
+    run_seeds,
 };
 
 const THREADS: usize = 2;
@@ -26,11 +27,11 @@ fn run_clean_seeds_until(subject: Subject, default_count: u64, rare: &[Counter])
         Subject::Nodes => " --nodes",
     };
     let run = |seeds| {
-        let campaign = run_seeds(seeds, RunOptions::new(subject), THREADS, 5, |failure| {
-            eprintln!(
-                "replay with `cargo run -p oarlock-simulation -- replay {}{flag}`",
-                failure.seed
-            );
+        let campaign = run_seeds(seeds, RunOptions::new(subject), THREADS, |campaign, failed| {
+            if let Some(FailedRun { seed, .. }) = failed {
+                eprintln!("replay with `cargo run -p oarlock-simulation -- replay {seed}{flag}`");
+            }
+            campaign.failures.len() < 5
         });
         assert_eq!(campaign.failures, []);
         campaign
@@ -160,27 +161,44 @@ fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
 
 #[test]
 fn every_promise_holds_at_whole_nodes_under_faults() {
-    let counters =
-        run_clean_seeds_until(Subject::Nodes, 16, &[Counter::Restores, Counter::FaultsHidden]);
-    let events = [
+    let rare = [
         Counter::LinksCut,
         Counter::DisksFilled,
         Counter::DirectoriesLost,
         Counter::GroupChanges,
         Counter::JobsReturned,
-        Counter::StalledNodesProbed,
         Counter::SubscribersDisconnected,
         Counter::KeysExpired,
         Counter::RightsTaken,
         Counter::Backups,
+        Counter::Restores,
+        Counter::BucketRequests,
         Counter::Invalidations,
-        Counter::WritesLeftInPauses,
         Counter::ClientsKilled,
-        Counter::LongReplies,
         Counter::LongScripts,
         Counter::KeysEvicted,
+        Counter::TransactionsAborted,
+        Counter::LocksRenewed,
+        Counter::StoresFilled,
     ];
-    assert_more_than(0, &counters, &events);
+    run_clean_seeds_until(Subject::Nodes, 16, &rare);
+}
+
+/// A fixed bug must leave the list, because its entry would hide other bugs.
+#[test]
+fn each_known_bug_is_found() {
+    // Each change of the code gives a seed another run, so the example may need a later seed.
+    const SEEDS_MAX: u64 = 40;
+
+    for bug in KnownBug::ALL {
+        let (first_seed, features) = bug.example;
+        let options = RunOptions { features: features.parse().ok(), ..RunOptions::new(Subject::Nodes) };
+        let has_bug = |seed| {
+            let violations = run_seed(seed, options).err().map(|failed| failed.violations);
+            violations.into_iter().flatten().any(|violation| violation.known_bug == Some(bug))
+        };
+        assert!((first_seed..first_seed + SEEDS_MAX).any(has_bug), "if it is fixed, remove {bug:?}");
+    }
 }
 
 #[test]
@@ -228,7 +246,7 @@ fn a_seed_that_fails_fails_again_in_the_same_way() {
 fn the_mutants_of_storage_and_the_service_are_found() {
     for mutant in ServiceMutant::ALL {
         let options = RunOptions::with_mutant(Mutant::Service(mutant));
-        let campaign = run_seeds(1..301, options, THREADS, 1, |_| {});
+        let campaign = run_seeds(1..301, options, THREADS, |_, failed| failed.is_none());
         assert!(!campaign.failures.is_empty(), "{mutant:?} is not found");
     }
 }

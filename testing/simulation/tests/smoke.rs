@@ -3,7 +3,7 @@
 use oarlock_simulation::{Counter, RunOptions, Subject, run_seeds};
 
 fn assert_seeds_pass(subject: Subject, count: u64) {
-    let campaign = run_seeds(1..count + 1, RunOptions::new(subject), 1, 1, |_| {});
+    let campaign = run_seeds(1..count + 1, RunOptions::new(subject), 1, |_, _| true);
     assert_eq!(campaign.failures, []);
     assert_eq!(campaign.counters.get(Counter::Seeds), count);
 }

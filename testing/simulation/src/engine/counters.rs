@@ -123,10 +123,17 @@ counters! {
     WritesLeftInPauses "writes whose client left during a pause",
     ClientsKilled "clients killed",
     LongReplies "long replies while a node ended",
-    LongScripts "locks taken behind long scripts",
+    LongScripts "long scripts",
     KeysEvicted "keys evicted",
     Restores "restores from the archive",
     FaultsHidden "commands that a gateway has brought through a fault",
+    BucketRequests "requests to the bucket",
+    BucketOutages "outages of the bucket",
+    TransactionsAborted "transactions aborted by WATCH",
+    LocksRenewed "renewals of locks",
+    StoresFilled "queues that filled the store",
+    HeapMebibytes "MiB on the heap of one node or gateway, at most",
+    ViolationsExcused "violations that the guarantees excuse",
 }
 
 /// The value of each [`Counter`], for one run or for many.
@@ -149,7 +156,9 @@ impl Counters {
     pub(crate) fn add(&mut self, counter: Counter, amount: u64) {
         let value = &mut self.0[counter as usize];
         match counter {
-            Counter::LeaderAfterHealingMillis | Counter::SettledAfterHealingMillis => {
+            Counter::LeaderAfterHealingMillis
+            | Counter::SettledAfterHealingMillis
+            | Counter::HeapMebibytes => {
                 *value = amount.max(*value);
             }
             _ => *value += amount,

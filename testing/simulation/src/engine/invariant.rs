@@ -278,6 +278,26 @@ invariants! {
         RestoresAreOfTheirMoment = 428,
         /// At a gateway, the failure of one node or of one link is a short pause: no error, and no closed connection.
         GatewaysHideFaults = 429,
+        /// While nothing is broken, no command fails and no connection is closed, however slow the links are.
+        HealthyClustersServe = 430,
+        /// No node or gateway allocates more than its machine's memory.
+        HostsStayWithinMemory = 431,
+        /// An increment that is acknowledged has taken effect exactly once.
+        CommandsExecuteOnce = 432,
+        /// No read sees a part of a transaction.
+        TransactionsAreAtomic = 433,
+        /// A transaction is aborted if a key that it watches has changed.
+        WatchesDetectChanges = 434,
+        /// `BLMOVE` neither loses nor duplicates an element.
+        ListMovesKeepElements = 435,
+        /// A consumer group delivers each entry of its stream once, and keeps it pending until it is acknowledged.
+        StreamGroupsDeliverOnce = 436,
+        /// A lock has one holder, who keeps it for as long as it renews the lock in time.
+        RenewedLocksHaveOneHolder = 437,
+        /// A full store refuses growth, keeps its data, and serves pops and deletions.
+        FullStoresKeepData = 438,
+        /// A large value is read as it was written.
+        LargeValuesArriveWhole = 439,
     }
 }
 
@@ -285,6 +305,16 @@ impl Invariant {
     /// The number by which failures and documents name the invariant.
     pub const fn number(self) -> usize {
         self as usize
+    }
+
+    /// The message for a violation of the invariant.
+    pub(crate) fn violation(self, description: &str) -> String {
+        format!("invariant {} ({self:?}): {description}", self.number())
+    }
+
+    /// The number of the invariant whose violation `message` reports.
+    pub fn number_in(message: &str) -> Option<usize> {
+        message.split_once("invariant ")?.1.split(' ').next()?.parse().ok()
     }
 }
 
@@ -311,7 +341,7 @@ impl Checks {
         describe: impl FnOnce() -> String,
     ) {
         self.passed(invariant);
-        assert!(holds, "invariant {} ({invariant:?}): {}", invariant.number(), describe());
+        assert!(holds, "{}", invariant.violation(&describe()));
     }
 
     /// Counts a check that the caller has already decided.

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
-use oarlock_simulation::{Mutant, RunOptions, Subject, run_seed};
+use oarlock_simulation::{Features, Invariant, Mutant, RunOptions, Subject, run_seed};
 use parking_lot::Mutex;
 
 /// The lines of a document between which `--into` puts the table.
@@ -48,17 +48,19 @@ struct Detection {
 
 /// The seeds that are known to pass without a mutant. Many mutants are found by the same seed.
 #[derive(Default)]
-struct CleanSeeds(Mutex<Vec<(Subject, u64)>>);
+struct CleanSeeds(Mutex<Vec<(Subject, Option<Features>, u64)>>);
 
 impl CleanSeeds {
-    /// Whether `seed` passes without a mutant. Runs the seed unless that is known.
-    fn passes(&self, subject: Subject, seed: u64) -> bool {
-        if self.0.lock().contains(&(subject, seed)) {
+    /// Whether the run with which `mutant` was found passes without it. Runs the seed unless that is known.
+    fn passes(&self, mutant: Mutant, seed: u64) -> bool {
+        let options = RunOptions { mutant: None, ..RunOptions::with_mutant(mutant) };
+        let run = (options.subject, options.features, seed);
+        if self.0.lock().contains(&run) {
             return true;
         }
-        let passes = run_seed(seed, RunOptions::new(subject)).is_ok();
+        let passes = run_seed(seed, options).is_ok();
         if passes {
-            self.0.lock().push((subject, seed));
+            self.0.lock().push(run);
         }
         passes
     }
@@ -125,7 +127,7 @@ fn detect_all(
 fn detect(mutant: Mutant, last_seed: u64, clean: &CleanSeeds) -> anyhow::Result<Option<Detection>> {
     let mut first_seed = 1;
     while let Some(detection) = first_failure(mutant, first_seed, last_seed)? {
-        if clean.passes(Subject::of(mutant), detection.seed) {
+        if clean.passes(mutant, detection.seed) {
             return Ok(Some(detection));
         }
         first_seed = detection.seed + 1;
@@ -159,8 +161,8 @@ fn first_failure(
 /// Parses a line such as `seed 7: panicked at …: invariant 12 (CommittedInOwnTerm): …`.
 fn parse_failure(line: &str) -> Option<Detection> {
     let (seed, message) = line.strip_prefix("seed ")?.split_once(": ")?;
-    let number = message.split_once("invariant ").and_then(|(_, rest)| rest.split(' ').next());
-    let invariant = number.unwrap_or("`assert!`").to_owned();
+    let number = Invariant::number_in(message);
+    let invariant = number.map_or_else(|| "`assert!`".to_owned(), |number| number.to_string());
     Some(Detection { seed: seed.parse().ok()?, invariant })
 }
 

@@ -1,43 +1,41 @@
-//! Which runs can find a mutant. A search leaves the others out, since each takes seconds.
+//! The features with which each mutant is sought. A campaign also finds the mutants, but takes far longer.
 
 use oarlock_kvserver::NodeMistake as It;
 
-use super::plan::Plan;
-use super::theme::Theme;
+use super::features::Features;
 
-/// Whether a run of `plan` has the cluster in which `mistake` is made, and clients that notice it.
-pub(super) fn can_find(plan: &Plan, mistake: It) -> bool {
-    let has_one_group = plan.groups == 1 && !plan.changes_groups;
-    let (theme, has_shape) = match mistake {
-        It::GoesByOwnLevel => (Theme::Jobs, plan.is_listed),
-        It::WaitersStayBlind => (Theme::Jobs, has_one_group),
-        It::InvitesWhileStalled | It::ConfirmsAtReset => (Theme::Jobs, true),
-        It::TrustsOwnUsers => (Theme::Users, true),
-        It::DropsErrorsOfSettings => (Theme::Users, plan.groups > 1),
-        It::KeepsBlindSubscribers => (Theme::Messages, has_one_group),
+/// The cluster in which `mistake` is made, and the clients that notice it.
+pub(crate) fn features_for(mistake: It) -> Features {
+    let names = match mistake {
+        It::GoesByOwnLevel => "jobs,ballast,empty-directory",
+        It::WaitersStayBlind => "jobs,ballast,full-disk",
+        It::InvitesWhileStalled => "probes,ballast,full-disk",
+        It::ConfirmsAtReset => "jobs",
+        It::TrustsOwnUsers => "users,ballast,full-disk",
+        It::DropsErrorsOfSettings => "settings,groups,cut-link,overlapping-faults",
+        It::KeepsBlindSubscribers => "messages,isolation",
         It::ClosesGroupWithoutGap | It::SubscribesBeforeDrain => {
-            (Theme::Messages, plan.changes_groups)
+            "messages,group-changes,cut-link-under-removal"
         }
-        It::TrustsFoundersClock | It::LaterClockWins => {
-            (Theme::Expiry, plan.begins_with_wrong_clock)
-        }
-        It::ExpiresAtBothGroups => (Theme::Expiry, plan.changes_groups),
-        It::DependsOnTheMachine => (Theme::Expiry, true),
-        It::FailsWholeBatch | It::RelaysNoStep => (Theme::Groups, true),
-        It::RejoinsAfterRemoval | It::KeepsDisplacedVoter => (Theme::Operators, plan.is_listed),
-        It::BacksUpGroupByGroup => (Theme::Operators, true),
-        It::InvalidatesWithoutNames | It::RefusesSubscriptions | It::EncodesQuestionAsState => {
-            (Theme::Caches, true)
-        }
-        It::FencesOnlyForOwnCache => (Theme::Caches, !plan.changes_groups),
-        It::WritesForDepartedClients
-        | It::SendsWritesFromBeforePause
-        | It::KilledClientsGoOn
-        | It::AnswersKillAtOnce => (Theme::LateWrites, true),
-        It::ForgetsLongReplies | It::SharesTurnWithPipeline => (Theme::LongCommands, true),
-        It::TrustsGateways | It::TakesNewsOfOldInterest | It::WaitsForSilentNode => {
-            (Theme::Gateways, true)
-        }
+        It::TrustsFoundersClock | It::LaterClockWins => "expiry,group-changes,wrong-clock-at-start",
+        It::ExpiresAtBothGroups => "expiry,group-changes",
+        It::DependsOnTheMachine => "expiry",
+        It::FailsWholeBatch => "registers,groups,cut-link",
+        It::RelaysNoStep => "cut-link-under-move",
+        It::RejoinsAfterRemoval => "removed-guest",
+        It::KeepsDisplacedVoter => "rotation",
+        It::BacksUpGroupByGroup => "backups,groups,slow-disk,overload",
+        It::InvalidatesWithoutNames => "caches,isolation",
+        It::RefusesSubscriptions => "idle-waiters,isolation",
+        It::EncodesQuestionAsState => "caches,idle-waiters,ballast,full-disk,kill",
+        It::FencesOnlyForOwnCache => "caches",
+        It::WritesForDepartedClients | It::SendsWritesFromBeforePause => "late-writes,pause",
+        It::KilledClientsGoOn | It::AnswersKillAtOnce => "kills",
+        It::ForgetsLongReplies => "long-replies,kill,stop",
+        It::SharesTurnWithPipeline => "locks",
+        It::TrustsGateways => "permissions,gateways",
+        It::TakesNewsOfOldInterest => "new-channels,only-gateways",
+        It::WaitsForSilentNode => "counters,idle-waiters,new-channels,only-gateways,pause,cut-link",
     };
-    plan.theme == theme && has_shape
+    names.parse().expect("these are names of features")
 }

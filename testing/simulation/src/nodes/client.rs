@@ -1,4 +1,6 @@
 //! A Redis client at one node or gateway, which connects again after a failure.
+//!
+//! Each outcome of each client goes through the check of [`availability`].
 
 use std::io::{self, BufRead as _, ErrorKind};
 use std::time::Duration;
@@ -7,8 +9,10 @@ use oarlock_cli::access::Connector;
 use oarlock_cli::resp::{Command, Connection, Reply, unexpected};
 use oarlock_kernel::{Host, elapsed};
 
-use super::plan::is_gateway;
-use super::world::{World, client_addr, name_of};
+use super::availability::{self, Failure};
+use super::excuse::Excuse;
+use super::plan::{is_gateway, is_restricted_gateway};
+use super::world::{HEALING_MAX, World, client_addr, name_of};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 
@@ -16,11 +20,20 @@ use crate::engine::random::{millis, secs};
 const SILENCE_MAX: Duration = secs(15);
 
 /// The beginnings of the errors that say that a command was not executed.
-const REFUSALS: [&str; 7] =
-    ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM", "NOPERM", "NOAUTH", "WRONGPASS"];
+const REFUSALS: [&str; 8] =
+    ["EXECABORT", "CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM", "NOPERM", "NOAUTH", "WRONGPASS"];
 
 /// A gateway beyond loopback requires a password.
 pub(super) const CLIENT_PASSWORD: &str = "sesame";
+
+/// The name and the password of the user as which the restricted gateways and some clients act.
+pub(super) const RESTRICTED_USER: &str = "app";
+
+/// The rules that give that user the keys and channels of most workloads. It never loses these.
+pub(super) const PERMANENT_RULES: &str = "~{* &{* &__key*";
+
+/// The rules for the cached keys and the channels with messages, which the workload `permissions` takes away at times.
+pub(super) const REVOCABLE_RULES: &str = "~cached* &news*";
 
 /// The refusal of a command for which the client has got no connection.
 pub(super) const NO_CONNECTION: &str = "no connection";
@@ -45,17 +58,50 @@ impl Outcome {
     pub(super) fn may_be_done(&self) -> bool {
         !matches!(self, Self::Refused(_))
     }
+
+    pub(super) fn is_above_maxmemory(&self) -> bool {
+        matches!(self, Self::Refused(error) if error.starts_with("OOM command not allowed"))
+    }
 }
 
 pub(super) struct Client {
     pub(super) node: Host,
     pub(super) world: &'static World,
     connection: Option<Connection>,
+    role: Role,
+    /// When it has last sent commands.
+    sent_at: Duration,
+    /// When its connection was last known to work.
+    alive_at: Duration,
+}
+
+/// What a client does that may get it refused or disconnected by a healthy cluster.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Ordinary,
+    /// It acts as the [`RESTRICTED_USER`], and needs the [`REVOCABLE_RULES`].
+    Restricted,
+    /// Its workload provokes failures on purpose.
+    Victim(Excuse),
 }
 
 impl Client {
     pub(super) fn new(world: &'static World, node: Host) -> Self {
-        Self { node, world, connection: None }
+        let now = elapsed();
+        Self { node, world, connection: None, role: Role::Ordinary, sent_at: now, alive_at: now }
+    }
+
+    /// A client that needs the [`REVOCABLE_RULES`]. At a node, it acts as the restricted user half of the time.
+    pub(super) fn with_revocable_rights(world: &'static World, node: Host) -> Self {
+        let is_restricted =
+            if is_gateway(node) { is_restricted_gateway(node) } else { world.permille(500) };
+        let role = if is_restricted { Role::Restricted } else { Role::Ordinary };
+        Self { role, ..Self::new(world, node) }
+    }
+
+    /// A client whose workload makes it fail on purpose, as `excuse` allows.
+    pub(super) fn victim(world: &'static World, node: Host, excuse: Excuse) -> Self {
+        Self { role: Role::Victim(excuse), ..Self::new(world, node) }
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -77,6 +123,15 @@ impl Client {
             Ok(()) => self.receive(),
             Err(outcome) => outcome,
         }
+    }
+
+    /// Sends `lines` as one pipeline, and returns the outcome of the last.
+    pub(super) fn ask_all(&mut self, lines: &[&str]) -> Outcome {
+        let commands: Vec<Command> = lines.iter().map(|line| Command::of_text(line)).collect();
+        if let Err(outcome) = self.send(&commands) {
+            return outcome;
+        }
+        lines.iter().fold(Outcome::Disconnected, |_, _| self.receive())
     }
 
     /// Like [`ask`](Self::ask), but closes the connection and returns `None` after `patience` without a reply.
@@ -103,7 +158,10 @@ impl Client {
     }
 
     pub(super) fn send(&mut self, commands: &[Command]) -> Result<(), Outcome> {
+        self.world.record_request();
+        self.sent_at = elapsed();
         if self.connection.is_none() {
+            self.alive_at = self.sent_at;
             self.connection = self.connect();
         }
         let Some(connection) = &mut self.connection else {
@@ -111,32 +169,71 @@ impl Client {
             return Err(Outcome::Refused(NO_CONNECTION.to_owned()));
         };
 
-        connection.send(commands).map_err(|_| {
-            self.connection = None;
-            Outcome::Disconnected
-        })
+        connection.send(commands).map_err(|error| self.lose_connection(&error))
     }
 
-    fn connect(&self) -> Option<Connection> {
-        let mut connection =
-            Connector::default().redis_connection(&client_addr(self.node), SILENCE_MAX).ok()?;
-        let is_admitted = !is_gateway(self.node)
-            || connection
-                .ask(&format!("AUTH {CLIENT_PASSWORD}"))
-                .is_ok_and(|it| it.error().is_none());
-        is_admitted.then_some(connection)
+    fn connect(&mut self) -> Option<Connection> {
+        let login = if is_gateway(self.node) {
+            Some(format!("AUTH {CLIENT_PASSWORD}"))
+        } else {
+            (self.role == Role::Restricted)
+                .then(|| format!("AUTH {RESTRICTED_USER} {RESTRICTED_USER}"))
+        };
+
+        let connection =
+            Connector::default().redis_connection(&client_addr(self.node), SILENCE_MAX);
+        let Ok(mut connection) = connection else {
+            self.check_availability(Some(Failure::Error(NO_CONNECTION)));
+            return None;
+        };
+        match login.map(|login| connection.ask(&login)) {
+            Some(Ok(Reply::Error(error))) => self.check_availability(Some(Failure::Error(&error))),
+            Some(Err(error)) => drop(self.lose_connection(&error)),
+            Some(Ok(_)) | None => return Some(connection),
+        }
+        None
     }
 
     pub(super) fn receive(&mut self) -> Outcome {
         match self.connection.as_mut().map(read_reply) {
-            Some(Ok(Reply::Error(error))) => self.outcome_of(error),
-            Some(Ok(reply)) => Outcome::Done(reply),
-            Some(Err(error)) if error.kind() == ErrorKind::InvalidData => panic!("{error}"),
-            Some(Err(_)) | None => {
-                self.connection = None;
-                Outcome::Disconnected
+            Some(Ok(Reply::Error(error))) => {
+                self.check_availability(Some(Failure::Error(&error)));
+                self.outcome_of(error)
             }
+            Some(Ok(reply)) => {
+                self.check_availability(None);
+                self.alive_at = elapsed();
+                Outcome::Done(reply)
+            }
+            Some(Err(error)) if error.kind() == ErrorKind::InvalidData => panic!("{error}"),
+            Some(Err(error)) => self.lose_connection(&error),
+            None => Outcome::Disconnected,
         }
+    }
+
+    fn lose_connection(&mut self, error: &io::Error) -> Outcome {
+        let is_silence = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
+        self.check_availability(Some(if is_silence {
+            Failure::Silence
+        } else {
+            Failure::ClosedConnection
+        }));
+        self.connection = None;
+        Outcome::Disconnected
+    }
+
+    fn check_availability(&self, failure: Option<Failure<'_>>) {
+        // An idle client notices only at its next command that its connection was closed.
+        let since = match failure {
+            Some(Failure::ClosedConnection) => self.alive_at,
+            _ => self.sent_at,
+        };
+        let own_excuse = match self.role {
+            Role::Ordinary => None,
+            Role::Restricted => self.world.excuse(Excuse::TakenPermission, since..elapsed()),
+            Role::Victim(excuse) => Some(excuse),
+        };
+        availability::check(self.world, self.node, since, failure, own_excuse);
     }
 
     fn outcome_of(&self, error: String) -> Outcome {
@@ -205,6 +302,46 @@ impl Clients {
         Self(world.plan.fronts.iter().map(|&node| Client::new(world, node)).collect())
     }
 
+    /// A client at each node, and none at a gateway.
+    pub(super) fn at_nodes(world: &'static World) -> Self {
+        Self(world.plan.nodes.iter().map(|&node| Client::new(world, node)).collect())
+    }
+
+    /// See [`Client::with_revocable_rights`].
+    pub(super) fn with_revocable_rights(world: &'static World) -> Self {
+        Self(
+            world
+                .plan
+                .fronts
+                .iter()
+                .map(|&node| Client::with_revocable_rights(world, node))
+                .collect(),
+        )
+    }
+
+    /// Repeats an idempotent command until it succeeds or the faults end. Returns whether it has succeeded.
+    pub(super) fn insist(&mut self, words: &[&str]) -> bool {
+        let world = self.0[0].world;
+        while world.has_faults() {
+            if self.any().ask_words(words).is_done() {
+                return true;
+            }
+            world.pause(millis(50)..millis(300));
+        }
+        false
+    }
+
+    /// Repeats a command in the healed cluster until it succeeds.
+    #[track_caller]
+    pub(super) fn ask_when_healed(&mut self, text: &str) -> Reply {
+        let world = self.0[0].world;
+        world.wait_until_healed();
+        world.eventually(Invariant::ClusterHeals, HEALING_MAX, || match self.any().ask(text) {
+            Outcome::Done(reply) => Ok(reply),
+            outcome => Err(format!("{text} gets {outcome:?}")),
+        })
+    }
+
     pub(super) fn any(&mut self) -> &mut Client {
         let position = self.0[0].world.below(self.0.len() as u64);
         &mut self.0[position as usize]
@@ -214,6 +351,11 @@ impl Clients {
 /// The text of a bulk string, or the empty text for any other reply.
 pub(super) fn text_of(reply: &Reply) -> String {
     String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into_owned()
+}
+
+/// The number in a bulk string, or 0 for a missing key.
+pub(super) fn number_of(reply: &Reply) -> i64 {
+    if *reply == Reply::Null { 0 } else { text_of(reply).parse().expect("the value is a number") }
 }
 
 /// Hash tags whose slots lie in all parts of the range, and so in all groups.

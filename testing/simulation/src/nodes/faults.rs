@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use oarlock_kernel::{Disk, Host, cut, elapsed, mend};
+use oarlock_kernel::{Disk, Host, cut, cut_one_way, elapsed, mend};
 use oarlock_server::health::assessment::Health;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::GroupChange;
 use parking_lot::Mutex;
 
+use super::features::Feature;
 use super::machines::Machines;
 use super::operator::Operator;
-use super::plan::is_gateway;
-use super::theme::Theme;
-use super::world::{CLIENTS, Episode, Fault, GUEST, HEALING_MAX, World, note, time_to_beat};
+use super::plan::{BUCKET, GUEST, is_gateway};
+use super::world::{Episode, Fault, HEALING_MAX, Outage, World, note, time_to_beat};
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
@@ -36,7 +36,7 @@ const MOVE_TIME_MAX: Duration = secs(25);
 pub(super) struct Faults {
     world: &'static World,
     machines: &'static Machines,
-    /// The nodes that a fault is at. A node has one fault at a time.
+    /// The hosts that a fault is at. A host has one fault at a time.
     taken: Mutex<BTreeSet<Host>>,
     /// A run has one fault that changes the members. A second loss of a directory could take a majority's data.
     has_changed_members: AtomicBool,
@@ -54,34 +54,84 @@ impl Faults {
 
     /// Causes one fault after the other until `end`. Several threads may do so.
     pub(super) fn strike_until(&self, end: Duration) {
+        let kinds = self.world.plan.features.among(Feature::FAULTS);
         loop {
-            let is_calm_long = matches!(self.world.plan.theme, Theme::Groups | Theme::Gateways);
-            self.world.pause(if is_calm_long { LONG_CALM } else { CALM });
+            self.world.pause(if self.world.permille(500) { LONG_CALM } else { CALM });
             if elapsed() >= end {
                 return;
             }
-            let Some((node, other)) = self.take_two_nodes() else { continue };
-            self.strike(self.choose(node, other));
-            self.taken.lock().remove(&node);
+            if kinds.is_empty() {
+                continue;
+            }
+
+            let kind = self.world.pick(&kinds);
+            let Some((fault, hosts)) = self.aim(kind) else { continue };
+            if self.take(&hosts) {
+                if !changes_members(fault)
+                    || !self.has_changed_members.swap(true, Ordering::Relaxed)
+                {
+                    self.strike(kind, fault);
+                }
+                self.taken.lock().retain(|host| !hosts.contains(host));
+            }
         }
     }
 
-    /// The first is the place of the fault, and the second the other end if a link is cut. Leaders are
+    /// Returns whether all `hosts` were free of faults.
+    fn take(&self, hosts: &[Host]) -> bool {
+        let mut taken = self.taken.lock();
+        let are_free = hosts.iter().all(|host| !taken.contains(host));
+        if are_free {
+            taken.extend(hosts);
+        }
+        are_free
+    }
+
+    /// Chooses where a fault of this `kind` strikes, and returns it with the hosts that it takes. Leaders are
     /// preferred, because most links of a cluster carry little.
-    fn take_two_nodes(&self) -> Option<(Host, Host)> {
+    fn aim(&self, kind: Feature) -> Option<(Fault, Vec<Host>)> {
+        let World { plan, .. } = self.world;
         let leaders = self.leaders();
         let draw = |permille_of_leaders| match &leaders[..] {
             [_, ..] if self.world.permille(permille_of_leaders) => self.world.pick(&leaders),
             _ => self.world.any_node(),
         };
-        let aims_at_leaders =
-            matches!(self.world.plan.theme, Theme::Groups | Theme::LongCommands | Theme::Gateways);
-        let node = match &self.world.plan.gateways[..] {
-            gateways @ [_, ..] if self.world.permille(300) => self.world.pick(gateways),
-            _ => draw(if aims_at_leaders { 750 } else { 250 }),
+        let gateways: Vec<Host> =
+            plan.fronts.iter().copied().filter(|&it| is_gateway(it)).collect();
+        let host = match &gateways[..] {
+            [_, ..] if can_strike_gateway(kind) && self.world.permille(250) => {
+                self.world.pick(&gateways)
+            }
+            _ => draw(550),
         };
-        let other = (0..8).map(|_| draw(750)).find(|&other| other != node)?;
-        self.taken.lock().insert(node).then_some((node, other))
+        let other = (0..8).map(|_| draw(750)).find(|&other| other != host)?;
+
+        let fault = match kind {
+            Feature::BucketOutage => {
+                let outage = self.world.pick(&[Outage::Slow, Outage::Failing, Outage::Lagging]);
+                return Some((Fault::BucketOutage(outage), vec![BUCKET]));
+            }
+            Feature::Rotation => return Some((Fault::Rotation(host), plan.nodes.clone())),
+            Feature::CutLink => Fault::CutLink(host, other),
+            Feature::CutLinkOneWay if self.world.permille(500) => Fault::CutLinkOneWay(other, host),
+            Feature::CutLinkOneWay => Fault::CutLinkOneWay(host, other),
+            Feature::CutLinkUnderMove => Fault::CutLinkUnderMove(host, other),
+            Feature::CutLinkUnderRemoval => Fault::CutLinkUnderRemoval(host),
+            Feature::EmptyDirectory => Fault::EmptyDirectory(host),
+            Feature::FullDisk => Fault::FullDisk(host),
+            Feature::Isolation => Fault::Isolation(host),
+            Feature::Kill => Fault::Kill(host),
+            Feature::Overload => Fault::Overload(host),
+            Feature::Pause => Fault::Pause(host),
+            Feature::RemovedGuest => Fault::RemovedGuest,
+            Feature::SlowDisk => Fault::SlowDisk(host),
+            Feature::SlowSnapshot => Fault::SlowSnapshot(host),
+            Feature::Stop => Fault::Stop(host),
+            Feature::Vanishing => Fault::Vanishing(host),
+            Feature::WrongClock => Fault::WrongClock(plan.has_wrong_clock),
+            _ => unreachable!("{kind:?} is not a fault"),
+        };
+        Some((fault, vec![host]))
     }
 
     fn leaders(&self) -> Vec<Host> {
@@ -90,71 +140,20 @@ impl Faults {
         groups.iter().filter_map(|group| self.machines.host_of(group.leader?)).collect()
     }
 
-    fn choose(&self, node: Host, other: Host) -> Fault {
-        use Fault::{CutLink, CutLinkUnderMove, EmptyDirectory, FullDisk, Isolation, Kill};
-        use Fault::{Overload, Pause, SlowDisk, SlowSnapshot, Stop, Vanishing, WrongClock};
-
-        let plan = &self.world.plan;
-        let is_first = self.world.episodes.lock().is_empty();
-        let link = CutLink(node, other);
-        if is_gateway(node) {
-            let of_process = [Pause(node), Kill(node), Stop(node), Vanishing(node), Overload(node)];
-            return self
-                .world
-                .pick(&[&of_process[..], &[link, link, link, Isolation(node)]].concat());
-        }
-
-        let clock = WrongClock(plan.has_wrong_clock);
-        let mut choices = vec![link, Isolation(node), Pause(node), Kill(node), Stop(node), clock];
-        choices.extend([Vanishing(node), FullDisk(node), SlowDisk(node), Overload(node)]);
-        choices.extend([SlowSnapshot(node), EmptyDirectory(node)]);
-
-        let favoured: &[Fault] = match plan.theme {
-            Theme::Jobs => &[FullDisk(node), Vanishing(node), EmptyDirectory(node)],
-            Theme::Messages if plan.changes_groups => {
-                let removal = Fault::CutLinkUnderRemoval(node);
-                &[link, FullDisk(node), removal, removal, removal]
-            }
-            Theme::Users | Theme::Messages => &[link, FullDisk(node)],
-            Theme::Expiry => &[clock, Kill(node)],
-            Theme::Groups if is_first => return CutLinkUnderMove(node, other),
-            Theme::Groups => &[link, link],
-            Theme::Operators if plan.is_listed => &[Fault::Rotation(node), Fault::RemovedGuest],
-            Theme::Operators | Theme::Everything => &[],
-            Theme::Caches => &[Isolation(node), FullDisk(node), Kill(node)],
-            Theme::LateWrites => &[link, Pause(node), Pause(node)],
-            Theme::LongCommands => &[Kill(node), Kill(node), Stop(node)],
-            Theme::Gateways => &[Kill(node), Stop(node), Pause(node), Isolation(node)],
-        };
-        choices.extend(favoured.repeat(5));
-
-        match self.world.pick(&choices) {
-            EmptyDirectory(_) | Fault::Rotation(_) | Fault::RemovedGuest
-                if !self.may_change_members() =>
-            {
-                SlowSnapshot(node)
-            }
-            fault => fault,
-        }
-    }
-
-    fn may_change_members(&self) -> bool {
-        self.world.plan.is_listed && !self.has_changed_members.swap(true, Ordering::Relaxed)
-    }
-
-    fn strike(&self, fault: Fault) {
-        // The episode begins just before the beat, so that the clients of that beat know of it.
-        let is_at_beat = self.world.plan.theme.strikes_at_beats()
-            && matches!(fault, Fault::Pause(_) | Fault::Kill(_) | Fault::Stop(_));
+    fn strike(&self, kind: Feature, fault: Fault) {
+        // These faults come while the commands of a beat are under way. The episode begins just before the beat, so
+        // that the clients of that beat know of it.
+        let is_at_beat = matches!(fault, Fault::Pause(_) | Fault::Kill(_) | Fault::Stop(_));
         if is_at_beat {
             sleep(time_to_beat().saturating_sub(BEFORE_BEAT));
         }
 
         note(format_args!("{fault:?} begins"));
         self.world.count(counter_of(fault));
+        let began = elapsed();
         let position = {
             let mut episodes = self.world.episodes.lock();
-            episodes.push(Episode { fault, time: elapsed()..Duration::MAX });
+            episodes.push(Episode { fault, time: began..Duration::MAX });
             episodes.len() - 1
         };
 
@@ -163,6 +162,7 @@ impl Faults {
         }
         self.play(fault);
         self.world.episodes.lock()[position].time.end = elapsed();
+        self.world.record_activity(kind, began..elapsed());
         note(format_args!("{fault:?} ends"));
     }
 
@@ -170,6 +170,11 @@ impl Faults {
         let last = || self.world.pause(LENGTH);
         match fault {
             Fault::CutLink(node, other) => while_cut(node, &[other], || self.stutter(node)),
+            Fault::CutLinkOneWay(from, to) => {
+                cut_one_way(from, to);
+                last();
+                mend(from, to);
+            }
             Fault::CutLinkUnderMove(node, other) => self.move_past_cut_link(node, other),
             Fault::CutLinkUnderRemoval(node) => self.remove_past_cut_link(node),
             Fault::Isolation(node) => {
@@ -190,8 +195,8 @@ impl Faults {
                 self.while_dead(node, || self.world.pause(Duration::ZERO..secs(4)));
             }
             Fault::Stop(node) => {
-                self.machines.ask_to_stop(node);
-                sleep(secs(5));
+                self.machines.stop(node);
+                sleep(secs(3));
             }
             Fault::Vanishing(node) => self.vanish(node),
             Fault::FullDisk(node) => {
@@ -217,12 +222,13 @@ impl Faults {
             Fault::Rotation(node) => self.rotate(node),
             Fault::RemovedGuest => self.admit_and_remove_guest(),
             Fault::WrongClock(node) => set_clock_wrong(self.world, node),
+            Fault::BucketOutage(_) => last(),
         }
     }
 
     /// Holds `node` up for a moment at each beat, so that the commands of its clients share a request.
     fn stutter(&self, node: Host) {
-        let is_brief = self.world.plan.theme == Theme::Groups && self.world.permille(700);
+        let is_brief = self.world.permille(400);
         let end = elapsed() + self.world.duration(if is_brief { secs(2)..secs(3) } else { LENGTH });
         while elapsed() < end {
             sleep(time_to_beat().saturating_sub(millis(1)));
@@ -239,8 +245,9 @@ impl Faults {
     }
 
     fn vanish(&self, node: Host) {
-        while_cut(node, &[CLIENTS], || {
+        while_cut(node, &self.world.plan.client_hosts(), || {
             self.world.pause(VANISHING);
+            self.machines.check_memory(node);
             node.kill_silently();
             self.while_dead(node, || {});
         });
@@ -308,24 +315,48 @@ impl Faults {
         let Some(before) = operator.groups_at_rest().ok().filter(|_| is_well) else { return };
 
         let owners: Vec<_> = before.groups.iter().filter(|it| !it.slots.is_empty()).collect();
+        if owners.len() < 2 {
+            return;
+        }
         let from = self.world.pick(&owners);
         let others = owners.iter().map(|it| it.group).filter(|&group| group != from.group);
         let to = self.world.pick(&others.collect::<Vec<_>>());
         let slots = from.slots[0].start..from.slots[0].end.min(from.slots[0].start + 100);
 
+        let began = elapsed();
         while_cut(node, &[other], || {
             self.world.pause(Duration::ZERO..secs(2));
             if operator.begin(&before, GroupChange::Move(slots, to)).is_err() {
                 return;
             }
-            self.world.eventually(Invariant::SlotsMovePastOneCutLink, MOVE_TIME_MAX, || {
-                match operator.groups()?.moving {
-                    Some((arrived, all)) => Err(format!("{arrived} of {all} slots have arrived")),
-                    None => Ok(()),
-                }
+
+            let deadline = elapsed() + MOVE_TIME_MAX;
+            let is_only_fault = || self.world.faults_during(began..elapsed()).len() == 1;
+            let mut has_ended = false;
+            while !has_ended && elapsed() < deadline && is_only_fault() {
+                sleep(millis(250));
+                let report = operator.groups();
+                has_ended =
+                    report.is_ok_and(|it| it.moving.is_none() || it.settled > before.settled);
+            }
+
+            let excuse = self.world.slowdown(began..elapsed());
+            let holds = has_ended || !is_only_fault();
+            self.world.require_unless(excuse, Invariant::SlotsMovePastOneCutLink, holds, || {
+                format!("after {MOVE_TIME_MAX:?}: {:?}", operator.groups())
             });
         });
     }
+}
+
+/// A gateway has no disk, no vote and no use for its wall clock.
+fn can_strike_gateway(kind: Feature) -> bool {
+    use Feature::{CutLink, CutLinkOneWay, Isolation, Kill, Overload, Pause, Stop, Vanishing};
+    [CutLink, CutLinkOneWay, Isolation, Kill, Overload, Pause, Stop, Vanishing].contains(&kind)
+}
+
+fn changes_members(fault: Fault) -> bool {
+    matches!(fault, Fault::EmptyDirectory(_) | Fault::Rotation(_) | Fault::RemovedGuest)
 }
 
 pub(super) fn set_clock_wrong(world: &World, node: Host) {
@@ -358,6 +389,7 @@ fn slow_down_snapshots(disk: &mut Disk) {
 fn counter_of(fault: Fault) -> Counter {
     match fault {
         Fault::CutLink(..)
+        | Fault::CutLinkOneWay(..)
         | Fault::CutLinkUnderMove(..)
         | Fault::CutLinkUnderRemoval(_)
         | Fault::Isolation(_) => Counter::LinksCut,
@@ -369,5 +401,6 @@ fn counter_of(fault: Fault) -> Counter {
         Fault::EmptyDirectory(_) | Fault::Rotation(_) => Counter::DirectoriesLost,
         Fault::RemovedGuest => Counter::PeersRemoved,
         Fault::WrongClock(_) => Counter::ClockJumps,
+        Fault::BucketOutage(_) => Counter::BucketOutages,
     }
 }

@@ -1,29 +1,42 @@
-//! A script that takes virtual time.
+//! A script that takes much virtual time, and almost no real time.
 //!
-//! The simulated kernel lets no time pass while a thread computes. So the script logs how long it is to take, and
-//! the run's logger lets the thread that executes it sleep for that long, at every replica and in every replay.
+//! A script takes virtual time in proportion to its steps. Arithmetic on a string is priced by the string's length,
+//! because Lua may have to parse all of it. This script's string is rejected at its first byte.
 
 use std::time::Duration;
 
 use oarlock_cli::resp::Command;
 
-/// The loop exceeds the steps of a trial, so that the script needs a turn.
-const SCRIPT: &str = "for step = 1, 260000 do end \
-                      redis.log(redis.LOG_NOTICE, 'computes for', ARGV[1]) \
+use super::plan::Plan;
+
+const SCRIPT: &str = "local text = string.rep(string.rep('x', 200), 200) \
+                      local addend = setmetatable({}, {__add = function() end}) \
+                      for _ = 1, tonumber(ARGV[1]) do local _ = text + addend end \
                       return redis.call('SET', KEYS[1], 'script')";
 
-/// The script's line in the log, up to the milliseconds.
-const LINE: &str = "script: computes for ";
+/// One round of the loop takes a few steps more than this.
+const STEPS_PER_ROUND: u32 = 10_000;
 
-/// A command that computes for the whole milliseconds of `time`, and then sets `key`.
-pub(super) fn command(time: Duration, key: &str) -> Command {
-    let millis = time.as_millis().to_string();
-    Command::new(&["EVAL", SCRIPT, "1", key, &millis].map(str::as_bytes))
+/// The shortest script that exceeds its fast attempt, and so must wait for the slot of slow commands.
+const ROUNDS_MIN: u32 = 26;
+
+/// The default of `script-max-steps` allows this.
+const ROUNDS_MAX: u32 = 2900;
+
+pub(super) struct LongScript {
+    /// It sets its key to `script` after computing.
+    pub(super) command: Command,
+    /// It computes for at least this long.
+    pub(super) time: Duration,
 }
 
-/// Takes each line of the log, on the thread that writes it.
-pub(super) fn pass_time(line: &str) {
-    if let Some(millis) = line.strip_prefix(LINE).and_then(|millis| millis.parse().ok()) {
-        std::thread::sleep(Duration::from_millis(millis));
+impl LongScript {
+    /// A slow command that computes for as near to `time` as the nodes of `plan` allow.
+    pub(super) fn new(plan: &Plan, time: Duration, key: &str) -> Self {
+        let round_time = plan.step_time() * STEPS_PER_ROUND;
+        let rounds = (time.as_nanos() / round_time.as_nanos()) as u32;
+        let rounds = rounds.clamp(ROUNDS_MIN, ROUNDS_MAX);
+        let words = ["EVAL", SCRIPT, "1", key, &rounds.to_string()];
+        Self { command: Command::new(&words.map(str::as_bytes)), time: round_time * rounds }
     }
 }

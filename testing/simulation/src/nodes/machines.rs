@@ -1,8 +1,9 @@
 //! Starts the nodes and gateways and keeps them running, as a service manager does, and kills them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::thread::sleep;
+use std::time::Duration;
 
 use oarlock_kernel::Host;
 use oarlock_rpc::tcp::Credentials;
@@ -10,9 +11,12 @@ use oarlock_server::{BackupConfig, Error, Gateway, GatewayConfig, Membership, Se
 use oarlock_server::{Config, FixedMembers, Handle, ListedMembers, Member, MemberSource};
 use parking_lot::Mutex;
 
-use super::client::CLIENT_PASSWORD;
-use super::plan::{RESTRICTED_GATEWAY, is_gateway};
-use super::world::{Fault, GUEST, World, client_addr, name_of, note, peer_addr};
+use super::bucket;
+use super::client::{CLIENT_PASSWORD, RESTRICTED_USER};
+use super::features::Feature;
+use super::plan::{GUEST, is_gateway, is_restricted_gateway};
+use super::world::{Fault, HEALING_MAX, World, client_addr, name_of, note, peer_addr};
+use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
 
@@ -20,26 +24,34 @@ use crate::engine::random::secs;
 const SEGMENT_BYTES: u64 = 64 << 10;
 const SNAPSHOT_LOG_BYTES: u64 = 64 << 10;
 
-/// The name and the password of the restricted gateway's user.
-pub(super) const GATEWAY_USER: &str = "app";
+const BACKUP_PERIOD: Duration = secs(15);
+
+/// Where all nodes keep their scheduled backups and the archive of their logs.
+pub(super) fn backup_place(world: &World) -> PathBuf {
+    if world.plan.has(Feature::Bucket) { bucket::address() } else { world.dir.join("scheduled") }
+}
 
 pub(super) struct Machines {
     world: &'static World,
     /// The node that runs or has run last on each host.
     handles: Mutex<BTreeMap<Host, Handle>>,
+    /// The hosts whose node has ended, and has not been started again yet.
+    ended: Mutex<BTreeSet<Host>>,
 }
 
 impl Machines {
     pub(super) fn new(world: &'static World) -> Self {
-        Self { world, handles: Mutex::default() }
+        Self { world, handles: Mutex::default(), ended: Mutex::default() }
     }
 
     /// Starts the node or gateway on `host`, and again a second after each end, until the host is killed.
     pub(super) fn start(&'static self, host: Host) {
+        host.set_hardware(self.world.plan.memory_bytes(), self.world.plan.step_time());
         host.spawn("main", move || {
             loop {
                 let handle = Handle::default();
                 self.handles.lock().insert(host, handle.clone());
+                self.ended.lock().remove(&host);
                 let end = if is_gateway(host) {
                     Gateway::start_with(self.gateway_config(host), handle).and_then(Gateway::wait)
                 } else {
@@ -57,14 +69,20 @@ impl Machines {
                 self.world.require(Invariant::NodesKeepRunning, faults.iter().any(is_due), || {
                     format!("{} has ended: {end:?}", name_of(host))
                 });
+                self.ended.lock().insert(host);
                 sleep(secs(1));
             }
         });
     }
 
-    pub(super) fn ask_to_stop(&'static self, host: Host) {
+    /// Asks the node to stop, and waits until it has. That may take as long as the command that it is executing.
+    pub(super) fn stop(&'static self, host: Host) {
         let handle = self.handles.lock()[&host].clone();
         host.spawn("signal", move || handle.stop());
+        self.world.eventually(Invariant::ClusterHeals, HEALING_MAX, || {
+            let has_ended = self.ended.lock().contains(&host);
+            has_ended.then_some(()).ok_or_else(|| format!("{} does not stop", name_of(host)))
+        });
     }
 
     /// The id of the node on `host`, once it has one.
@@ -76,7 +94,23 @@ impl Machines {
         self.world.plan.nodes.iter().copied().find(|&host| self.id_at(host) == Some(id))
     }
 
+    /// Fails the run if the process on `host` has ever had more on its heap than its machine has memory.
+    pub(super) fn check_memory(&self, host: Host) {
+        let peak_bytes = host.peak_heap_bytes();
+        self.world.counters.lock().add(Counter::HeapMebibytes, peak_bytes >> 20);
+        let memory_bytes = self.world.plan.memory_bytes();
+        self.world.require(Invariant::HostsStayWithinMemory, peak_bytes <= memory_bytes, || {
+            format!(
+                "{} has allocated {} MiB of {} MiB",
+                name_of(host),
+                peak_bytes >> 20,
+                memory_bytes >> 20
+            )
+        });
+    }
+
     pub(super) fn kill(&self, host: Host) {
+        self.check_memory(host);
         host.kill();
         // A dead thread may hold the handle's lock.
         self.handles.lock().insert(host, Handle::default());
@@ -107,9 +141,10 @@ impl Machines {
         config.segment_bytes = SEGMENT_BYTES;
         config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
         config.verify_every = Some(secs(10));
-        if let Some(every) = self.world.plan.backups_every {
-            let mut backups = BackupConfig::new(self.world.backup_dir());
-            backups.every = every;
+        if self.world.plan.has(Feature::Restores) {
+            let mut backups = BackupConfig::new(backup_place(self.world));
+            backups.bucket = bucket::options(self.world);
+            backups.every = BACKUP_PERIOD;
             config.backups = Some(backups);
         }
         config
@@ -122,13 +157,13 @@ impl Machines {
         config.name = name_of(host);
         config.client_password = Some(CLIENT_PASSWORD.to_owned());
         config.credentials =
-            (host == RESTRICTED_GATEWAY).then(|| Credentials::new(GATEWAY_USER, GATEWAY_USER));
+            is_restricted_gateway(host).then(|| Credentials::new(RESTRICTED_USER, RESTRICTED_USER));
         config
     }
 
     fn membership(&self, host: Host) -> Membership {
         let nodes = self.world.plan.nodes.iter().copied();
-        if self.world.plan.is_listed {
+        if self.world.plan.has(Feature::MemberList) {
             let listed = nodes.chain((host == GUEST).then_some(host));
             let source = MemberSource::Addresses(listed.map(peer_addr).collect());
             return ListedMembers::new(source).into();

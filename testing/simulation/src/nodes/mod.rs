@@ -3,27 +3,41 @@
 //! Nothing of a node is replaced: it has its threads, its front end, its groups, its discovery and its
 //! files. Clients and an operator use it through TCP, and judge it only by what it answers.
 //!
+//! This is swarm testing (Groce et al., 2012): each seed draws its own subset of the [`Feature`](features::Feature)s,
+//! which are workloads, kinds of faults and properties of the environment. A run with all features would be slow, and
+//! its features would mask each other. Small random subsets reach each pair of features with little else going on.
+//!
 //! Imports run downwards:
 //! - `process`: runs a seed in a process of its own.
+//! - `known_bugs`, `aims`: the features with which open bugs and mutants are found.
 //! - `phases`: the order of a run, and its last checks.
 //! - `workloads`: the clients, and the invariants that each checks.
 //! - `faults`: causes the faults, and ends them.
-//! - `machines`: starts and kills nodes.
+//! - `machines`: starts and kills nodes and gateways, and checks their memory.
 //! - `operator`, `client`: the calls of the tools, and the commands of Redis clients.
-//! - `long_script`: a script that takes virtual time.
+//! - `availability`: decides whether a command was allowed to fail.
+//! - `bucket`: a stand-in for S3.
+//! - `long_script`: a script that takes much virtual time.
 //! - `world`: what all threads share.
-//! - `plan`: what the seed chooses before the start.
+//! - `coverage`: which features were active at the same time.
+//! - `excuse`: the exceptions that the guarantees make.
+//! - `plan`, `features`: what the seed chooses before the start.
 
 #[cfg(feature = "mistakes")]
-mod aims;
+pub(crate) mod aims;
+mod availability;
+mod bucket;
 mod client;
+pub(crate) mod coverage;
+mod excuse;
 mod faults;
+pub(crate) mod features;
+pub(crate) mod known_bugs;
 mod long_script;
 mod machines;
 mod operator;
 mod phases;
 mod plan;
 pub(crate) mod process;
-mod theme;
 mod workloads;
 mod world;

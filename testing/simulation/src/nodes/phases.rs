@@ -3,19 +3,18 @@
 use std::thread;
 use std::time::Duration;
 
-use oarlock_kernel::elapsed;
+use oarlock_kernel::{Host, elapsed, set_bandwidth, set_send_buffer_bytes};
 use oarlock_raft::Verdict;
 use oarlock_shards::node::{GroupChange, Report};
-use oarlock_shards::{GroupId, SLOTS};
 
-use super::client::Client;
+use super::client::{Client, PERMANENT_RULES, RESTRICTED_USER, REVOCABLE_RULES};
 use super::faults::{Faults, set_clock_wrong};
-use super::machines::{GATEWAY_USER, Machines};
+use super::features::Feature;
+use super::machines::{Machines, backup_place};
 use super::operator::Operator;
-use super::theme::Theme;
-use super::workloads;
-use super::world::{CLIENTS, HEALING_MAX, Phase, World, name_of, note};
-use crate::engine::counters::Counter;
+use super::plan::{GUEST, Plan, host_of};
+use super::world::{HEALING_MAX, Phase, World, name_of, note};
+use super::{bucket, workloads};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 
@@ -23,42 +22,61 @@ use crate::engine::random::{millis, secs};
 const FAULTS_TIME: Duration = secs(25);
 /// More than all waits of a run together.
 const RUN_TIME_MAX: Duration = secs(400);
-const GROUPS_MAX: usize = 4;
+const SMALL_SEND_BUFFER_BYTES: usize = 16 << 10;
 
 pub(super) fn run(world: &'static World) {
     note(format_args!("{:?}", world.plan));
-    CLIENTS.spawn("watchdog", || {
-        thread::sleep(RUN_TIME_MAX);
-        panic!("the run has not ended after {RUN_TIME_MAX:?}");
-    });
     let machines: &'static Machines = Box::leak(Box::new(Machines::new(world)));
+    thread::spawn(|| watch(world, machines));
     form_cluster(world, machines);
+    prepare_clients(world, machines);
 
-    let start =
-        |&(name, work): &(&str, fn(&'static World))| CLIENTS.spawn(name, move || work(world));
-    let clients: Vec<_> = workloads::of(world.plan.theme).iter().map(start).collect();
-    thread::scope(|scope| {
-        if world.plan.changes_groups {
-            scope.spawn(|| change_groups(world));
-        }
-        cause_faults(world, machines);
-        world.enter(Phase::Healing);
-    });
+    limit_bandwidth(&world.plan, Some(world.plan.slow_bytes_per_second));
+    world.enter(Phase::Faults);
+    let start = |workload: Feature| {
+        host_of(workload).spawn(workload.name(), move || workloads::run(workload, world))
+    };
+    let clients: Vec<_> = world.plan.workloads().into_iter().map(start).collect();
+    cause_faults(world, machines);
 
+    world.enter(Phase::Healing);
+    limit_bandwidth(&world.plan, None);
     wait_until_well(world);
+
     world.enter(Phase::Healed);
     for client in clients {
         client.join().expect("a panic ends the process");
     }
     compare_replicas(world);
+    check_memory(world, machines);
+}
+
+/// Ends a run that hangs, or in which a host takes too much memory.
+fn watch(world: &World, machines: &Machines) {
+    while elapsed() < RUN_TIME_MAX {
+        thread::sleep(millis(250));
+        check_memory(world, machines);
+    }
+    panic!("the run has not ended after {RUN_TIME_MAX:?}");
+}
+
+fn check_memory(world: &World, machines: &Machines) {
+    for host in world.plan.nodes_and_gateways().into_iter().chain([GUEST]) {
+        machines.check_memory(host);
+    }
 }
 
 fn form_cluster(world: &'static World, machines: &'static Machines) {
     let plan = &world.plan;
-    if plan.backups_every.is_some() {
-        std::fs::create_dir(world.backup_dir()).expect("the run's folder is new");
+    if plan.has(Feature::SmallSocketBuffers) {
+        set_send_buffer_bytes(SMALL_SEND_BUFFER_BYTES);
     }
-    if plan.begins_with_wrong_clock {
+    if plan.has(Feature::Bucket) {
+        bucket::start(world);
+    } else {
+        std::fs::create_dir(backup_place(world)).expect("the run's folder is new");
+    }
+    if plan.has(Feature::WrongClockAtStart) {
         set_clock_wrong(world, plan.has_wrong_clock);
     }
     for &node in &plan.nodes {
@@ -73,27 +91,50 @@ fn form_cluster(world: &'static World, machines: &'static Machines) {
         let before = wait_until_well(world);
         operator.begin(&before, change).expect("a cluster without faults takes a change");
     };
-    if plan.replicas.is_some() {
-        change(GroupChange::Replicas(plan.replicas));
+    if plan.has(Feature::LimitedReplicas) {
+        change(GroupChange::Replicas(Some(3)));
     }
     if plan.groups > 1 {
         change(GroupChange::Add(plan.groups - 1));
     }
     wait_until_well(world);
+}
 
+/// Sets up what the workloads count on: the settings, the restricted user, and the gateways.
+fn prepare_clients(world: &'static World, machines: &'static Machines) {
     let give = |host, command: &str| {
         let outcome = Client::new(world, host).ask(command);
         assert!(outcome.is_done(), "a cluster without faults has answered {outcome:?}");
     };
     give(world.any_node(), "CONFIG SET notify-keyspace-events Ex");
-    for &gateway in &plan.gateways {
-        give(
-            world.any_node(),
-            &format!("ACL SETUSER {GATEWAY_USER} on >{GATEWAY_USER} ~{{* &* +@all"),
-        );
+    if world.plan.has(Feature::ConfirmByNextCommand) {
+        give(world.any_node(), "CONFIG SET confirm-pops next-command");
+    }
+    let rules = format!("on >{RESTRICTED_USER} +@all {PERMANENT_RULES} {REVOCABLE_RULES}");
+    give(world.any_node(), &format!("ACL SETUSER {RESTRICTED_USER} {rules}"));
+
+    for &gateway in &world.plan.gateways {
         machines.start(gateway);
-        thread::sleep(millis(100));
+    }
+    thread::sleep(millis(100));
+    for &gateway in &world.plan.gateways {
         give(gateway, "GET {a}");
+    }
+}
+
+/// Sets the bandwidth of the links that `plan` makes slow. A gateway shares its machine with its clients.
+fn limit_bandwidth(plan: &Plan, bytes_per_second: Option<u64>) {
+    let mut far_ends: Vec<Host> = Vec::new();
+    if plan.has(Feature::SlowClientLinks) {
+        far_ends.extend(plan.client_hosts().iter().chain(&plan.gateways));
+    }
+    if plan.has(Feature::SlowNodeLinks) {
+        far_ends.extend(&plan.nodes);
+    }
+    for &node in &plan.nodes {
+        for &other in far_ends.iter().filter(|&&other| other != node) {
+            set_bandwidth(node, other, bytes_per_second);
+        }
     }
 }
 
@@ -101,34 +142,11 @@ fn cause_faults(world: &'static World, machines: &'static Machines) {
     let faults = Faults::new(world, machines);
     let end = elapsed() + FAULTS_TIME;
     thread::scope(|scope| {
-        if world.plan.theme == Theme::Everything {
+        if world.plan.has(Feature::OverlappingFaults) {
             scope.spawn(|| faults.strike_until(end));
         }
         faults.strike_until(end);
     });
-}
-
-fn change_groups(world: &World) {
-    while world.has_faults() {
-        world.pause(millis(100)..secs(4));
-        let operator = Operator::at(world.any_node());
-        let Some(before) = operator.groups().ok().filter(|it| it.moving.is_none()) else {
-            continue;
-        };
-
-        let groups: Vec<GroupId> = before.groups.iter().map(|group| group.group).collect();
-        let group = world.pick(&groups);
-        let first_slot = world.below(u64::from(SLOTS / 2)) as u16;
-        let change = match world.below(3) {
-            _ if groups.len() == 1 => GroupChange::Add(1),
-            0 if groups.len() < GROUPS_MAX => GroupChange::Add(1),
-            1 | 2 if group != groups[0] && world.permille(700) => GroupChange::Remove(group),
-            _ => GroupChange::Move(first_slot..first_slot + SLOTS / 4, group),
-        };
-        if operator.begin(&before, change).is_ok() {
-            world.count(Counter::GroupChanges);
-        }
-    }
 }
 
 /// Waits until every node is ready and finds nothing wrong, and no change is under way.

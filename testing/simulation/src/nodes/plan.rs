@@ -1,85 +1,137 @@
-//! What the seed chooses before a run starts: the shape of the cluster, its clients and its faults.
+//! What the seed chooses before a run starts: the shape of the cluster, and its sizes and limits.
 
 use std::time::Duration;
 
 use oarlock_kernel::Host;
 use oarlock_sync::random::SplitMix64;
 
-use super::theme::Theme;
-use crate::engine::random::{Draw, secs};
+use super::features::{Feature, Features};
 
-const BACKUP_PERIOD: Duration = secs(15);
+/// The nodes are on the hosts from 1. The operator is on host 0, whose links are never cut or slow.
+const FIRST_GATEWAY: u8 = 11;
+const GATEWAYS_MAX: u8 = 20;
+const FIRST_CLIENTS: u8 = 100;
 
-/// The host of the gateway that acts as a restricted user. The other one acts as the default user.
-pub(super) const RESTRICTED_GATEWAY: Host = Host::new(11);
-const GATEWAYS: [Host; 2] = [RESTRICTED_GATEWAY, Host::new(12)];
+/// The host of the additional node that [`Feature::RemovedGuest`] starts.
+pub(super) const GUEST: Host = Host::new(9);
+
+/// The host of the stand-in for S3.
+pub(super) const BUCKET: Host = Host::new(200);
+
+/// Most workloads have clients at no more gateways than this, because they start several threads for each.
+const BUSY_GATEWAYS_MAX: usize = 2;
+
+const STEP_TIME: Duration = Duration::from_nanos(20);
+
+/// On such a processor a script can take 9 s within the default limit of steps. On an ordinary one it would first have to
+/// earn more steps by reading a large backlog, which costs real time at every replica.
+const SLOW_STEP_TIME: Duration = Duration::from_nanos(300);
 
 pub(super) fn is_gateway(host: Host) -> bool {
-    GATEWAYS.contains(&host)
+    (FIRST_GATEWAY..FIRST_GATEWAY + GATEWAYS_MAX).contains(&host.number())
+}
+
+/// Every second gateway acts as a restricted user. The others act as the default user.
+pub(super) fn is_restricted_gateway(host: Host) -> bool {
+    is_gateway(host) && (host.number() - FIRST_GATEWAY).is_multiple_of(2)
+}
+
+/// Each workload has a host for its clients, and so its own links to the nodes.
+pub(super) fn host_of(workload: Feature) -> Host {
+    Host::new(FIRST_CLIENTS + workload as u8)
+}
+
+/// The workload whose clients are on `host`.
+pub(super) fn workload_at(host: Host) -> Option<Feature> {
+    Feature::WORKLOADS.get(usize::from(host.number().checked_sub(FIRST_CLIENTS)?)).copied()
 }
 
 #[derive(Debug)]
 pub(super) struct Plan {
-    pub(super) theme: Theme,
+    pub(super) features: Features,
     pub(super) nodes: Vec<Host>,
     pub(super) gateways: Vec<Host>,
-    /// The nodes and gateways to which Redis clients connect.
+    /// The nodes and gateways to which the clients of most workloads connect.
     pub(super) fronts: Vec<Host>,
     /// How many groups there are at the start.
     pub(super) groups: u16,
-    /// How many replicas each further group has; `None` for one on every node.
-    pub(super) replicas: Option<u8>,
-    /// Whether the nodes find each other, as with `--members`.
-    pub(super) is_listed: bool,
-    /// Whether the operator adds and removes groups, and moves slots, during the faults.
-    pub(super) changes_groups: bool,
     /// The one node whose wall clock is ever wrong.
     pub(super) has_wrong_clock: Host,
-    pub(super) begins_with_wrong_clock: bool,
-    /// How often the nodes make backups, if they do. They then archive their logs too, in a directory that they share.
-    pub(super) backups_every: Option<Duration>,
+    /// The length of the values and messages of the workloads with large ones.
+    pub(super) large_bytes: usize,
+    /// The bandwidth of the slow links, if there are any.
+    pub(super) slow_bytes_per_second: u64,
 }
 
 impl Plan {
-    pub(super) fn draw(theme: Theme, random: &mut SplitMix64) -> Self {
-        let nodes: Vec<Host> = (1..=random.pick(&[3, 3, 3, 4, 5])).map(Host::new).collect();
-        let groups = match theme {
-            Theme::Groups | Theme::Operators => random.pick(&[2, 3]),
-            _ => random.pick(&[1, 1, 2, 3]),
+    /// Makes the same draws whatever the `features` are. So removing a feature leaves the rest of the plan as it was.
+    pub(super) fn draw(features: Features, random: &mut SplitMix64) -> Self {
+        let mut size = |feature, sizes: &[u8], default| {
+            let drawn = random.pick(sizes);
+            if features.has(feature) { drawn } else { default }
         };
-        let changes_groups = match theme {
-            Theme::Expiry | Theme::Messages => random.permille(800),
-            Theme::Groups | Theme::LongCommands => false,
-            _ => groups > 1 && random.permille(600),
-        };
-        let is_placed = nodes.len() > 3 && groups > 1 && random.permille(700);
+        let node_count = size(Feature::MoreNodes, &[4, 5], 3);
+        let groups = size(Feature::Groups, &[2, 3], 1);
+        let few_gateways = size(Feature::Gateways, &[1, 2, 2, 4], 0);
+        let gateway_count =
+            size(Feature::ManyGateways, &[10, 18, GATEWAYS_MAX, GATEWAYS_MAX], few_gateways);
 
-        let (gateways, fronts) = match theme {
-            Theme::Gateways => (GATEWAYS.to_vec(), GATEWAYS.to_vec()),
-            Theme::Everything => (GATEWAYS[1..].to_vec(), [&nodes, &GATEWAYS[1..]].concat()),
-            _ => (Vec::new(), nodes.clone()),
-        };
+        let nodes: Vec<Host> = (1..=node_count).map(Host::new).collect();
+        let gateways: Vec<Host> =
+            (FIRST_GATEWAY..FIRST_GATEWAY + gateway_count).map(Host::new).collect();
+        let mut fronts =
+            if features.has(Feature::OnlyGateways) { Vec::new() } else { nodes.clone() };
+        fronts.extend(gateways.iter().take(BUSY_GATEWAYS_MAX));
 
         Self {
-            theme,
+            features,
             gateways,
             fronts,
-            groups,
-            replicas: is_placed.then_some(3),
-            is_listed: theme != Theme::Groups && random.permille(700),
-            changes_groups,
+            groups: groups.into(),
             has_wrong_clock: random.pick(&nodes),
-            begins_with_wrong_clock: random.permille(if theme == Theme::Expiry {
-                800
-            } else {
-                200
-            }),
-            backups_every: match theme {
-                Theme::Everything => Some(BACKUP_PERIOD),
-                Theme::Operators => random.permille(500).then_some(BACKUP_PERIOD),
-                _ => None,
-            },
+            large_bytes: random.pick(&[100_000, 1_000_000, 1_000_000, 1_000_000, 3_000_000]),
+            slow_bytes_per_second: random.pick(&[500_000, 1_250_000, 5_000_000]),
             nodes,
         }
+    }
+
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.has(feature)
+    }
+
+    pub(super) fn workloads(&self) -> Vec<Feature> {
+        self.features.among(Feature::WORKLOADS)
+    }
+
+    pub(super) fn client_hosts(&self) -> Vec<Host> {
+        self.workloads().into_iter().map(host_of).collect()
+    }
+
+    pub(super) fn nodes_and_gateways(&self) -> Vec<Host> {
+        [&self.nodes[..], &self.gateways[..]].concat()
+    }
+
+    /// Whether slots may move during the run.
+    pub(super) fn changes_groups(&self) -> bool {
+        use Feature::{CutLinkUnderMove, CutLinkUnderRemoval, GroupChanges};
+        self.features.has_any(&[GroupChanges, CutLinkUnderMove, CutLinkUnderRemoval])
+    }
+
+    pub(super) fn has_slow_links(&self) -> bool {
+        self.features.has_any(&[Feature::SlowClientLinks, Feature::SlowNodeLinks])
+    }
+
+    pub(super) fn has_large_values(&self) -> bool {
+        self.features.has_any(&[Feature::LargeMessages, Feature::LargeReads, Feature::LargeWrites])
+    }
+
+    /// The memory of each node and gateway.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        if self.has(Feature::SmallMemory) { 128 << 20 } else { 8 << 30 }
+    }
+
+    /// How long a node takes for one step of a script.
+    pub(super) fn step_time(&self) -> Duration {
+        if self.has(Feature::LongScripts) { SLOW_STEP_TIME } else { STEP_TIME }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The child is `oarlock-sim seed-of-nodes`. The last line of its standard error is its result.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{self, Command, Stdio};
 use std::{env, fs, panic};
 
@@ -11,40 +11,43 @@ use oarlock_kernel::Host;
 use oarlock_sync::random::SplitMix64;
 use serde::{Deserialize, Serialize};
 
+use super::coverage::Cell;
+use super::features::Features;
+use super::phases;
 use super::plan::Plan;
-use super::theme::Theme;
 use super::world::{World, name_of};
-use super::{long_script, phases};
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::Checks;
 use crate::mutant::Mutant;
 
 const PROGRAM: &str = "oarlock-sim";
 
-/// The limit of memory is fixed, so that a seed is the same run on every machine.
-const MEMORY_BYTES: u64 = 8 << 30;
+/// Only one thread runs at a time, so one arena suffices. Keeping freed memory saves the page faults of large values.
+const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=1073741824";
 
 /// What the child reports.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Ending {
-    /// The location and the message of the panic that has ended the run.
-    pub(crate) failure: Option<String>,
+    /// The violations that let the run go on, and then the location and the message of the panic that has ended it.
+    pub(crate) failures: Vec<String>,
+    pub(crate) covered: Vec<Cell>,
     pub(crate) counters: Counters,
     pub(crate) checks: Checks,
     pub(crate) fingerprint: u64,
 }
 
-pub(crate) fn run_in_child(seed: u64, mutant: Option<Mutant>, show: bool) -> Ending {
-    #[cfg(feature = "mistakes")]
-    if let Some(Mutant::Node(mistake)) = mutant {
-        let plan = Plan::draw(Theme::of(seed), &mut SplitMix64::new(seed));
-        if !super::aims::can_find(&plan, mistake) {
-            return Ending::default();
-        }
-    }
-
+pub(crate) fn run_in_child(
+    seed: u64,
+    features: Features,
+    mutant: Option<Mutant>,
+    show: bool,
+) -> Ending {
     let mut command = Command::new(program());
-    command.args(["seed-of-nodes", &seed.to_string()]).args(show.then_some("--show"));
+    // Other variables, such as those for a proxy or for S3, would make the run depend on the machine.
+    command.env_clear().envs(env::var_os("TMPDIR").map(|dir| ("TMPDIR", dir)));
+    command.env("GLIBC_TUNABLES", MALLOC_TUNABLES);
+    command.args(["seed-of-nodes", &seed.to_string(), &format!("--features={features}")]);
+    command.args(show.then_some("--show"));
     command.args(mutant.map(|mutant| format!("--mutant={mutant}")));
     let output = command.stdout(Stdio::inherit()).output().expect("cargo has built the program");
 
@@ -52,7 +55,7 @@ pub(crate) fn run_in_child(seed: u64, mutant: Option<Mutant>, show: bool) -> End
     let ending = errors.lines().last().and_then(|line| serde_json::from_str(line).ok());
     ending.unwrap_or_else(|| {
         let failure = format!("the process has ended with {}: {errors}", output.status);
-        Ending { failure: Some(failure.replace('\n', " ")), ..Ending::default() }
+        Ending { failures: vec![failure.replace('\n', " ")], ..Ending::default() }
     })
 }
 
@@ -67,31 +70,24 @@ fn program() -> PathBuf {
 
 /// The body of the child: runs `seed` of [`Subject::Nodes`](crate::Subject::Nodes), and ends the process.
 #[doc(hidden)]
-pub fn run_nodes_and_exit(seed: u64, mutant: Option<Mutant>, show: bool) -> ! {
+pub fn run_nodes_and_exit(seed: u64, features: Features, mutant: Option<Mutant>, show: bool) -> ! {
     if let Some(mutant) = mutant {
         mutant.switch_on_for_nodes();
     }
     log::set_logger(if show { &Trace::Shown } else { &Trace::Hidden }).expect("no logger is set");
     log::set_max_level(LevelFilter::Info);
-    oarlock_raft::memory::set_limit(MEMORY_BYTES);
 
     let mut random = SplitMix64::new(seed);
-    let plan = Plan::draw(Theme::of(seed), &mut random);
+    let plan = Plan::draw(features, &mut random);
     let kernel_seed = random.next_u64();
     let world: &'static World = Box::leak(Box::new(World::new(plan, new_folder(), random)));
 
     // A panic of any thread fails the run, also one that the node would survive.
-    panic::set_hook(Box::new(|panic| {
-        let failure = Some(panic.to_string().replace('\n', " "));
-        exit(&world.dir, Ending { failure, ..Ending::default() })
-    }));
+    panic::set_hook(Box::new(|panic| exit(world, Some(panic.to_string().replace('\n', " ")))));
 
     oarlock_kernel::run(kernel_seed, || {
         phases::run(world);
-        world.count(Counter::Seeds);
-        let counters = world.counters.lock().clone();
-        let checks = world.checks.lock().clone();
-        exit(&world.dir, Ending { counters, checks, ..Ending::default() })
+        exit(world, None)
     })
 }
 
@@ -103,15 +99,25 @@ fn new_folder() -> PathBuf {
     folders.find(|folder| fs::create_dir(folder).is_ok()).expect("a temporary folder can be made")
 }
 
-fn exit(dir: &Path, mut ending: Ending) -> ! {
+fn exit(world: &World, panic: Option<String>) -> ! {
+    // No thread waits while it holds one of these locks. But a failed check panics with the lock of the checks.
+    let mut ending = Ending {
+        failures: world.violations.lock().values().cloned().chain(panic).collect(),
+        covered: world.activity.covered_cells(),
+        counters: world.counters.lock().clone(),
+        checks: world.checks.try_lock().map(|checks| checks.clone()).unwrap_or_default(),
+        fingerprint: 0,
+    };
+    ending.counters.add(Counter::Seeds, ending.failures.is_empty().into());
+
     // A panic within the kernel is on a thread that counts as a real one.
     if Host::current().is_some() {
         ending.fingerprint = oarlock_kernel::fingerprint();
         ending.counters.add(Counter::Events, oarlock_kernel::switches());
         ending.counters.add(Counter::SimulatedMillis, oarlock_kernel::elapsed().as_millis() as u64);
     }
-    if let Err(error) = fs::remove_dir_all(dir) {
-        eprintln!("{} cannot be deleted: {error}", dir.display());
+    if let Err(error) = fs::remove_dir_all(&world.dir) {
+        eprintln!("{} cannot be deleted: {error}", world.dir.display());
     }
     eprintln!("{}", serde_json::to_string(&ending).expect("it has only numbers and a text"));
     process::exit(0)
@@ -141,7 +147,6 @@ impl Log for Trace {
                 record.target()
             );
         }
-        long_script::pass_time(&text);
     }
 
     fn flush(&self) {}

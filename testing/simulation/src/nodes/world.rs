@@ -1,25 +1,24 @@
-//! What all threads of a run share: the plan, the phase, the record of the faults, and the counts.
+//! What all threads of a run share: the plan, the phase, the record of the faults and excuses, and the counts.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use oarlock_kernel::{Host, elapsed};
 use oarlock_sync::random::SplitMix64;
 use parking_lot::Mutex;
 
-use super::plan::{Plan, is_gateway};
+use super::coverage::Activity;
+use super::excuse::Excuse;
+use super::features::Feature;
+use super::plan::{Plan, is_gateway, workload_at};
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
 use crate::engine::random::{Draw, secs};
-
-/// The host of all Redis clients. The operator is on host 0, whose links are never cut.
-pub(super) const CLIENTS: Host = Host::new(100);
-
-/// The host of [`Fault::RemovedGuest`].
-pub(super) const GUEST: Host = Host::new(9);
 
 /// After the last fault, everything must be well again within this time.
 pub(super) const HEALING_MAX: Duration = secs(60);
@@ -38,6 +37,8 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     CutLink(Host, Host),
+    /// The packets from the first host to the second are lost.
+    CutLinkOneWay(Host, Host),
     /// A link between two leaders is cut, and stays so until slots have moved.
     CutLinkUnderMove(Host, Host),
     /// The node's link to the leader of a further group is cut, and stays so until that group has left.
@@ -62,6 +63,18 @@ pub(super) enum Fault {
     RemovedGuest,
     Overload(Host),
     WrongClock(Host),
+    BucketOutage(Outage),
+}
+
+/// How the stand-in for S3 misbehaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outage {
+    /// It takes seconds for each request.
+    Slow,
+    /// It refuses requests, or executes them and closes the connection.
+    Failing,
+    /// Its listings lack the newest objects.
+    Lagging,
 }
 
 impl Fault {
@@ -93,8 +106,16 @@ pub(super) struct World {
     pub(super) episodes: Mutex<Vec<Episode>>,
     pub(super) counters: Mutex<Counters>,
     pub(super) checks: Mutex<Checks>,
+    /// The first violation of each invariant that lets the run go on.
+    pub(super) violations: Mutex<BTreeMap<Invariant, String>>,
+    /// The workloads that set `maxmemory` take turns by this lock.
+    pub(super) maxmemory_turn: Mutex<()>,
+    pub(super) activity: Activity,
+    /// When the workloads began.
+    began_at: OnceLock<Duration>,
+    /// When each excuse that comes and goes has applied.
+    excuses: Mutex<Vec<(Excuse, Range<Duration>)>>,
     phase: AtomicU8,
-    may_evict: AtomicBool,
     random: Mutex<SplitMix64>,
 }
 
@@ -106,14 +127,19 @@ impl World {
             episodes: Mutex::default(),
             counters: Mutex::default(),
             checks: Mutex::default(),
+            violations: Mutex::default(),
+            maxmemory_turn: Mutex::default(),
+            activity: Activity::default(),
+            began_at: OnceLock::new(),
+            excuses: Mutex::default(),
             phase: AtomicU8::new(Phase::Faults as u8),
-            may_evict: AtomicBool::new(false),
             random: Mutex::new(random),
         }
     }
 
     pub(super) fn enter(&self, phase: Phase) {
         note(format_args!("{phase:?}"));
+        self.began_at.get_or_init(elapsed);
         self.phase.store(phase as u8, Ordering::Relaxed);
     }
 
@@ -131,30 +157,74 @@ impl World {
         }
     }
 
-    pub(super) fn backup_dir(&self) -> PathBuf {
-        self.dir.join("scheduled")
-    }
-
     /// Whether all wall clocks have been right so far.
     pub(super) fn have_clocks_agreed(&self) -> bool {
         let mut faults = self.faults_during(Duration::ZERO..elapsed()).into_iter();
-        !self.plan.begins_with_wrong_clock && !faults.any(|it| matches!(it, Fault::WrongClock(_)))
+        !self.plan.has(Feature::WrongClockAtStart)
+            && !faults.any(|it| matches!(it, Fault::WrongClock(_)))
     }
 
-    pub(super) fn begin_eviction(&self) {
-        self.may_evict.store(true, Ordering::Relaxed);
+    /// Notes for the coverage that `feature` was active during `time`.
+    pub(super) fn record_activity(&self, feature: Feature, time: Range<Duration>) {
+        if let Some(&began_at) = self.began_at.get() {
+            let since_start = |moment: Duration| moment.saturating_sub(began_at);
+            self.activity.record(feature, since_start(time.start)..since_start(time.end));
+        }
     }
 
-    /// Whether a key with an expiry may have gone before its time.
-    pub(super) fn may_evict(&self) -> bool {
-        self.may_evict.load(Ordering::Relaxed)
+    /// Notes for the coverage that the workload of the current thread sends a request.
+    pub(super) fn record_request(&self) {
+        if let Some(workload) = Host::current().and_then(workload_at) {
+            let now = elapsed();
+            self.record_activity(workload, now..now);
+        }
     }
 
-    /// The faults that lasted during any part of `time`.
+    /// Lets `excuse` apply from now until it is ended through the result.
+    pub(super) fn begin_excuse(&self, excuse: Excuse) -> OpenExcuse<'_> {
+        let mut excuses = self.excuses.lock();
+        excuses.push((excuse, elapsed()..Duration::MAX));
+        OpenExcuse { world: self, position: excuses.len() - 1 }
+    }
+
+    /// Returns `excuse` if it has applied during any part of `time`.
+    pub(super) fn excuse(&self, excuse: Excuse, time: Range<Duration>) -> Option<Excuse> {
+        let excuses = self.excuses.lock();
+        excuses.iter().any(|it| it.0 == excuse && overlap(&it.1, &time)).then_some(excuse)
+    }
+
+    /// Why a key with an expiry may have gone before its time.
+    pub(super) fn eviction(&self) -> Option<Excuse> {
+        self.excuse(Excuse::Eviction, Duration::ZERO..elapsed())
+    }
+
+    /// Why a healthy node may exceed a bound on time during `time`.
+    pub(super) fn slowdown(&self, time: Range<Duration>) -> Option<Excuse> {
+        if self.plan.has_slow_links() {
+            return Some(Excuse::SlowNetwork);
+        }
+
+        // A replica that catches up after a fault executes earlier scripts, which may take many seconds.
+        let may_replay = self.plan.has(Feature::LongScripts)
+            && !self.faults_during(Duration::ZERO..time.end).is_empty();
+        let start = if may_replay { Duration::ZERO } else { time.start };
+        self.excuse(Excuse::LongCommand, start..time.end)
+    }
+
+    /// The faults of the cluster that lasted during any part of `time`. The bucket is not part of the cluster, and its
+    /// outages must not affect any client.
     pub(super) fn faults_during(&self, time: Range<Duration>) -> Vec<Fault> {
         let episodes = self.episodes.lock();
-        let overlaps = |it: &&Episode| it.time.start <= time.end && time.start <= it.time.end;
-        episodes.iter().filter(overlaps).map(|episode| episode.fault).collect()
+        let faults = episodes.iter().filter(|it| overlap(&it.time, &time)).map(|it| it.fault);
+        faults.filter(|fault| !matches!(fault, Fault::BucketOutage(_))).collect()
+    }
+
+    /// The outage that the bucket has now.
+    pub(super) fn bucket_outage(&self) -> Option<Outage> {
+        self.episodes.lock().iter().find_map(|episode| match episode.fault {
+            Fault::BucketOutage(outage) if episode.time.end == Duration::MAX => Some(outage),
+            _ => None,
+        })
     }
 
     /// When the episode of `fault` began that lasted at `time`, if one did.
@@ -183,6 +253,42 @@ impl World {
     ) {
         let description = if holds { String::new() } else { describe() };
         self.checks.lock().require(invariant, holds, || description);
+    }
+
+    /// Like [`require`](Self::require), but the invariant need not hold if there is an `excuse`.
+    #[track_caller]
+    pub(super) fn require_unless(
+        &self,
+        excuse: Option<Excuse>,
+        invariant: Invariant,
+        holds: bool,
+        describe: impl FnOnce() -> String,
+    ) {
+        match excuse {
+            Some(excuse) if !holds => self.note_excused(excuse, invariant, &describe()),
+            _ => self.require(invariant, holds, describe),
+        }
+    }
+
+    /// Records a violation, unless there is an `excuse`. The run goes on and fails at its end, so that a frequent
+    /// violation does not hide a rarer one that takes longer to build up.
+    pub(super) fn fail_at_end_unless(
+        &self,
+        excuse: Option<Excuse>,
+        invariant: Invariant,
+        describe: impl FnOnce() -> String,
+    ) {
+        if let Some(excuse) = excuse {
+            return self.note_excused(excuse, invariant, &describe());
+        }
+        let message = invariant.violation(&describe());
+        note(format_args!("{message}"));
+        self.violations.lock().entry(invariant).or_insert(message);
+    }
+
+    fn note_excused(&self, excuse: Excuse, invariant: Invariant, description: &str) {
+        self.count(Counter::ViolationsExcused);
+        note(format_args!("{invariant:?} is excused by \"{}\": {description}", excuse.quote()));
     }
 
     /// Calls `attempt` until it gives a value. Fails the run with its last complaint after `limit`.
@@ -232,6 +338,32 @@ impl World {
     pub(super) fn pause(&self, range: Range<Duration>) {
         std::thread::sleep(self.duration(range));
     }
+
+    /// Like [`pause`](Self::pause), but ends within a second of the faults' end, so that it does not prolong the run.
+    pub(super) fn pause_during_faults(&self, range: Range<Duration>) {
+        let end = elapsed() + self.duration(range);
+        while self.has_faults() && elapsed() < end {
+            std::thread::sleep(end.saturating_sub(elapsed()).min(secs(1)));
+        }
+    }
+}
+
+/// An excuse that applies until it is ended.
+#[must_use = "otherwise the excuse applies for the rest of the run"]
+pub(super) struct OpenExcuse<'a> {
+    world: &'a World,
+    position: usize,
+}
+
+impl OpenExcuse<'_> {
+    /// Lets the excuse end after `time` from now.
+    pub(super) fn end_in(self, time: Duration) {
+        self.world.excuses.lock()[self.position].1.end = elapsed() + time;
+    }
+}
+
+fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> bool {
+    one.start <= other.end && other.start <= one.end
 }
 
 /// How long it is until the next of the moments at which many clients send a command together.

@@ -4,8 +4,7 @@ use std::{fs, thread};
 
 use oarlock_server::backup::NoCut;
 
-use super::archive;
-use super::chain::{Chain, links_in};
+use super::chain::Chain;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
@@ -13,25 +12,18 @@ use crate::nodes::operator::Operator;
 use crate::nodes::world::{World, note};
 
 pub(super) fn run(world: &'static World) {
-    let chain = &Chain::default();
+    let chain = &Chain::new("copied");
     thread::scope(|scope| {
         scope.spawn(|| chain.write(world));
         for number in (0..).take_while(|_| world.has_faults()) {
             world.pause(secs(1)..secs(4));
-            back_up(world, number, chain.acknowledged());
+            back_up(world, number, chain);
         }
     });
-
-    if world.plan.backups_every.is_some() {
-        // The nodes write their archive once a second.
-        world.wait_until_healed();
-        thread::sleep(secs(2));
-        archive::restore_moments(world, chain);
-    }
 }
 
-/// The links up to `acknowledged` were answered before this backup.
-fn back_up(world: &World, number: u64, acknowledged: usize) {
+fn back_up(world: &World, number: u64, chain: &Chain) {
+    let acknowledged = chain.acknowledged();
     let destination = world.dir.join(format!("backup-{number}"));
     let no_cut = match Operator::at(world.any_node()).back_up(&destination) {
         Ok(no_cut) => no_cut,
@@ -39,7 +31,7 @@ fn back_up(world: &World, number: u64, acknowledged: usize) {
     };
     world.count(Counter::Backups);
 
-    let links = links_in(&destination);
+    let links = chain.links_in(&destination);
     fs::remove_dir_all(&destination).expect("the backup was just read");
 
     // Faults may keep the maker from finding one moment, and it then says so. But no node here is old.

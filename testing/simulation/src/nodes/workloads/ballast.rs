@@ -26,12 +26,13 @@ pub(super) fn run(world: &'static World) {
         });
         let client = clients.any();
         if Some(client.node) == lagging {
+            world.pause(millis(1)..millis(20));
             continue;
         }
 
         // A message is an entry of one group and of no state, so no snapshot or move has to carry it.
         if world.permille(500) {
-            client.ask_words(&["PUBLISH", "ballast", &value]);
+            client.ask_words(&["PUBLISH", "{a}ballast", &value]);
         } else {
             client.ask_words(&["SPUBLISH", &format!("{}ballast", world.pick(&TAGS)), &value]);
         }

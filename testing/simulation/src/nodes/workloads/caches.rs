@@ -14,6 +14,7 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS, text_of};
+use crate::nodes::excuse::Excuse;
 use crate::nodes::world::{Fault, Phase, World, name_of};
 
 /// A tracker is told of a change this long after the reply to its write, also at a node that is cut off.
@@ -49,11 +50,11 @@ pub(super) fn run(world: &'static World) {
 
 impl Caches {
     fn any_key(&self) -> String {
-        format!("{}cached", self.world.pick(&TAGS))
+        format!("cached{}", self.world.pick(&TAGS))
     }
 
     fn write(&self) {
-        let mut clients = Clients::new(self.world);
+        let mut clients = Clients::with_revocable_rights(self.world);
         while self.world.has_faults() {
             self.increment(clients.any(), &self.any_key());
             self.world.pause(millis(100)..secs(1));
@@ -72,7 +73,7 @@ impl Caches {
         while self.world.is_before(Phase::Healed) {
             let mut tracker = Tracker {
                 caches: self,
-                client: Client::new(self.world, node),
+                client: Client::with_revocable_rights(self.world, node),
                 connected_at: elapsed(),
                 is_broadcast: self.world.permille(200),
                 cached: BTreeMap::new(),
@@ -94,14 +95,14 @@ impl Caches {
 
 impl Tracker<'_> {
     fn begin(&mut self) -> bool {
-        let options = if self.is_broadcast { "ON BCAST PREFIX {" } else { "ON" };
+        let options = if self.is_broadcast { "ON BCAST PREFIX cached" } else { "ON" };
         self.ask("HELLO 3").is_some() && self.ask(&format!("CLIENT TRACKING {options}")).is_some()
     }
 
     /// Uses the cache until the connection ends, or until the cluster is healed.
     fn work(&mut self) {
         let world = self.caches.world;
-        let mut writer = Client::new(world, self.client.node);
+        let mut writer = Client::with_revocable_rights(world, self.client.node);
         while self.client.is_connected() && world.is_before(Phase::Healed) {
             let key = self.caches.any_key();
             match world.below(40) {
@@ -132,7 +133,7 @@ impl Tracker<'_> {
     fn ping(&mut self) {
         let sent_at = elapsed();
         if self.ask("PING").is_some() {
-            self.check_cache(sent_at, "after the reply to PING");
+            self.check_cache(None, sent_at, "after the reply to PING");
         }
     }
 
@@ -149,9 +150,10 @@ impl Tracker<'_> {
         let node = self.client.node;
         let mut faults = world.faults_during(sent_at..elapsed()).into_iter();
         let is_held_up = faults.any(|it| it.delays(node) && it != Fault::SlowDisk(node));
-        if !is_held_up && !self.may_have_lost_node() && !world.plan.changes_groups {
+        if !is_held_up && !self.may_have_lost_node() && !world.plan.changes_groups() {
             let is_told = !self.cached.contains_key(key);
-            world.require(Invariant::InvalidationsPrecedeReplies, is_told, || {
+            let excuse = world.slowdown(sent_at..elapsed());
+            world.require_unless(excuse, Invariant::InvalidationsPrecedeReplies, is_told, || {
                 format!(
                     "{} has answered the INCR of {sent_at:?} before it invalidated {key}",
                     name_of(node)
@@ -164,7 +166,7 @@ impl Tracker<'_> {
         let now = elapsed();
         let due = now.saturating_sub(DELAY_MAX);
         if !self.caches.world.is_delayed(self.client.node, due..now) && !self.may_have_lost_node() {
-            self.check_cache(due, "for too long");
+            self.check_cache(self.caches.world.slowdown(due..now), due, "for too long");
         }
     }
 
@@ -177,13 +179,20 @@ impl Tracker<'_> {
     }
 
     /// The cache must have no value that was overwritten before `time`.
-    fn check_cache(&self, time: Duration, occasion: &str) {
+    fn check_cache(&self, excuse: Option<Excuse>, time: Duration, occasion: &str) {
         for (key, &version) in &self.cached {
             let newer = self.caches.newer_version(key, version, time);
-            self.caches.world.require(Invariant::CachesAreInvalidated, newer.is_none(), || {
-                let node = name_of(self.client.node);
-                format!("a tracker at {node} has {version} of {key} {occasion}, beside {newer:?}")
-            });
+            self.caches.world.require_unless(
+                excuse,
+                Invariant::CachesAreInvalidated,
+                newer.is_none(),
+                || {
+                    let node = name_of(self.client.node);
+                    format!(
+                        "a tracker at {node} has {version} of {key} {occasion}, beside {newer:?}"
+                    )
+                },
+            );
         }
     }
 

@@ -1,17 +1,18 @@
-//! Sets a limit of memory with a `volatile-` policy, and writes far more than that in keys with an expiry.
+//! Writes keys with an expiry, and for some seconds sets a far lower `maxmemory` with a `volatile-` policy.
 //!
-//! No policy spares the keys of other workloads that have an expiry. So beside those, eviction begins late in the
-//! run, and they ask [`World::may_evict`].
+//! No policy spares the keys of other workloads that have an expiry, so their checks ask [`World::eviction`].
 
 use std::collections::BTreeSet;
+use std::thread;
+use std::time::Duration;
 
 use oarlock_cli::resp::Reply;
 
+use super::maxmemory::Limit;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS};
-use crate::nodes::theme::Theme;
 use crate::nodes::world::{HEALING_MAX, World, name_of};
 
 const POLICIES: [&str; 4] = ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"];
@@ -29,29 +30,31 @@ struct Keys {
 }
 
 pub(super) fn run(world: &'static World) {
-    if world.plan.theme == Theme::Everything {
-        world.pause(secs(15)..secs(22));
-    }
-    let mut clients = Clients::new(world);
-    world.begin_eviction();
-    let setting =
-        format!("CONFIG SET maxmemory-policy {} maxmemory {LIMIT_BYTES}", world.pick(&POLICIES));
-    while !clients.any().ask(&setting).is_done() {
-        world.pause(millis(10)..millis(100));
-    }
-
+    let policy = world.pick(&POLICIES);
     let mut keys = Keys::default();
-    for number in (0..).take_while(|_| world.has_faults()) {
-        keys.write(world, clients.any(), number);
-        if !keys.volatile.is_empty() {
-            let key = keys.volatile[world.below(keys.volatile.len() as u64) as usize].clone();
-            keys.read(world, clients.any(), &key);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            world.pause(Duration::ZERO..secs(15));
+            let limit = Limit::set(world, policy, LIMIT_BYTES);
+            world.pause_during_faults(secs(5)..secs(15));
+            limit.lift();
+        });
+
+        let mut clients = Clients::new(world);
+        for number in (0..).take_while(|_| world.has_faults()) {
+            keys.write(world, clients.any(), number);
+            if !keys.volatile.is_empty() {
+                let key = keys.volatile[world.below(keys.volatile.len() as u64) as usize].clone();
+                keys.read(world, clients.any(), &key);
+            }
+            world.pause(millis(10)..millis(150));
         }
-        world.pause(millis(10)..millis(150));
-    }
+    });
 
     world.wait_until_healed();
+    let limit = Limit::set(world, policy, LIMIT_BYTES);
     keys.check_in_the_end(world, &mut Clients::new(world));
+    limit.lift();
 }
 
 impl Keys {

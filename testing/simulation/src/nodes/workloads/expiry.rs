@@ -12,11 +12,14 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS};
+use crate::nodes::excuse::Excuse;
 use crate::nodes::world::{HEALING_MAX, Phase, World, name_of};
 
+/// The names of all keys of this workload have this in them.
+const NAME: &str = "expires";
 const EVENTS: &str = "__keyevent@0__:expired";
 
-/// The cluster's Unix time may be ahead by this much, and by a round trip, which is short here.
+/// The cluster's Unix time may be ahead by this much, and by a round trip, which is short unless links are slow.
 const UNIX_AHEAD_MAX: Duration = millis(100);
 
 /// Keys that are set together. They expire one after the other, so that some do in every step of a move.
@@ -63,7 +66,7 @@ fn set_and_read(world: &'static World, node: Host) {
     let mut readers = Clients::new(world);
     let mut keys = Vec::new();
     for round in (0..).take_while(|_| world.has_faults()) {
-        let prefix = format!("{}expires.{}", world.pick(&TAGS), node.number());
+        let prefix = format!("{}{NAME}.{}", world.pick(&TAGS), node.number());
         keys.extend(set_keys(world, &mut setter, &prefix, round));
         world.pause(millis(20)..millis(300));
 
@@ -127,8 +130,10 @@ fn read(world: &World, client: &mut Client, key: &Key) {
     let now = elapsed();
     let is_early = reply == Reply::Null && now < key.lives_until;
     // A hash whose fields expire has no expiry itself, so no `volatile-` policy takes it.
-    let may_be_evicted = world.may_evict() && !key.is_field;
-    world.require(key.invariant(), !is_early || may_be_evicted, || {
+    let eviction = world.eviction().filter(|_| !key.is_field);
+    let long_round_trip =
+        (key.is_absolute && world.plan.has_slow_links()).then_some(Excuse::SlowNetwork);
+    world.require_unless(eviction.or(long_round_trip), key.invariant(), !is_early, || {
         let Key { name, lives_until, is_absolute, .. } = key;
         let kind = if *is_absolute { "PXAT" } else { "PX" };
         format!("{name} with {kind} is gone at {} before {lives_until:?}", name_of(client.node))
@@ -143,6 +148,9 @@ fn count_events(world: &'static World) {
         subscribe(&mut client, "SUBSCRIBE", &[EVENTS]);
         while client.is_connected() && world.is_before(Phase::Healed) {
             let Heard::Message { text, .. } = listen(&mut client, secs(1)) else { continue };
+            if !text.contains(NAME) {
+                continue;
+            }
             world.count(Counter::KeysExpired);
             let event = format!("at {} at {:?}", name_of(client.node), elapsed());
             let earlier = expired.insert(text.clone(), event.clone());

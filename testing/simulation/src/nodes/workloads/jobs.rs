@@ -179,11 +179,13 @@ impl Queue {
     /// A node whose disk is full gets no entries, but still reaches the leaders.
     fn check_wake_up(&self, due_since: Duration) {
         let now = elapsed();
-        let faults = self.world.faults_during(due_since.saturating_sub(WAKE_UP_MAX)..now);
+        let time = due_since.saturating_sub(WAKE_UP_MAX)..now;
+        let faults = self.world.faults_during(time.clone());
         if faults.into_iter().all(|fault| fault == Fault::FullDisk(self.node))
-            && !self.world.plan.changes_groups
+            && !self.world.plan.changes_groups()
         {
-            self.world.require(
+            self.world.require_unless(
+                self.world.slowdown(time),
                 Invariant::PopsTimeOutOnlyWithoutJobs,
                 now < due_since + WAKE_UP_MAX,
                 || {
@@ -198,7 +200,9 @@ impl Queue {
 
     fn check_time_out(&self, began: Duration) {
         let now = elapsed();
-        let is_slow = self.world.is_delayed(self.node, began.saturating_sub(POP_TIMEOUT)..now);
+        let time = began.saturating_sub(POP_TIMEOUT)..now;
+        let is_slow =
+            self.world.is_delayed(self.node, time.clone()) || self.world.slowdown(time).is_some();
         let pushed_before = if is_slow { began } else { now.saturating_sub(WAKE_UP_MAX) };
 
         let jobs = self.jobs.lock();

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use oarlock_cli::resp::{Command, Reply};
+use oarlock_cli::resp::Reply;
 use oarlock_kernel::elapsed;
 
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS, text_of};
-use crate::nodes::long_script;
-use crate::nodes::world::{HEALING_MAX, World, name_of, note};
+use crate::nodes::excuse::Excuse;
+use crate::nodes::long_script::LongScript;
+use crate::nodes::world::{World, name_of, note};
 
 /// Each script is a request of its own, because it needs a turn.
 const SCRIPTS: usize = 6;
@@ -24,30 +25,23 @@ pub(super) fn run(world: &'static World) {
     let mut repaired = Vec::new();
     for number in (0..).take_while(|_| world.has_faults()) {
         let key = format!("{}repaired.{number}", world.pick(&TAGS));
+        let scripts_run = world.begin_excuse(Excuse::LongCommand);
         repaired.extend(kill_and_repair(world, &mut operators, &key).map(|kill| (key, kill)));
+        scripts_run.end_in(secs(1));
         world.pause(millis(500)..secs(3));
     }
 
-    world.wait_until_healed();
     for (key, kill) in repaired {
-        let get = || match operators.any().ask(&format!("GET {key}")) {
-            Outcome::Done(reply) => Ok(text_of(&reply)),
-            outcome => Err(format!("{key} cannot be read: {outcome:?}")),
-        };
-        let value = world.eventually(Invariant::ClusterHeals, HEALING_MAX, get);
+        let value = text_of(&operators.ask_when_healed(&format!("GET {key}")));
         world.require(Invariant::KilledClientsWriteNoMore, value == "repair", || {
             format!("{key} was set by a {value} after {kill}")
         });
     }
 }
 
-fn scripts(count: usize, key: &str) -> Vec<Command> {
-    (0..count).map(|_| long_script::command(SCRIPT_TIME, key)).collect()
-}
-
 /// Describes the kill, if no script may overwrite the repair.
 fn kill_and_repair(world: &'static World, operators: &mut Clients, key: &str) -> Option<String> {
-    let mut victim = Client::new(world, world.any_node());
+    let mut victim = Client::victim(world, world.any_node(), Excuse::KilledClient);
     let Outcome::Done(info) = victim.ask("CLIENT INFO") else { return None };
     let info = text_of(&info);
     let addr = info.split(' ').find_map(|field| field.strip_prefix("addr="))?;
@@ -55,9 +49,11 @@ fn kill_and_repair(world: &'static World, operators: &mut Clients, key: &str) ->
     // The victim's scripts wait for their turns behind those of a bystander, so a repair can overtake them.
     let began = elapsed();
     let mut bystander = Client::new(world, world.any_node());
-    bystander.send(&scripts(SCRIPTS / 2, &format!("{key}.beside"))).ok()?;
-    victim.send(&scripts(SCRIPTS, key)).ok()?;
-    world.pause(Duration::ZERO..SCRIPT_TIME * 4);
+    let beside = LongScript::new(&world.plan, SCRIPT_TIME, &format!("{key}.beside"));
+    let script = LongScript::new(&world.plan, SCRIPT_TIME, key);
+    bystander.send(&vec![beside.command; SCRIPTS / 2]).ok()?;
+    victim.send(&vec![script.command; SCRIPTS]).ok()?;
+    world.pause(Duration::ZERO..script.time * 6);
 
     let operator = operators.any();
     let killer = operator.node;

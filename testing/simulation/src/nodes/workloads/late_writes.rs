@@ -14,7 +14,8 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS};
-use crate::nodes::world::{Fault, HEALING_MAX, Phase, World, name_of, time_to_beat};
+use crate::nodes::excuse::Excuse;
+use crate::nodes::world::{Fault, Phase, World, name_of, time_to_beat};
 
 /// With so many, some writes wait in their node for the requests before them. The first client waits for every reply.
 const CLIENTS_PER_NODE: usize = 4;
@@ -22,7 +23,7 @@ const CLIENTS_PER_NODE: usize = 4;
 /// The other clients close their connection after this long without a reply.
 const PATIENCE: Duration = millis(800);
 
-/// A write in doubt lands within this time after its error, or never.
+/// A write in doubt lands within this time after its error or the end of its connection, or never.
 const DOUBT_MAX: Duration = secs(5);
 
 /// A node notices a pause of this length.
@@ -33,6 +34,8 @@ const MARGIN: Duration = millis(20);
 
 struct LateWrites {
     world: &'static World,
+    /// The writes in doubt whose keys have not been read yet, each with the time by which it must have landed.
+    in_doubt: Mutex<Vec<(Write, Duration)>>,
     /// The writes that must not land any more, each with its promise and the time since which that holds.
     overdue: Mutex<Vec<(Write, Invariant, Duration)>>,
 }
@@ -40,6 +43,7 @@ struct LateWrites {
 #[derive(Debug)]
 struct Write {
     node: Host,
+    tag: &'static str,
     key: String,
     sent_at: Duration,
     /// When its client got an error, lost the connection, or left.
@@ -47,24 +51,37 @@ struct Write {
 }
 
 pub(super) fn run(world: &'static World) {
-    let writes = &LateWrites { world, overdue: Mutex::default() };
+    let writes = &LateWrites { world, in_doubt: Mutex::default(), overdue: Mutex::default() };
     thread::scope(|scope| {
         for &node in &world.plan.fronts {
             for number in 0..CLIENTS_PER_NODE {
                 scope.spawn(move || writes.work(scope, node, number));
             }
         }
+        for &node in &world.plan.nodes {
+            scope.spawn(move || writes.audit(node));
+        }
     });
 
-    world.wait_until_healed();
     let mut clients = Clients::new(world);
     for (write, invariant, since) in writes.overdue.lock().iter() {
-        let exists = world.eventually(Invariant::ClusterHeals, HEALING_MAX, || {
-            exists(clients.any(), &write.key).ok_or_else(|| format!("{} cannot be read", write.key))
-        });
-        world.require(*invariant, !exists, || {
+        let exists = clients.ask_when_healed(&format!("EXISTS {}", write.key)) == Reply::Integer(1);
+        let excuse =
+            excuse_for(world, write, *since).filter(|_| *invariant == Invariant::NoWriteLandsLate);
+        world.require_unless(excuse, *invariant, !exists, || {
             format!("a write at {} has landed after {since:?}: {write:?}", name_of(write.node))
         });
+    }
+}
+
+/// Why `write` may land although a read at `read_at` has missed it. A long command of another client is no reason.
+fn excuse_for(world: &World, write: &Write, read_at: Duration) -> Option<Excuse> {
+    let faults = world.faults_during(write.sent_at..read_at);
+    let full_disks = faults.iter().filter(|fault| matches!(fault, Fault::FullDisk(_))).count();
+    if world.plan.has_slow_links() {
+        Some(Excuse::SlowNetwork)
+    } else {
+        (full_disks > 1).then_some(Excuse::FullDisks)
     }
 }
 
@@ -73,7 +90,8 @@ impl LateWrites {
         let mut client = Client::new(self.world, node);
         for count in (0..).take_while(|_| self.world.has_faults()) {
             sleep(time_to_beat());
-            let key = format!("{}late.{}.{number}.{count}", self.world.pick(&TAGS), node.number());
+            let tag = self.world.pick(&TAGS);
+            let key = format!("{tag}late.{}.{number}.{count}", node.number());
             let command = format!("SET {key} v");
             let sent_at = elapsed();
             let outcome = match number {
@@ -81,13 +99,13 @@ impl LateWrites {
                 _ => client.ask_or_leave(&command, PATIENCE),
             };
 
-            let write = Write { node, key, sent_at, ended_at: elapsed() };
+            let write = Write { node, tag, key, sent_at, ended_at: elapsed() };
             match outcome {
                 Some(Outcome::Done(_)) => {}
                 Some(Outcome::Refused(_)) => self.forbid(write, Invariant::ErrorsAreDocumented),
                 Some(Outcome::Unknown | Outcome::Disconnected) => {
                     let due = write.ended_at + DOUBT_MAX;
-                    scope.spawn(move || self.watch(write, due));
+                    self.watch(write, due);
                 }
                 None => drop(scope.spawn(move || self.watch_after_leaving(write))),
             }
@@ -100,8 +118,14 @@ impl LateWrites {
         self.overdue.lock().push((write, invariant, since));
     }
 
-    /// A client that leaves has a promise only if its node is in a long pause.
+    /// The bound for a client that leaves begins when its node can see that. A node that is held up sees it later, and
+    /// promises something only after a long pause.
     fn watch_after_leaving(&self, write: Write) {
+        if !self.world.is_delayed(write.node, write.sent_at..write.ended_at) {
+            let due = write.ended_at + MARGIN + DOUBT_MAX;
+            return self.watch(write, due);
+        }
+
         let pause_at = |time| self.world.start_of(Fault::Pause(write.node), time);
         let Some(start) = pause_at(write.ended_at) else { return };
         sleep_until((start + PAUSE_MIN).max(write.ended_at) + MARGIN);
@@ -118,27 +142,49 @@ impl LateWrites {
         }
     }
 
-    /// Reads the key of `write` as soon after `due` as any node answers.
+    /// Has the key of `write` read as soon after `due` as any node answers.
     fn watch(&self, write: Write, due: Duration) {
-        sleep_until(due);
-        let mut clients = Clients::new(self.world);
+        self.in_doubt.lock().push((write, due));
+    }
+
+    /// Reads the keys of the writes that are due, and waits for each reply however long it takes. Each node has such a
+    /// reader, and the first reply counts.
+    fn audit(&self, node: Host) {
+        let mut client = Client::new(self.world, node);
         while self.world.is_before(Phase::Healed) {
+            sleep(millis(20));
             let read_at = elapsed();
-            match exists(clients.any(), &write.key) {
-                Some(true) => return,
-                Some(false) => {
-                    return self.overdue.lock().push((write, Invariant::NoWriteLandsLate, read_at));
+            let keys = self.due_keys_of_one_slot(read_at);
+            if keys.is_empty() {
+                continue;
+            }
+            let Outcome::Done(values) = client.ask(&format!("MGET {}", keys.join(" "))) else {
+                continue;
+            };
+
+            for (key, value) in keys.iter().zip(values.items()) {
+                let mut in_doubt = self.in_doubt.lock();
+                let Some(position) = in_doubt.iter().position(|(write, _)| write.key == *key)
+                else {
+                    continue;
+                };
+                let (write, _) = in_doubt.swap_remove(position);
+                if *value == Reply::Null {
+                    self.overdue.lock().push((write, Invariant::NoWriteLandsLate, read_at));
                 }
-                None => sleep(millis(50)),
             }
         }
     }
-}
 
-fn exists(client: &mut Client, key: &str) -> Option<bool> {
-    match client.ask_or_leave(&format!("EXISTS {key}"), PATIENCE / 4)? {
-        Outcome::Done(reply) => Some(reply == Reply::Integer(1)),
-        _ => None,
+    fn due_keys_of_one_slot(&self, now: Duration) -> Vec<String> {
+        let in_doubt = self.in_doubt.lock();
+        let due: Vec<&Write> =
+            in_doubt.iter().filter(|(_, due)| *due <= now).map(|(write, _)| write).collect();
+        if due.is_empty() {
+            return Vec::new();
+        }
+        let tag = self.world.pick(&due).tag;
+        due.iter().filter(|write| write.tag == tag).map(|write| write.key.clone()).collect()
     }
 }
 

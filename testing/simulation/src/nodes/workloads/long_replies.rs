@@ -75,8 +75,9 @@ fn ask(world: &World, client: &mut Client) {
         // The answers that a session has no room for do not move with their slot.
         let faults = world.faults_during(sent_at.saturating_sub(AFTERMATH)..now);
         let is_sound = faults.into_iter().all(|fault| ends_other_node(fault, client.node));
-        if is_sound && now < sent_at + REQUEST_TIMEOUT && !world.plan.changes_groups {
-            world.require(
+        if is_sound && now < sent_at + REQUEST_TIMEOUT && !world.plan.changes_groups() {
+            world.require_unless(
+                world.slowdown(sent_at..now),
                 Invariant::LongRepliesOutlastLeaders,
                 outcome != Outcome::Unknown,
                 || {

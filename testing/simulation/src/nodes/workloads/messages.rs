@@ -1,5 +1,8 @@
 //! Publishes numbered messages at any node, and subscribes at every node.
+//!
+//! There are two such workloads, each with its own channels: one with many short messages, and one with a few large ones.
 
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
@@ -8,16 +11,14 @@ use oarlock_messaging::{MessageOrder, Outcome, Subscription};
 use parking_lot::Mutex;
 
 use super::subscriber::{Heard, listen, ping, subscribe};
-use super::unnoticed::must_hide;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
+use crate::nodes::availability::must_hide;
 use crate::nodes::client::{Client, Clients, TAGS};
+use crate::nodes::excuse::Excuse;
 use crate::nodes::plan::is_gateway;
 use crate::nodes::world::{Phase, World, name_of, note};
-
-/// The channel of `PUBLISH`. The hash tags are those of `SPUBLISH`.
-const NEWS: &str = "news";
 
 /// A subscriber has a message, or is disconnected, this long after the reply to its `PUBLISH`.
 const DELAY_MAX: Duration = secs(6);
@@ -27,8 +28,14 @@ const PONG_MAX: Duration = secs(40);
 
 struct Messages {
     world: &'static World,
+    /// The channel of `PUBLISH`. Those of `SPUBLISH` have this name and a hash tag.
+    channel: &'static str,
+    /// What follows the number in each message.
+    padding: String,
+    /// The time between two messages of one publisher.
+    pause: Range<Duration>,
     sent: Mutex<oarlock_messaging::Messages>,
-    /// The numbers of the messages on [`NEWS`], as each connection has got them.
+    /// The numbers of the messages on `channel`, as each connection has got them.
     orders: Mutex<Vec<Vec<usize>>>,
 }
 
@@ -40,31 +47,54 @@ struct Subscriber {
     news: Vec<usize>,
 }
 
-pub(super) fn run(world: &'static World) {
-    let messages = &Messages { world, sent: Mutex::default(), orders: Mutex::default() };
-    thread::scope(|scope| {
-        for &node in &world.plan.fronts {
-            scope.spawn(|| messages.publish());
-            scope.spawn(move || messages.subscribe_again_and_again(node, false));
-            scope.spawn(move || messages.subscribe_again_and_again(node, true));
-        }
-    });
+pub(super) fn run_short(world: &'static World) {
+    Messages::new(world, "news", 0, millis(1)..millis(150)).run();
+}
 
-    // Around a move, messages come from two groups, which have no common order.
-    if !world.plan.changes_groups {
-        messages.check_orders();
-    }
+pub(super) fn run_large(world: &'static World) {
+    Messages::new(world, "news.large", world.plan.large_bytes, secs(4)..secs(16)).run();
 }
 
 impl Messages {
+    fn new(
+        world: &'static World,
+        channel: &'static str,
+        bytes: usize,
+        pause: Range<Duration>,
+    ) -> Self {
+        let padding = " ".repeat(bytes);
+        Self { world, channel, padding, pause, sent: Mutex::default(), orders: Mutex::default() }
+    }
+
+    fn run(&self) {
+        thread::scope(|scope| {
+            for &node in &self.world.plan.fronts {
+                scope.spawn(|| self.publish());
+                scope.spawn(move || self.subscribe_again_and_again(node, false));
+                if self.padding.is_empty() {
+                    scope.spawn(move || self.subscribe_again_and_again(node, true));
+                }
+            }
+        });
+
+        // Around a move, messages come from two groups, which have no common order.
+        if !self.world.plan.changes_groups() {
+            self.check_orders();
+        }
+    }
+
     fn publish(&self) {
-        let mut clients = Clients::new(self.world);
+        let mut clients = Clients::with_revocable_rights(self.world);
+        self.world.pause(Duration::ZERO..self.pause.end);
         while self.world.has_faults() {
             let number = self.sent.lock().record_sent(elapsed());
-            let outcome = clients.any().ask(&match self.world.below(3) {
-                0 => format!("PUBLISH {NEWS} {number}"),
-                _ => format!("SPUBLISH {} {number}", self.world.pick(&TAGS)),
-            });
+            let (command, tag) = match self.world.below(3) {
+                0 => ("PUBLISH", ""),
+                _ => ("SPUBLISH", self.world.pick(&TAGS)),
+            };
+            let channel = format!("{}{tag}", self.channel);
+            let outcome =
+                clients.any().ask_words(&[command, &channel, &format!("{number}{}", self.padding)]);
 
             if !outcome.is_done() {
                 note(format_args!("message {number}: {outcome:?}"));
@@ -76,13 +106,13 @@ impl Messages {
                 sent.record_outcome(number, Outcome::Refused);
             }
             drop(sent);
-            self.world.pause(millis(1)..millis(150));
+            self.world.pause_during_faults(self.pause.clone());
         }
     }
 
     fn subscribe_again_and_again(&self, node: Host, is_brief: bool) {
         let subscribe_once = || {
-            let mut client = Client::new(self.world, node);
+            let mut client = Client::with_revocable_rights(self.world, node);
             if let Some(subscriber) = self.subscribe(&mut client) {
                 self.follow(&mut client, subscriber, is_brief);
             }
@@ -103,7 +133,9 @@ impl Messages {
     fn subscribe(&self, client: &mut Client) -> Option<Subscriber> {
         let subscription = Subscription::new(elapsed());
         let mut subscriber = Subscriber { node: client.node, subscription, news: Vec::new() };
-        for (command, channels) in [("SSUBSCRIBE", &TAGS[..]), ("SUBSCRIBE", &[NEWS])] {
+        let sharded = TAGS.map(|tag| format!("{}{tag}", self.channel));
+        let sharded = sharded.each_ref().map(String::as_str);
+        for (command, channels) in [("SSUBSCRIBE", &sharded[..]), ("SUBSCRIBE", &[self.channel])] {
             for heard in subscribe(client, command, channels)? {
                 if let Heard::Message { channel, text } = heard {
                     self.take(&mut subscriber, &channel, &text);
@@ -128,7 +160,7 @@ impl Messages {
             match listen(client, millis(500)) {
                 Heard::Message { channel, text } => self.take(&mut subscriber, &channel, &text),
                 Heard::Pong => {
-                    self.check_gaps(&subscriber, pinged_at.take().expect("a PING was sent"));
+                    self.check_gaps(None, &subscriber, pinged_at.take().expect("a PING was sent"));
                     if is_last_ping {
                         break;
                     }
@@ -145,7 +177,7 @@ impl Messages {
             let due = now.saturating_sub(DELAY_MAX);
             let may_wait = is_gateway(node) && !must_hide(self.world, node, due..now);
             if !self.world.is_delayed(node, since..now) && !may_wait {
-                self.check_gaps(&subscriber, due);
+                self.check_gaps(self.world.slowdown(due..now), &subscriber, due);
             }
             if let Some(at) = pinged_at.filter(|&at| now > at + PONG_MAX) {
                 let has_vanished =
@@ -169,21 +201,25 @@ impl Messages {
     }
 
     fn take(&self, subscriber: &mut Subscriber, channel: &str, text: &str) {
-        let number: usize = text.parse().expect("only numbers are published");
+        let number = text.strip_suffix(&self.padding).and_then(|number| number.parse().ok());
+        let number: usize = number.expect("each message is a number with the padding");
         let result = self.sent.lock().check_received(&mut subscriber.subscription, number);
         self.world.require(Invariant::SubscribersSeeOneOrder, result.is_ok(), || {
             format!("on {channel} at {}: {}", name_of(subscriber.node), result.unwrap_err())
         });
-        subscriber.news.extend((channel == NEWS).then_some(number));
+        subscriber.news.extend((channel == self.channel).then_some(number));
         self.world.count(Counter::MessagesHeard);
     }
 
     /// The subscriber must have each of its messages that was acknowledged before `time`.
-    fn check_gaps(&self, subscriber: &Subscriber, time: Duration) {
+    fn check_gaps(&self, excuse: Option<Excuse>, subscriber: &Subscriber, time: Duration) {
         let result = self.sent.lock().check_no_gap(&subscriber.subscription, time);
-        self.world.require(Invariant::SubscribersMissNothing, result.is_ok(), || {
-            format!("at {}: {}", name_of(subscriber.node), result.unwrap_err())
-        });
+        self.world.require_unless(
+            excuse,
+            Invariant::SubscribersMissNothing,
+            result.is_ok(),
+            || format!("at {}: {}", name_of(subscriber.node), result.unwrap_err()),
+        );
     }
 
     fn check_orders(&self) {

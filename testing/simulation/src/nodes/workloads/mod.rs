@@ -1,81 +1,76 @@
-//! The clients of a run. Each file has one kind, and checks the promises that were made to it.
+//! The clients of a run. Each workload has a file, and checks the promises that were made to it.
+//!
+//! Any workloads may run together. So each has its own keys and channels, whose names begin with a hash tag, and a check
+//! that another workload may upset names its [`Excuse`](super::excuse::Excuse).
 
-mod archive;
 mod backups;
 mod ballast;
 mod caches;
 mod chain;
+mod counters;
 mod eviction;
 mod expiry;
-mod gateway_rights;
+mod full_store;
+mod group_changes;
+mod idle_waiters;
 mod jobs;
 mod kills;
+mod large_values;
 mod late_writes;
+mod list_moves;
+mod lock_renewal;
 mod locks;
 mod long_replies;
+mod long_scripts;
+mod maxmemory;
 mod messages;
+mod new_channels;
+mod permissions;
 mod probes;
-mod reconnects;
 mod registers;
+mod restores;
 mod settings;
+mod streams;
 mod subscriber;
-mod unnoticed;
+mod transactions;
 mod users;
 
-use crate::nodes::theme::Theme;
+use crate::nodes::features::Feature;
 use crate::nodes::world::World;
 
-/// The name of a thread, and its body. That returns after its last checks in the healed cluster.
-type Workload = (&'static str, fn(&'static World));
-
-const BACKUPS: Workload = ("backups", backups::run);
-const BALLAST: Workload = ("ballast", ballast::run);
-const CACHES: Workload = ("caches", caches::run);
-const EVICTION: Workload = ("eviction", eviction::run);
-const EXPIRY: Workload = ("expiry", expiry::run);
-const GATEWAY_RIGHTS: Workload = ("gateway-rights", gateway_rights::run);
-const JOBS: Workload = ("jobs", jobs::run);
-const KILLS: Workload = ("kills", kills::run);
-const LATE_WRITES: Workload = ("late-writes", late_writes::run);
-const LOCKS: Workload = ("locks", locks::run);
-const LONG_REPLIES: Workload = ("long-replies", long_replies::run);
-const MESSAGES: Workload = ("messages", messages::run);
-const PROBES: Workload = ("probes", probes::run);
-const RECONNECTS: Workload = ("reconnects", reconnects::run);
-const REGISTERS: Workload = ("registers", registers::run);
-const SETTINGS: Workload = ("settings", settings::run);
-const UNNOTICED: Workload = ("unnoticed", unnoticed::run);
-const USERS: Workload = ("users", users::run);
-
-pub(super) fn of(theme: Theme) -> &'static [Workload] {
-    match theme {
-        Theme::Jobs => &[BALLAST, JOBS, PROBES],
-        Theme::Users => &[BALLAST, USERS, SETTINGS],
-        Theme::Messages => &[BALLAST, MESSAGES],
-        Theme::Expiry => &[BALLAST, EXPIRY],
-        Theme::Groups => &[BALLAST, REGISTERS],
-        Theme::Operators => &[BALLAST, BACKUPS],
-        Theme::Everything => &[
-            BALLAST,
-            JOBS,
-            PROBES,
-            USERS,
-            MESSAGES,
-            EXPIRY,
-            REGISTERS,
-            BACKUPS,
-            CACHES,
-            EVICTION,
-            LATE_WRITES,
-            KILLS,
-            LOCKS,
-            LONG_REPLIES,
-        ],
-        Theme::Caches => &[BALLAST, CACHES, EVICTION, RECONNECTS],
-        Theme::LateWrites => &[BALLAST, LATE_WRITES, KILLS],
-        Theme::LongCommands => &[BALLAST, LOCKS, LONG_REPLIES],
-        Theme::Gateways => {
-            &[BALLAST, UNNOTICED, GATEWAY_RIGHTS, JOBS, MESSAGES, CACHES, REGISTERS, LATE_WRITES]
-        }
+/// Runs `workload`. It returns after its last checks in the healed cluster.
+pub(super) fn run(workload: Feature, world: &'static World) {
+    match workload {
+        Feature::Backups => backups::run(world),
+        Feature::Ballast => ballast::run(world),
+        Feature::Caches => caches::run(world),
+        Feature::Counters => counters::run(world),
+        Feature::Eviction => eviction::run(world),
+        Feature::Expiry => expiry::run(world),
+        Feature::FullStore => full_store::run(world),
+        Feature::GroupChanges => group_changes::run(world),
+        Feature::IdleWaiters => idle_waiters::run(world),
+        Feature::Jobs => jobs::run(world),
+        Feature::Kills => kills::run(world),
+        Feature::LargeMessages => messages::run_large(world),
+        Feature::LargeReads => large_values::run_reads(world),
+        Feature::LargeWrites => large_values::run_writes(world),
+        Feature::LateWrites => late_writes::run(world),
+        Feature::ListMoves => list_moves::run(world),
+        Feature::LockRenewal => lock_renewal::run(world),
+        Feature::Locks => locks::run(world),
+        Feature::LongReplies => long_replies::run(world),
+        Feature::LongScripts => long_scripts::run(world),
+        Feature::Messages => messages::run_short(world),
+        Feature::NewChannels => new_channels::run(world),
+        Feature::Permissions => permissions::run(world),
+        Feature::Probes => probes::run(world),
+        Feature::Registers => registers::run(world),
+        Feature::Restores => restores::run(world),
+        Feature::Settings => settings::run(world),
+        Feature::Streams => streams::run(world),
+        Feature::Transactions => transactions::run(world),
+        Feature::Users => users::run(world),
+        _ => unreachable!("{workload:?} is not a workload"),
     }
 }

@@ -38,6 +38,7 @@ fn probe(world: &'static World, node: Host, highest: &AtomicU64) {
     let mut stall: Option<Stall> = None;
     while world.has_faults() {
         thread::sleep(millis(400));
+        world.record_request();
         let is_known = stall.is_some_and(|stall| elapsed() >= stall.since + STALL_MAX);
         let invitation = if is_known { invitation_of(world, node, &operator) } else { None };
 
@@ -55,9 +56,18 @@ fn probe(world: &'static World, node: Host, highest: &AtomicU64) {
             && !world.is_delayed(node, since..elapsed())
         {
             world.count(Counter::StalledNodesProbed);
-            world.require(Invariant::StalledNodesTurnClientsAway, invitation.is_none(), || {
-                format!("{} stands at {index} since {since:?}, and {invitation:?}", name_of(node))
-            });
+            let excuse = world.slowdown(since..elapsed());
+            world.require_unless(
+                excuse,
+                Invariant::StalledNodesTurnClientsAway,
+                invitation.is_none(),
+                || {
+                    format!(
+                        "{} stands at {index} since {since:?}, and {invitation:?}",
+                        name_of(node)
+                    )
+                },
+            );
         }
         if index < committed_elsewhere {
             stall.get_or_insert(Stall { index, since: elapsed() });

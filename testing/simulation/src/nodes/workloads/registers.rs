@@ -16,6 +16,7 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Outcome, TAGS, text_of};
+use crate::nodes::features::Feature;
 use crate::nodes::operator::Operator;
 use crate::nodes::world::{Fault, World, name_of, time_to_beat};
 
@@ -150,8 +151,9 @@ impl Registers {
         let Some(leader) = self.steady_leader(&write.key, around) else { return };
 
         // Only the ids of fixed members are the numbers of their hosts.
-        if !self.world.plan.is_listed && leader != u64::from(far_end.number()) {
-            self.world.require(Invariant::GroupsFailAlone, write.is_known, || {
+        if !self.world.plan.has(Feature::MemberList) && leader != u64::from(far_end.number()) {
+            let excuse = self.world.slowdown(write.time.clone());
+            self.world.require_unless(excuse, Invariant::GroupsFailAlone, write.is_known, || {
                 let Write { key, time, .. } = write;
                 format!(
                     "{} has left {key} of {time:?} unknown, whose leader is n{leader}",

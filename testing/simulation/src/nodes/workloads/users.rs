@@ -9,6 +9,7 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS, text_of};
+use crate::nodes::excuse::Excuse;
 use crate::nodes::world::{World, name_of, note};
 
 const PASSWORD: &str = "secret";
@@ -108,9 +109,9 @@ fn give_and_take(world: &'static World, admins: &mut Clients, user: &str) {
 
 impl Session {
     fn open(world: &'static World, node: Host, user: &str, channel: &str) -> Self {
-        let mut writer = Client::new(world, node);
+        let mut writer = Client::victim(world, node, Excuse::TakenPermission);
         log_in(&mut writer, user);
-        let mut subscriber = Client::new(world, node);
+        let mut subscriber = Client::victim(world, node, Excuse::TakenPermission);
         if log_in(&mut subscriber, user) {
             subscribe(&mut subscriber, "SSUBSCRIBE", &[channel]);
         }

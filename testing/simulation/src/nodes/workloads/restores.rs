@@ -1,25 +1,47 @@
-//! Restores moments of the [chain](super::chain) from the nodes' scheduled backups and their archive.
+//! Restores moments of the [chain](super::chain) from the nodes' scheduled backups and their archive, which are in a
+//! directory or in a bucket.
 
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::thread;
+use std::time::Duration;
 
-use oarlock_server::BucketOptions;
 use oarlock_server::backup::Error;
-use oarlock_server::backup::restore::{FirstNode, Moment, Observer, Sources, Until, replay};
+use oarlock_server::backup::restore::{FirstNode, Observer, Sources, Until, replay};
 use oarlock_storage::inspect::Scratch;
 
-use super::chain::{Chain, links_in};
+use super::chain::Chain;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
-use crate::nodes::world::{GUEST, World, client_addr, note, peer_addr};
+use crate::engine::random::secs;
+use crate::nodes::bucket::{self, moment_of};
+use crate::nodes::features::Feature;
+use crate::nodes::machines::backup_place;
+use crate::nodes::plan::GUEST;
+use crate::nodes::world::{World, client_addr, note, peer_addr};
 
 const RESTORES: usize = 2;
 const SCRATCH_MEMORY_BYTES: u64 = 64 << 20;
 
-/// Call it in the healed cluster. A restore may fail, since faults can leave a gap in the archive.
-pub(super) fn restore_moments(world: &World, chain: &Chain) {
+/// The nodes write their archive once a second. After an outage of the bucket, a request may still take 20 s.
+const ARCHIVE_TIME: Duration = secs(2);
+const OUTAGE_AFTERMATH: Duration = secs(20);
+
+pub(super) fn run(world: &'static World) {
+    let chain = Chain::new("archived");
+    chain.write(world);
+
+    world.wait_until_healed();
+    thread::sleep(ARCHIVE_TIME);
+    if world.plan.has(Feature::BucketOutage) {
+        thread::sleep(OUTAGE_AFTERMATH);
+    }
+    restore_moments(world, &chain);
+}
+
+/// A restore may fail, since faults can leave a gap in the archive.
+fn restore_moments(world: &World, chain: &Chain) {
     let acknowledged = chain.acknowledged();
     for number in (0..RESTORES).filter(|_| acknowledged > 0) {
         // A moment is only as exact as the clocks agree.
@@ -38,7 +60,7 @@ pub(super) fn restore_moments(world: &World, chain: &Chain) {
             continue;
         }
         world.count(Counter::Restores);
-        let links = links_in(&destination);
+        let links = chain.links_in(&destination);
         fs::remove_dir_all(&destination).expect("the directory was just read");
 
         // The link after the last acknowledged one may be in doubt.
@@ -52,14 +74,9 @@ pub(super) fn restore_moments(world: &World, chain: &Chain) {
     }
 }
 
-fn moment_of(time: SystemTime) -> Moment {
-    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).expect("the year is after 1970");
-    Moment(since_epoch.as_micros().try_into().expect("the year is before 292,000"))
-}
-
 /// The steps of `oarlock restore`.
 fn restore(world: &World, until: Until, destination: &Path) -> Result<(), Error> {
-    let sources = Sources::choose(&[world.backup_dir()], &BucketOptions::default(), None, until)?;
+    let sources = Sources::choose(&[backup_place(world)], &bucket::options(world), None, until)?;
     let scratch = Arc::new(Scratch::beside(destination, SCRATCH_MEMORY_BYTES));
     let restored = replay(&sources, until, &scratch, &InTrace)?;
     let node = FirstNode { id: None, peer_addr: peer_addr(GUEST), client_addr: client_addr(GUEST) };

@@ -1,4 +1,5 @@
-//! Keeps a subscriber at every node that subscribes again as soon as it is disconnected, as the libraries do.
+//! Keeps a subscriber and a blocked pop at every node, for which nothing ever comes. Both come back as soon as they are
+//! disconnected, as the libraries do.
 //!
 //! So a node gets subscriptions just when it has lost its leader. The [subscriber](super::subscriber) checks that
 //! none of them gets an error.
@@ -9,13 +10,14 @@ use oarlock_kernel::Host;
 
 use super::subscriber::{listen, subscribe};
 use crate::engine::random::{millis, secs};
-use crate::nodes::client::Client;
+use crate::nodes::client::{Client, TAGS};
 use crate::nodes::world::World;
 
 pub(super) fn run(world: &'static World) {
     thread::scope(|scope| {
         for &node in &world.plan.fronts {
             scope.spawn(move || stay_subscribed(world, node));
+            scope.spawn(move || stay_blocked(world, node));
         }
     });
 }
@@ -27,7 +29,16 @@ fn stay_subscribed(world: &'static World, node: Host) {
             listen(&mut client, secs(1));
         } else {
             world.pause(millis(10)..millis(200));
-            subscribe(&mut client, "SUBSCRIBE", &["silent"]);
+            subscribe(&mut client, "SUBSCRIBE", &["{a}silent"]);
+        }
+    }
+}
+
+fn stay_blocked(world: &'static World, node: Host) {
+    let mut client = Client::new(world, node);
+    while world.has_faults() {
+        if !client.ask(&format!("BLPOP {}empty 1", world.pick(&TAGS))).is_done() {
+            world.pause(millis(10)..millis(200));
         }
     }
 }

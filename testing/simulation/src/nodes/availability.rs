@@ -1,0 +1,97 @@
+//! Decides whether a command was allowed to fail, or its connection to close.
+//!
+//! Every client of every workload reports its failures here. There are two promises:
+//!
+//! - While nothing is broken, nothing fails. Slow links and long commands are not broken.
+//! - At a gateway, the failure of one node or one link is only a pause.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use oarlock_kernel::{Host, elapsed};
+
+use super::excuse::Excuse;
+use super::features::Feature;
+use super::plan::is_gateway;
+use super::world::{Fault, World, name_of};
+use crate::engine::invariant::Invariant;
+use crate::engine::random::secs;
+
+/// This long after a fault, nothing is broken any more. It covers TCP's retransmission after the longest cut.
+const RECOVERY: Duration = secs(15);
+
+/// This long after a fault, the cluster can tolerate the next one.
+const AFTERMATH: Duration = secs(3);
+
+/// Words of the errors that a client gets when it is evicted for holding too much memory.
+const EVICTION_ERRORS: [&str; 2] = ["OOM not executed", "reply was dropped"];
+
+/// What a client has got in place of its reply.
+#[derive(Debug)]
+pub(super) enum Failure<'a> {
+    Error(&'a str),
+    ClosedConnection,
+    /// No byte has come for as long as the client waits.
+    Silence,
+}
+
+/// Whether no fault has been in effect during `time`.
+pub(super) fn is_healthy(world: &World, time: Range<Duration>) -> bool {
+    world.faults_during(time.start.saturating_sub(RECOVERY)..time.end).is_empty()
+}
+
+/// Whether `front` is a gateway that must hide all that has failed during `time`.
+pub(super) fn must_hide(world: &World, front: Host, time: Range<Duration>) -> bool {
+    let faults = world.faults_during(time.start.saturating_sub(AFTERMATH)..time.end);
+    let is_tolerable = match faults[..] {
+        [] | [Fault::CutLink(..) | Fault::CutLinkOneWay(..)] => true,
+        [Fault::Kill(it) | Fault::Stop(it) | Fault::Pause(it) | Fault::Isolation(it)] => {
+            it != front
+        }
+        _ => false,
+    };
+    is_gateway(front) && is_tolerable
+}
+
+/// Checks the outcome of a command at `front`. Its `failure`, if any, has a cause that came after `since`.
+/// `own_excuse` is a reason that applies to this client alone.
+pub(super) fn check(
+    world: &World,
+    front: Host,
+    since: Duration,
+    failure: Option<Failure<'_>>,
+    own_excuse: Option<Excuse>,
+) {
+    let time = since..elapsed();
+    let (invariant, late_election) = if is_healthy(world, time.clone()) {
+        (Invariant::HealthyClustersServe, None)
+    } else if must_hide(world, front, time.clone()) {
+        // The promise assumes a new leader within 2 s.
+        (Invariant::GatewaysHideFaults, world.slowdown(time.clone()))
+    } else {
+        return;
+    };
+
+    let Some(failure) = failure else { return world.checks.lock().passed(invariant) };
+    let excuse = own_excuse.or(late_election).or_else(|| excuse_for(world, &failure, time));
+    world.fail_at_end_unless(excuse, invariant, || {
+        format!("a client of {} has got {failure:?} at {:?}", name_of(front), elapsed())
+    });
+}
+
+fn excuse_for(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Option<Excuse> {
+    let may_be_evicted = world.plan.has(Feature::SmallMemory) && world.plan.has_large_values();
+    let eviction = may_be_evicted.then_some(Excuse::ClientMemory);
+    match failure {
+        Failure::ClosedConnection => eviction,
+        Failure::Error(error) if EVICTION_ERRORS.iter().any(|words| error.contains(words)) => {
+            eviction
+        }
+        // A command that is refused while it is queued aborts its transaction.
+        Failure::Error(error) if error.starts_with("OOM") || error.starts_with("EXECABORT") => {
+            world.excuse(Excuse::Maxmemory, time)
+        }
+        Failure::Silence => world.slowdown(time),
+        Failure::Error(_) => None,
+    }
+}

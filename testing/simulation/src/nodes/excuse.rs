@@ -1,0 +1,62 @@
+//! [`Excuse`]: the exceptions that `docs/guarantees.md` makes to its promises.
+//!
+//! Every check runs in every mix of features. If one feature may legitimately upset the check of another, the check
+//! names the excuse for it. An exception that the page does not make is a bug in the product.
+
+/// A reason for which a check may fail without a bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Excuse {
+    /// No bound on time holds on slow links. This does not excuse errors.
+    SlowNetwork,
+    /// All clients of a group wait for a long command. This does not excuse errors either.
+    LongCommand,
+    Maxmemory,
+    Eviction,
+    /// The clients' share of the memory is too small for their values.
+    ClientMemory,
+    TakenPermission,
+    KilledClient,
+    /// The disks of a majority are full.
+    FullDisks,
+}
+
+impl Excuse {
+    /// The words with which the guarantees make this exception.
+    pub(super) fn quote(self) -> &'static str {
+        match self {
+            Self::SlowNetwork => "messages may be lost, delayed, repeated and reordered",
+            Self::LongCommand => "no other command runs within it",
+            Self::Maxmemory => "above `maxmemory` and on full disks, [writes are refused]",
+            Self::Eviction => "Even a `volatile-` policy may take a lock",
+            Self::ClientMemory => "the [eviction of its client]",
+            Self::TakenPermission => "A right that was taken away gives no access to data",
+            Self::KilledClient => "A killed client writes no more",
+            Self::FullDisks => {
+                "While full disks make the group answer writes with `MISCONF`, reads go on"
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Excuse::*;
+
+    #[test]
+    fn the_guarantees_make_every_exception() {
+        let page = include_str!("../../../../docs/guarantees.md");
+        let all = [
+            SlowNetwork,
+            LongCommand,
+            Maxmemory,
+            Eviction,
+            ClientMemory,
+            TakenPermission,
+            KilledClient,
+            FullDisks,
+        ];
+        for excuse in all {
+            assert!(page.contains(excuse.quote()), "{excuse:?}");
+        }
+    }
+}

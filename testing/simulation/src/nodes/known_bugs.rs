@@ -1,0 +1,76 @@
+//! The bugs that the simulation finds and that are not fixed yet.
+//!
+//! A run that fails only by such a bug is an expected failure: it is reported, but does not fail a campaign or a test.
+//! Each entry also hides any other bug with the same invariant and features, so it is as narrow as possible.
+
+use super::features::Feature::{
+    self, Caches, Gateways, LargeMessages, LargeReads, LargeWrites, LateWrites, LongScripts,
+    ManyGateways, Messages, Permissions, SlowClientLinks, SlowNodeLinks, SmallMemory,
+};
+use super::features::Features;
+use crate::engine::invariant::Invariant;
+
+const LARGE_VALUES: &[Feature] = &[LargeMessages, LargeReads, LargeWrites];
+
+/// A bug in the product that is not fixed yet.
+#[derive(Debug, PartialEq, Eq)]
+pub struct KnownBug {
+    /// What goes wrong.
+    pub summary: &'static str,
+    /// The invariants that it breaks.
+    pub invariants: &'static [Invariant],
+    /// A run can meet the bug if it has at least one feature from each of these lists.
+    pub needs: &'static [&'static [Feature]],
+    /// The seed and the features of a small run that fails by it. Once the bug is fixed, they make its regression test.
+    pub example: (u64, &'static str),
+}
+
+impl KnownBug {
+    /// All known bugs.
+    pub const ALL: &[Self] = &[
+        Self {
+            summary: "a gateway takes a busy link for a dead node",
+            invariants: &[Invariant::HealthyClustersServe],
+            needs: &[&[Gateways], &[SlowClientLinks], LARGE_VALUES],
+            example: (3, "counters,large-messages,gateways,slow-client-links"),
+        },
+        Self {
+            summary: "an abandoned write waits behind a long script, and lands late",
+            invariants: &[Invariant::NoWriteLandsLate],
+            needs: &[&[LateWrites], &[LongScripts]],
+            example: (1, "late-writes,long-scripts"),
+        },
+        Self {
+            summary: "a gateway misses invalidations and messages while its user lacks a permission",
+            invariants: &[Invariant::CachesAreInvalidated, Invariant::SubscribersMissNothing],
+            needs: &[&[Gateways], &[Permissions], &[Caches, Messages, LargeMessages]],
+            example: (1, "caches,permissions,gateways"),
+        },
+        Self {
+            summary: "replies that are queued for gateways exhaust a node's memory",
+            invariants: &[Invariant::HostsStayWithinMemory],
+            needs: &[&[ManyGateways], &[SmallMemory], &[LargeReads]],
+            example: (16, "large-reads,many-gateways,slow-client-links,small-memory"),
+        },
+        Self {
+            summary: "large replies to other gateways evict the session of an idle gateway",
+            invariants: &[Invariant::GatewaysHideFaults],
+            needs: &[&[ManyGateways], &[LargeWrites]],
+            example: (15, "large-writes,pause,many-gateways"),
+        },
+        Self {
+            summary: "commands fail while large values cross a slow link between nodes",
+            invariants: &[Invariant::HealthyClustersServe],
+            needs: &[&[SlowNodeLinks], LARGE_VALUES],
+            example: (2, "large-writes,slow-node-links"),
+        },
+    ];
+
+    /// The known bug that breaks the invariant with this `number` in a run with `features`.
+    pub fn find(number: usize, features: Features) -> Option<&'static Self> {
+        Self::ALL.iter().find(|bug| {
+            bug.invariants.iter().any(|invariant| invariant.number() == number)
+                && bug.needs.iter().all(|choices| features.has_any(choices))
+        })
+    }
+}

@@ -1,0 +1,64 @@
+//! Increments counters at every node and gateway, each with one client. Each reply must be one more than the last.
+//!
+//! The clients of most workloads send without a break. These also stay idle for seconds, as those of a quiet
+//! application do.
+
+use std::thread;
+use std::time::Duration;
+
+use oarlock_kernel::{Host, elapsed};
+
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{millis, secs};
+use crate::nodes::availability::{is_healthy, must_hide};
+use crate::nodes::client::{Client, Outcome, TAGS};
+use crate::nodes::world::{World, name_of, time_to_beat};
+
+/// A command that took this long has met the fault.
+const PAUSE_MIN: Duration = millis(50);
+
+pub(super) fn run(world: &'static World) {
+    thread::scope(|scope| {
+        for front in world.plan.nodes_and_gateways() {
+            scope.spawn(move || count(world, front));
+        }
+    });
+}
+
+fn count(world: &'static World, front: Host) {
+    let key = format!("{}counted.{}", world.pick(&TAGS), front.number());
+    let mut client = Client::new(world, front);
+    let mut acknowledged = 0;
+    let mut in_doubt = 0;
+    while world.has_faults() {
+        if world.permille(100) {
+            world.pause_during_faults(secs(1)..secs(8));
+        }
+        thread::sleep(time_to_beat());
+
+        let began = elapsed();
+        match client.ask(&format!("INCR {key}")) {
+            Outcome::Done(reply) => {
+                acknowledged += 1;
+                let possible = acknowledged..=acknowledged + in_doubt;
+                let is_possible = reply.count().is_some_and(|count| possible.contains(&count));
+                world.require(Invariant::CommandsExecuteOnce, is_possible, || {
+                    format!(
+                        "{key} is {reply:?} at {}, and should be in {possible:?}",
+                        name_of(front)
+                    )
+                });
+
+                let time = began..elapsed();
+                let has_met_fault =
+                    time.end > began + PAUSE_MIN && !is_healthy(world, time.clone());
+                if has_met_fault && must_hide(world, front, time) {
+                    world.count(Counter::FaultsHidden);
+                }
+            }
+            Outcome::Unknown | Outcome::Disconnected => in_doubt += 1,
+            Outcome::Refused(_) => {}
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! [`Limit`]: lets the workloads that need a `maxmemory` set it in turns.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use oarlock_kernel::elapsed;
+use parking_lot::MutexGuard;
+
+use crate::engine::counters::Counter;
+use crate::engine::random::{millis, secs};
+use crate::nodes::client::Clients;
+use crate::nodes::excuse::Excuse;
+use crate::nodes::world::{OpenExcuse, World, note};
+
+pub(super) const NO_EVICTION: &str = "noeviction";
+
+/// A change of unknown result takes effect within this time, if ever. No fault lasts as long.
+const DOUBT_TIME: Duration = secs(20);
+
+/// A `maxmemory` that holds in every group until it is lifted. No other workload changes the setting meanwhile.
+pub(super) struct Limit {
+    world: &'static World,
+    clients: Clients,
+    /// Until when a change of unknown result may still take effect.
+    doubt_ends_at: Duration,
+    refusals: OpenExcuse<'static>,
+    _turn: MutexGuard<'static, ()>,
+}
+
+impl Limit {
+    /// Waits for the turn, and returns once the change is acknowledged.
+    pub(super) fn set(world: &'static World, policy: &str, bytes: usize) -> Self {
+        let turn = world.maxmemory_turn.lock();
+        if policy != NO_EVICTION {
+            // An evicted key stays missing, so the checks ask whether this excuse has ever applied.
+            world.begin_excuse(Excuse::Eviction).end_in(Duration::ZERO);
+        }
+
+        let mut limit = Self {
+            world,
+            clients: Clients::new(world),
+            doubt_ends_at: Duration::ZERO,
+            refusals: world.begin_excuse(Excuse::Maxmemory),
+            _turn: turn,
+        };
+        limit.change(policy, bytes);
+        limit
+    }
+
+    pub(super) fn lift(self) {
+        self.lift_and_then(|| {});
+    }
+
+    /// Lifts the limit, and calls `check` as soon as it is certain that no limit holds.
+    pub(super) fn lift_and_then(mut self, check: impl FnOnce()) {
+        if self.doubt_ends_at > elapsed() {
+            self.change(NO_EVICTION, 0);
+            self.wait_for_doubts();
+        }
+        self.change(NO_EVICTION, 0);
+        check();
+
+        // A late change must not lift the next workload's limit.
+        self.wait_for_doubts();
+        self.refusals.end_in(Duration::ZERO);
+    }
+
+    fn wait_for_doubts(&self) {
+        sleep(self.doubt_ends_at.saturating_sub(elapsed()));
+    }
+
+    fn change(&mut self, policy: &str, bytes: usize) {
+        let command = format!("CONFIG SET maxmemory-policy {policy} maxmemory {bytes}");
+        loop {
+            let outcome = self.clients.any().ask(&command);
+            if outcome.is_done() {
+                break;
+            }
+            if outcome.may_be_done() {
+                self.doubt_ends_at = elapsed() + DOUBT_TIME;
+            }
+            self.world.pause(millis(10)..millis(100));
+        }
+        note(format_args!("{command} is acknowledged"));
+        self.world.count(Counter::SettingsChanged);
+    }
+}
