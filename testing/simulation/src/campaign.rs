@@ -69,8 +69,15 @@ pub(crate) fn run(arguments: &Arguments) -> bool {
         report(finding, Duration::from_secs(arguments.reduce_seconds.into()), threads);
     }
     let is_covered = report_empty_cells(&campaign.coverage);
+    let mut unchecked = Subject::Nodes.invariants().to_vec();
+    unchecked.retain(|&invariant| campaign.checks.of(invariant) == 0);
+    if !unchecked.is_empty() {
+        println!(
+            "No seed that passed has checked {unchecked:?}. Give the campaign more --minutes."
+        );
+    }
     println!("{}", summary(&campaign));
-    campaign.failures.is_empty() && is_covered
+    campaign.failures.is_empty() && is_covered && unchecked.is_empty()
 }
 
 /// Prints each violation that no earlier run has had.

@@ -165,7 +165,7 @@ fn run_nodes(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> {
     }
 
     let explain = |message: String| {
-        let known_bug = Invariant::number_in(&message).and_then(|it| KnownBug::find(it, features));
+        let known_bug = KnownBug::explaining(&message, features);
         Violation { message, known_bug }
     };
     let violations = failures.into_iter().map(explain).collect();

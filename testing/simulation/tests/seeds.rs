@@ -1,41 +1,55 @@
 //! A slice of each simulation: some seeds, all invariants, and the same run each time.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
 
 use oarlock_simulation::{
-    Counter, Counters, FailedRun, KnownBug, Mutant, RunOptions, ServiceMutant, Subject, run_seed,
-    run_seeds,
+    Campaign, Counter, Counters, FailedRun, Invariant, KnownBug, Mutant, RunOptions, ServiceMutant,
+    Subject, run_seed, run_seeds,
 };
 
 const THREADS: usize = 2;
 
-/// Runs `default_count` seeds, or as many as `OARLOCK_SIM_SEEDS` says. All must pass, and every
-/// invariant of its own must have been checked.
+/// The number of seeds that `OARLOCK_SIM_SEEDS` asks for, or else `default`.
+fn seed_count(default: u64) -> u64 {
+    std::env::var("OARLOCK_SIM_SEEDS")
+        .map_or(default, |count| count.parse().expect("OARLOCK_SIM_SEEDS is a number"))
+}
+
+fn with_features(names: &str) -> RunOptions {
+    RunOptions { features: Some(names.parse().unwrap()), ..RunOptions::new(Subject::Nodes) }
+}
+
+/// Runs `seeds`. None may fail, except by a known bug.
+fn run_passing_seeds(seeds: Range<u64>, options: RunOptions) -> Campaign {
+    let flags = match (options.subject, options.features) {
+        (Subject::Cluster, _) => String::new(),
+        (Subject::Upgrade, _) => " --upgrade".to_owned(),
+        (Subject::Placement, _) => " --placement".to_owned(),
+        (Subject::Nodes, None) => " --nodes".to_owned(),
+        (Subject::Nodes, Some(features)) => format!(" --nodes --features={features}"),
+    };
+    let campaign = run_seeds(seeds, options, THREADS, |campaign, _| campaign.failures.len() < 5);
+
+    let describe = |failed: &FailedRun| {
+        let replay = format!("cargo run -p oarlock-simulation -- replay {}{flags}", failed.seed);
+        format!("{:?}\nreplay with `{replay}`", failed.violations)
+    };
+    let failures: Vec<String> = campaign.failures.iter().map(describe).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    campaign
+}
+
+/// Runs [so many](seed_count) seeds. All must pass, and every invariant of its own must have been checked.
 fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
     run_clean_seeds_until(subject, default_count, &[])
 }
 
 /// Like [`run_clean_seeds`], and each of the `rare` events must happen too.
 fn run_clean_seeds_until(subject: Subject, default_count: u64, rare: &[Counter]) -> Counters {
-    let count = std::env::var("OARLOCK_SIM_SEEDS")
-        .map_or(default_count, |count| count.parse().expect("OARLOCK_SIM_SEEDS is a number"));
-    let flag = match subject {
-        Subject::Cluster => "",
-        Subject::Upgrade => " --upgrade",
-        Subject::Placement => " --placement",
-        Subject::Nodes => " --nodes",
-    };
-    let run = |seeds| {
-        let campaign = run_seeds(seeds, RunOptions::new(subject), THREADS, |campaign, failed| {
-            if let Some(FailedRun { seed, .. }) = failed {
-                eprintln!("replay with `cargo run -p oarlock-simulation -- replay {seed}{flag}`");
-            }
-            campaign.failures.len() < 5
-        });
-        assert_eq!(campaign.failures, []);
-        campaign
-    };
+    let count = seed_count(default_count);
+    let run = |seeds| run_passing_seeds(seeds, RunOptions::new(subject));
     let campaign = run(1..count + 1);
 
     // An upgrade shares the cluster's invariants, whose rare checks take the cluster's many seeds.
@@ -160,28 +174,36 @@ fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
 }
 
 #[test]
-fn every_promise_holds_at_whole_nodes_under_faults() {
-    let rare = [
-        Counter::LinksCut,
-        Counter::DisksFilled,
-        Counter::DirectoriesLost,
-        Counter::GroupChanges,
-        Counter::JobsReturned,
-        Counter::SubscribersDisconnected,
-        Counter::KeysExpired,
-        Counter::RightsTaken,
-        Counter::Backups,
-        Counter::Restores,
-        Counter::BucketRequests,
-        Counter::Invalidations,
-        Counter::ClientsKilled,
-        Counter::LongScripts,
-        Counter::KeysEvicted,
-        Counter::TransactionsAborted,
-        Counter::LocksRenewed,
-        Counter::StoresFilled,
+fn every_promise_holds_at_whole_nodes_with_the_features_that_the_seeds_draw() {
+    let campaign = run_passing_seeds(1..seed_count(10) + 1, RunOptions::new(Subject::Nodes));
+    assert_more_than(0, &campaign.counters, &[Counter::Seeds]);
+}
+
+/// Random seeds would need minutes to reach the invariants that take a certain workload and a certain fault.
+#[test]
+fn every_invariant_of_whole_nodes_is_checked_and_holds() {
+    const SEEDS_MAX: u64 = 20;
+    let runs = [
+        (Invariant::GroupsFailAlone, "registers,transactions,groups,cut-link"),
+        (Invariant::SlotsMovePastOneCutLink, "streams,list-moves,lock-renewal,cut-link-under-move"),
+        (Invariant::StalledNodesTurnClientsAway, "probes,ballast,jobs,users,full-disk"),
+        (Invariant::PausedNodesDropWrites, "late-writes,kills,pause"),
+        (Invariant::NoWriteLandsLate, "late-writes,locks,isolation"),
+        (Invariant::LongRepliesOutlastLeaders, "long-replies,kill"),
+        (Invariant::GatewaysHideFaults, "caches,counters,messages,idle-waiters,gateways,isolation"),
+        (Invariant::RestoresAreOfTheirMoment, "backups,restores,bucket-outage"),
+        (Invariant::SettingsHoldEverywhere, "eviction,expiry,full-store,settings,large-reads"),
     ];
-    run_clean_seeds_until(Subject::Nodes, 16, &rare);
+
+    let mut unchecked = Subject::Nodes.invariants().to_vec();
+    for (invariant, features) in runs {
+        let checks = (1..=SEEDS_MAX)
+            .map(|seed| run_passing_seeds(seed..seed + 1, with_features(features)).checks)
+            .find(|checks| checks.of(invariant) > 0)
+            .unwrap_or_else(|| panic!("{features} never checks {invariant:?}"));
+        unchecked.retain(|&other| checks.of(other) == 0);
+    }
+    assert_eq!(unchecked, []);
 }
 
 /// A fixed bug must leave the list, because its entry would hide other bugs.
@@ -192,12 +214,15 @@ fn each_known_bug_is_found() {
 
     for bug in KnownBug::ALL {
         let (first_seed, features) = bug.example;
-        let options = RunOptions { features: features.parse().ok(), ..RunOptions::new(Subject::Nodes) };
+        let options = with_features(features);
         let has_bug = |seed| {
             let violations = run_seed(seed, options).err().map(|failed| failed.violations);
             violations.into_iter().flatten().any(|violation| violation.known_bug == Some(bug))
         };
-        assert!((first_seed..first_seed + SEEDS_MAX).any(has_bug), "if it is fixed, remove {bug:?}");
+        assert!(
+            (first_seed..first_seed + SEEDS_MAX).any(has_bug),
+            "if it is fixed, remove {bug:?}"
+        );
     }
 }
 

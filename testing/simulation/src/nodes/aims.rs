@@ -7,11 +7,11 @@ use super::features::Features;
 /// The cluster in which `mistake` is made, and the clients that notice it.
 pub(crate) fn features_for(mistake: It) -> Features {
     let names = match mistake {
-        It::GoesByOwnLevel => "jobs,ballast,empty-directory",
-        It::WaitersStayBlind => "jobs,ballast,full-disk",
-        It::InvitesWhileStalled => "probes,ballast,full-disk",
+        It::GoesByOwnLevel => "jobs,empty-directory",
+        It::WaitersStayBlind => "jobs,full-disk",
+        It::InvitesWhileStalled => "probes,full-disk",
         It::ConfirmsAtReset => "jobs",
-        It::TrustsOwnUsers => "users,ballast,full-disk",
+        It::TrustsOwnUsers => "users,full-disk",
         It::DropsErrorsOfSettings => "settings,groups,cut-link,overlapping-faults",
         It::KeepsBlindSubscribers => "messages,isolation",
         It::ClosesGroupWithoutGap | It::SubscribesBeforeDrain => {
@@ -27,7 +27,7 @@ pub(crate) fn features_for(mistake: It) -> Features {
         It::BacksUpGroupByGroup => "backups,groups,slow-disk,overload",
         It::InvalidatesWithoutNames => "caches,isolation",
         It::RefusesSubscriptions => "idle-waiters,isolation",
-        It::EncodesQuestionAsState => "caches,idle-waiters,ballast,full-disk,kill",
+        It::EncodesQuestionAsState => "caches,idle-waiters,full-disk,kill",
         It::FencesOnlyForOwnCache => "caches",
         It::WritesForDepartedClients | It::SendsWritesFromBeforePause => "late-writes,pause",
         It::KilledClientsGoOn | It::AnswersKillAtOnce => "kills",
@@ -35,7 +35,7 @@ pub(crate) fn features_for(mistake: It) -> Features {
         It::SharesTurnWithPipeline => "locks",
         It::TrustsGateways => "permissions,gateways",
         It::TakesNewsOfOldInterest => "new-channels,only-gateways",
-        It::WaitsForSilentNode => "counters,idle-waiters,new-channels,only-gateways,pause,cut-link",
+        It::WaitsForSilentNode => "counters,only-gateways,cut-link",
     };
     names.parse().expect("these are names of features")
 }

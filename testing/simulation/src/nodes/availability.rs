@@ -26,6 +26,8 @@ const AFTERMATH: Duration = secs(3);
 /// Words of the errors that a client gets when it is evicted for holding too much memory.
 const EVICTION_ERRORS: [&str; 2] = ["OOM not executed", "reply was dropped"];
 
+const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
+
 /// What a client has got in place of its reply.
 #[derive(Debug)]
 pub(super) enum Failure<'a> {
@@ -63,20 +65,30 @@ pub(super) fn check(
     own_excuse: Option<Excuse>,
 ) {
     let time = since..elapsed();
-    let (invariant, late_election) = if is_healthy(world, time.clone()) {
-        (Invariant::HealthyClustersServe, None)
+    let invariant = if is_healthy(world, time.clone()) {
+        Invariant::HealthyClustersServe
     } else if must_hide(world, front, time.clone()) {
-        // The promise assumes a new leader within 2 s.
-        (Invariant::GatewaysHideFaults, world.slowdown(time.clone()))
+        Invariant::GatewaysHideFaults
     } else {
         return;
     };
 
     let Some(failure) = failure else { return world.checks.lock().passed(invariant) };
-    let excuse = own_excuse.or(late_election).or_else(|| excuse_for(world, &failure, time));
+    let mut excuse = own_excuse.or_else(|| excuse_for(world, &failure, time.clone()));
+    if invariant == Invariant::GatewaysHideFaults {
+        excuse = excuse.or_else(|| late_election(world, &failure, time));
+    }
     world.fail_at_end_unless(excuse, invariant, || {
         format!("a client of {} has got {failure:?} at {:?}", name_of(front), elapsed())
     });
+}
+
+/// A gateway hides a fault only if there is a new leader within 2 s. Otherwise commands time out.
+fn late_election(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Option<Excuse> {
+    let Failure::Error(error) = failure else { return None };
+    let are_votes_slow = world.plan.has(Feature::SlowNodeLinks) && world.plan.may_congest_links();
+    let cause = are_votes_slow.then_some(Excuse::SlowNetwork).or_else(|| world.long_command(time));
+    cause.filter(|_| TIMEOUT_ERRORS.iter().any(|code| error.starts_with(code)))
 }
 
 fn excuse_for(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Option<Excuse> {

@@ -251,8 +251,15 @@ impl Client {
 
     /// Waits for at most `time`, and returns whether [`receive`](Self::receive) has something to return.
     pub(super) fn has_input_within(&mut self, time: Duration) -> bool {
-        self.waiting_at_most(time, |connection| connection.input().fill_buf().map(drop))
-            .is_none_or(|result| !result.is_err_and(|it| it.kind() == ErrorKind::WouldBlock))
+        let has_input = self
+            .waiting_at_most(time, |connection| connection.input().fill_buf().map(drop))
+            .is_none_or(|result| !result.is_err_and(|it| it.kind() == ErrorKind::WouldBlock));
+
+        // A host that is held up or has vanished may be unable to say that it has closed the connection.
+        if !has_input && !self.world.is_delayed(self.node, self.alive_at..elapsed()) {
+            self.alive_at = elapsed();
+        }
+        has_input
     }
 
     /// Like [`has_input_within`](Self::has_input_within). After the time `end` it only looks.

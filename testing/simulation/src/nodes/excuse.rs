@@ -6,9 +6,9 @@
 /// A reason for which a check may fail without a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// No bound on time holds on slow links. This does not excuse errors.
+    /// No bound on time holds on links that are full. In a healthy cluster this excuses no error.
     SlowNetwork,
-    /// All clients of a group wait for a long command. This does not excuse errors either.
+    /// All clients of a group wait for a long command. In a healthy cluster this excuses no error either.
     LongCommand,
     Maxmemory,
     Eviction,

@@ -32,6 +32,8 @@ const BEFORE_BEAT: Duration = millis(1);
 /// For about this long after a beat, its commands are on their way through the nodes.
 const AFTER_BEAT: Range<Duration> = Duration::from_micros(200)..millis(2);
 const MOVE_TIME_MAX: Duration = secs(25);
+/// This is longer than the phase with faults, so that no fault is taken for a single one after it.
+const REPLACEMENT_TIME_MAX: Duration = secs(30);
 
 pub(super) struct Faults {
     world: &'static World,
@@ -149,7 +151,6 @@ impl Faults {
         }
 
         note(format_args!("{fault:?} begins"));
-        self.world.count(counter_of(fault));
         let began = elapsed();
         let position = {
             let mut episodes = self.world.episodes.lock();
@@ -160,13 +161,18 @@ impl Faults {
         if is_at_beat {
             sleep(BEFORE_BEAT + self.world.duration(AFTER_BEAT));
         }
-        self.play(fault);
-        self.world.episodes.lock()[position].time.end = elapsed();
-        self.world.record_activity(kind, began..elapsed());
+        if self.play(fault) {
+            self.world.episodes.lock()[position].time.end = elapsed();
+            self.world.record_activity(kind, began..elapsed());
+            self.world.count(counter_of(fault));
+        } else {
+            self.world.episodes.lock()[position].time = Duration::MAX..Duration::MAX;
+        }
         note(format_args!("{fault:?} ends"));
     }
 
-    fn play(&self, fault: Fault) {
+    /// Returns false if the cluster was in no state for this fault, and nothing was done.
+    fn play(&self, fault: Fault) -> bool {
         let last = || self.world.pause(LENGTH);
         match fault {
             Fault::CutLink(node, other) => while_cut(node, &[other], || self.stutter(node)),
@@ -175,8 +181,10 @@ impl Faults {
                 last();
                 mend(from, to);
             }
-            Fault::CutLinkUnderMove(node, other) => self.move_past_cut_link(node, other),
-            Fault::CutLinkUnderRemoval(node) => self.remove_past_cut_link(node),
+            Fault::CutLinkUnderMove(node, other) => {
+                return self.move_past_cut_link(node, other).is_some();
+            }
+            Fault::CutLinkUnderRemoval(node) => return self.remove_past_cut_link(node).is_some(),
             Fault::Isolation(node) => {
                 let others = self.world.plan.nodes.iter().copied().filter(|&other| other != node);
                 while_cut(node, &others.collect::<Vec<_>>(), last);
@@ -223,6 +231,21 @@ impl Faults {
             Fault::RemovedGuest => self.admit_and_remove_guest(),
             Fault::WrongClock(node) => set_clock_wrong(self.world, node),
             Fault::BucketOutage(_) => last(),
+        }
+
+        if let Fault::EmptyDirectory(_) | Fault::Rotation(_) = fault {
+            self.wait_for_replacement();
+        }
+        true
+    }
+
+    /// A node that has lost its directory counts for no majority until it is replaced, so its fault lasts until then.
+    fn wait_for_replacement(&self) {
+        let is_voter =
+            |&node: &Host| Operator::at(node).health().is_ok_and(|it| it.readiness.is_sound_voter);
+        let deadline = elapsed() + REPLACEMENT_TIME_MAX;
+        while elapsed() < deadline && !self.world.plan.nodes.iter().all(is_voter) {
+            sleep(millis(500));
         }
     }
 
@@ -281,17 +304,14 @@ impl Faults {
     }
 
     /// So `node` learns that a group has left before it has the last messages of that group.
-    fn remove_past_cut_link(&self, node: Host) {
-        let Ok(Health { groups, .. }) = Operator::at(node).health() else { return };
+    fn remove_past_cut_link(&self, node: Host) -> Option<()> {
+        let Health { groups, .. } = Operator::at(node).health().ok()?;
         let mut led =
             groups.iter().filter_map(|it| Some((it.id, self.machines.host_of(it.leader?)?)));
-        let Some((_, controller)) = led.next() else { return };
-        let Some((group, leader)) = led.find(|(_, leader)| ![node, controller].contains(leader))
-        else {
-            return;
-        };
+        let (_, controller) = led.next()?;
+        let (group, leader) = led.find(|(_, leader)| ![node, controller].contains(leader))?;
         let operator = Operator::at(controller);
-        let Some(before) = operator.groups().ok().filter(|it| it.moving.is_none()) else { return };
+        let before = operator.groups().ok().filter(|it| it.moving.is_none())?;
 
         while_cut(node, &[leader], || {
             sleep(millis(200));
@@ -305,18 +325,19 @@ impl Faults {
             }
             self.world.pause(Duration::ZERO..secs(1));
         });
+        Some(())
     }
 
     /// Only a cluster that was well, and stays so but for the link, must move the slots.
-    fn move_past_cut_link(&self, node: Host, other: Host) {
+    fn move_past_cut_link(&self, node: Host, other: Host) -> Option<()> {
         let third = self.world.plan.nodes.iter().find(|third| ![node, other].contains(third));
         let operator = Operator::at(*third.expect("a cluster has three nodes"));
         let is_well = operator.health().is_ok_and(|health| health.findings.is_empty());
-        let Some(before) = operator.groups_at_rest().ok().filter(|_| is_well) else { return };
+        let before = operator.groups_at_rest().ok().filter(|_| is_well)?;
 
         let owners: Vec<_> = before.groups.iter().filter(|it| !it.slots.is_empty()).collect();
         if owners.len() < 2 {
-            return;
+            return None;
         }
         let from = self.world.pick(&owners);
         let others = owners.iter().map(|it| it.group).filter(|&group| group != from.group);
@@ -346,6 +367,7 @@ impl Faults {
                 format!("after {MOVE_TIME_MAX:?}: {:?}", operator.groups())
             });
         });
+        Some(())
     }
 }
 

@@ -142,7 +142,10 @@ impl Feature {
             Self::BucketOutage => &[Self::Bucket],
             Self::Bucket => &[Self::Restores],
             Self::CutLinkUnderMove | Self::CutLinkUnderRemoval => &[Self::Groups],
-            Self::EmptyDirectory | Self::RemovedGuest | Self::Rotation => &[Self::MemberList],
+            Self::RemovedGuest | Self::Rotation => &[Self::MemberList],
+            // A node lags, or needs a snapshot, only after much has been written.
+            Self::FullDisk | Self::SlowSnapshot => &[Self::Ballast],
+            Self::EmptyDirectory => &[Self::Ballast, Self::MemberList],
             Self::LimitedReplicas => &[Self::Groups, Self::MoreNodes],
             Self::ManyGateways | Self::OnlyGateways => &[Self::Gateways],
             _ => &[],

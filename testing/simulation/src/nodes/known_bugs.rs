@@ -19,6 +19,8 @@ pub struct KnownBug {
     pub summary: &'static str,
     /// The invariants that it breaks.
     pub invariants: &'static [Invariant],
+    /// Words that each of its violations has, such as the name of a host.
+    pub words: &'static str,
     /// A run can meet the bug if it has at least one feature from each of these lists.
     pub needs: &'static [&'static [Feature]],
     /// The seed and the features of a small run that fails by it. Once the bug is fixed, they make its regression test.
@@ -30,46 +32,54 @@ impl KnownBug {
     pub const ALL: &[Self] = &[
         Self {
             summary: "a gateway takes a busy link for a dead node",
-            invariants: &[Invariant::HealthyClustersServe],
+            invariants: &[Invariant::HealthyClustersServe, Invariant::GatewaysHideFaults],
+            words: "a client of G",
             needs: &[&[Gateways], &[SlowClientLinks], LARGE_VALUES],
             example: (3, "counters,large-messages,gateways,slow-client-links"),
         },
         Self {
             summary: "an abandoned write waits behind a long script, and lands late",
             invariants: &[Invariant::NoWriteLandsLate],
+            words: "",
             needs: &[&[LateWrites], &[LongScripts]],
             example: (1, "late-writes,long-scripts"),
         },
         Self {
             summary: "a gateway misses invalidations and messages while its user lacks a permission",
             invariants: &[Invariant::CachesAreInvalidated, Invariant::SubscribersMissNothing],
+            words: "G11",
             needs: &[&[Gateways], &[Permissions], &[Caches, Messages, LargeMessages]],
             example: (1, "caches,permissions,gateways"),
         },
         Self {
             summary: "replies that are queued for gateways exhaust a node's memory",
             invariants: &[Invariant::HostsStayWithinMemory],
+            words: ": H",
             needs: &[&[ManyGateways], &[SmallMemory], &[LargeReads]],
             example: (16, "large-reads,many-gateways,slow-client-links,small-memory"),
         },
         Self {
             summary: "large replies to other gateways evict the session of an idle gateway",
             invariants: &[Invariant::GatewaysHideFaults],
+            words: "",
             needs: &[&[ManyGateways], &[LargeWrites]],
             example: (15, "large-writes,pause,many-gateways"),
         },
         Self {
             summary: "commands fail while large values cross a slow link between nodes",
             invariants: &[Invariant::HealthyClustersServe],
+            words: "",
             needs: &[&[SlowNodeLinks], LARGE_VALUES],
             example: (2, "large-writes,slow-node-links"),
         },
     ];
 
-    /// The known bug that breaks the invariant with this `number` in a run with `features`.
-    pub fn find(number: usize, features: Features) -> Option<&'static Self> {
+    /// The known bug that explains the violation with this `message`, in a run with `features`.
+    pub(crate) fn explaining(message: &str, features: Features) -> Option<&'static Self> {
+        let number = Invariant::number_in(message)?;
         Self::ALL.iter().find(|bug| {
             bug.invariants.iter().any(|invariant| invariant.number() == number)
+                && message.contains(bug.words)
                 && bug.needs.iter().all(|choices| features.has_any(choices))
         })
     }

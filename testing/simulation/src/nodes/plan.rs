@@ -117,8 +117,12 @@ impl Plan {
         self.features.has_any(&[GroupChanges, CutLinkUnderMove, CutLinkUnderRemoval])
     }
 
-    pub(super) fn has_slow_links(&self) -> bool {
-        self.features.has_any(&[Feature::SlowClientLinks, Feature::SlowNodeLinks])
+    /// Whether links are slow, and some workload sends enough to fill them.
+    pub(super) fn may_congest_links(&self) -> bool {
+        use Feature::{Ballast, Eviction, FullStore, LongReplies, SlowClientLinks, SlowNodeLinks};
+        self.features.has_any(&[SlowClientLinks, SlowNodeLinks])
+            && (self.has_large_values()
+                || self.features.has_any(&[Ballast, Eviction, FullStore, LongReplies]))
     }
 
     pub(super) fn has_large_values(&self) -> bool {

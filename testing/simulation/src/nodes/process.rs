@@ -15,12 +15,15 @@ use super::coverage::Cell;
 use super::features::Features;
 use super::phases;
 use super::plan::Plan;
-use super::world::{World, name_of};
+use super::world::{Phase, World, name_of};
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::Checks;
 use crate::mutant::Mutant;
 
 const PROGRAM: &str = "oarlock-sim";
+
+/// A thread that spins without a system call stops the virtual clock, so only a limit of the real process ends it.
+const WITH_CPU_LIMIT: &str = r#"ulimit -t 300; exec "$0" "$@""#;
 
 /// Only one thread runs at a time, so one arena suffices. Keeping freed memory saves the page faults of large values.
 const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=1073741824";
@@ -42,7 +45,8 @@ pub(crate) fn run_in_child(
     mutant: Option<Mutant>,
     show: bool,
 ) -> Ending {
-    let mut command = Command::new(program());
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", WITH_CPU_LIMIT]).arg(program());
     // Other variables, such as those for a proxy or for S3, would make the run depend on the machine.
     command.env_clear().envs(env::var_os("TMPDIR").map(|dir| ("TMPDIR", dir)));
     command.env("GLIBC_TUNABLES", MALLOC_TUNABLES);
@@ -103,7 +107,12 @@ fn exit(world: &World, panic: Option<String>) -> ! {
     // No thread waits while it holds one of these locks. But a failed check panics with the lock of the checks.
     let mut ending = Ending {
         failures: world.violations.lock().values().cloned().chain(panic).collect(),
-        covered: world.activity.covered_cells(),
+        // A run that has ended early has not made its last checks.
+        covered: if world.is_before(Phase::Healed) {
+            Vec::new()
+        } else {
+            world.activity.covered_cells()
+        },
         counters: world.counters.lock().clone(),
         checks: world.checks.try_lock().map(|checks| checks.clone()).unwrap_or_default(),
         fingerprint: 0,

@@ -200,13 +200,20 @@ impl World {
 
     /// Why a healthy node may exceed a bound on time during `time`.
     pub(super) fn slowdown(&self, time: Range<Duration>) -> Option<Excuse> {
-        if self.plan.has_slow_links() {
-            return Some(Excuse::SlowNetwork);
+        self.plan
+            .may_congest_links()
+            .then_some(Excuse::SlowNetwork)
+            .or_else(|| self.long_command(time))
+    }
+
+    /// Whether a script that takes seconds may hold a node up during `time`. On an ordinary processor, none takes as long.
+    pub(super) fn long_command(&self, time: Range<Duration>) -> Option<Excuse> {
+        if !self.plan.has(Feature::LongScripts) {
+            return None;
         }
 
-        // A replica that catches up after a fault executes earlier scripts, which may take many seconds.
-        let may_replay = self.plan.has(Feature::LongScripts)
-            && !self.faults_during(Duration::ZERO..time.end).is_empty();
+        // A replica that catches up after a fault executes the earlier scripts.
+        let may_replay = !self.faults_during(Duration::ZERO..time.end).is_empty();
         let start = if may_replay { Duration::ZERO } else { time.start };
         self.excuse(Excuse::LongCommand, start..time.end)
     }
@@ -377,9 +384,9 @@ pub(super) fn note(text: fmt::Arguments<'_>) {
     log::info!(target: "SIM", "{text}");
 }
 
-/// The name of a node's host in the trace. The node's id differs from that number once it was replaced.
+/// The name of a host in the trace. A node's id differs from that number once the node was replaced.
 pub(super) fn name_of(node: Host) -> String {
-    format!("H{}", node.number())
+    format!("{}{}", if is_gateway(node) { 'G' } else { 'H' }, node.number())
 }
 
 pub(super) fn client_addr(node: Host) -> String {

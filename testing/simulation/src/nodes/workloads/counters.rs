@@ -1,4 +1,5 @@
-//! Increments counters at every node and gateway, each with one client. Each reply must be one more than the last.
+//! Increments counters at every node and gateway, each with one client. Each reply must be one more than the last,
+//! unless a write was in doubt.
 //!
 //! The clients of most workloads send without a break. These also stay idle for seconds, as those of a quiet
 //! application do.
@@ -31,6 +32,7 @@ fn count(world: &'static World, front: Host) {
     let mut client = Client::new(world, front);
     let mut acknowledged = 0;
     let mut in_doubt = 0;
+    let mut last = 0;
     while world.has_faults() {
         if world.permille(100) {
             world.pause_during_faults(secs(1)..secs(8));
@@ -41,13 +43,10 @@ fn count(world: &'static World, front: Host) {
         match client.ask(&format!("INCR {key}")) {
             Outcome::Done(reply) => {
                 acknowledged += 1;
-                let possible = acknowledged..=acknowledged + in_doubt;
-                let is_possible = reply.count().is_some_and(|count| possible.contains(&count));
-                world.require(Invariant::CommandsExecuteOnce, is_possible, || {
-                    format!(
-                        "{key} is {reply:?} at {}, and should be in {possible:?}",
-                        name_of(front)
-                    )
+                let possible = last + 1..=acknowledged + in_doubt;
+                last = reply.count().expect("INCR replies with a number");
+                world.require(Invariant::CommandsExecuteOnce, possible.contains(&last), || {
+                    format!("{key} is {last} at {}, and should be in {possible:?}", name_of(front))
                 });
 
                 let time = began..elapsed();

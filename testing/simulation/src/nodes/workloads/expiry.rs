@@ -132,7 +132,7 @@ fn read(world: &World, client: &mut Client, key: &Key) {
     // A hash whose fields expire has no expiry itself, so no `volatile-` policy takes it.
     let eviction = world.eviction().filter(|_| !key.is_field);
     let long_round_trip =
-        (key.is_absolute && world.plan.has_slow_links()).then_some(Excuse::SlowNetwork);
+        (key.is_absolute && world.plan.may_congest_links()).then_some(Excuse::SlowNetwork);
     world.require_unless(eviction.or(long_round_trip), key.invariant(), !is_early, || {
         let Key { name, lives_until, is_absolute, .. } = key;
         let kind = if *is_absolute { "PXAT" } else { "PX" };

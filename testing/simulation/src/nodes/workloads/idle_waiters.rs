@@ -6,11 +6,12 @@
 
 use std::thread;
 
+use oarlock_cli::resp::Reply;
 use oarlock_kernel::Host;
 
-use super::subscriber::{listen, subscribe};
+use super::subscriber::{Heard, listen, subscribe};
 use crate::engine::random::{millis, secs};
-use crate::nodes::client::{Client, TAGS};
+use crate::nodes::client::{Client, Outcome, TAGS};
 use crate::nodes::world::World;
 
 pub(super) fn run(world: &'static World) {
@@ -26,7 +27,11 @@ fn stay_subscribed(world: &'static World, node: Host) {
     let mut client = Client::new(world, node);
     while world.has_faults() {
         if client.is_connected() {
-            listen(&mut client, secs(1));
+            let heard = listen(&mut client, secs(1));
+            assert!(
+                matches!(heard, Heard::Nothing | Heard::End),
+                "a silent channel has sent {heard:?}"
+            );
         } else {
             world.pause(millis(10)..millis(200));
             subscribe(&mut client, "SUBSCRIBE", &["{a}silent"]);
@@ -37,8 +42,9 @@ fn stay_subscribed(world: &'static World, node: Host) {
 fn stay_blocked(world: &'static World, node: Host) {
     let mut client = Client::new(world, node);
     while world.has_faults() {
-        if !client.ask(&format!("BLPOP {}empty 1", world.pick(&TAGS))).is_done() {
-            world.pause(millis(10)..millis(200));
+        match client.ask(&format!("BLPOP {}empty 1", world.pick(&TAGS))) {
+            Outcome::Done(reply) => assert_eq!(reply, Reply::Null, "nothing was pushed"),
+            _ => world.pause(millis(10)..millis(200)),
         }
     }
 }

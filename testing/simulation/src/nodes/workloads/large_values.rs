@@ -85,7 +85,7 @@ fn at_every_front(world: &'static World, value: &str, ask: impl Fn(&mut Client) 
     thread::scope(|scope| {
         for front in world.plan.nodes_and_gateways() {
             scope.spawn(move || {
-                work(Client::new(world, front), world.duration(Duration::ZERO..spread))
+                work(Client::new(world, front), world.duration(Duration::ZERO..spread));
             });
         }
     });

@@ -78,7 +78,7 @@ pub(super) fn run(world: &'static World) {
 fn excuse_for(world: &World, write: &Write, read_at: Duration) -> Option<Excuse> {
     let faults = world.faults_during(write.sent_at..read_at);
     let full_disks = faults.iter().filter(|fault| matches!(fault, Fault::FullDisk(_))).count();
-    if world.plan.has_slow_links() {
+    if world.plan.may_congest_links() {
         Some(Excuse::SlowNetwork)
     } else {
         (full_disks > 1).then_some(Excuse::FullDisks)

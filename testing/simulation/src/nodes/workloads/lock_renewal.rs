@@ -101,7 +101,7 @@ impl Lock {
             sent_at + TIME_LEFT_MIN <= valid_until && is_healthy(self.world, sent_at..now);
 
         let slow_network =
-            (!is_early && self.world.plan.has_slow_links()).then_some(Excuse::SlowNetwork);
+            (!is_early && self.world.plan.may_congest_links()).then_some(Excuse::SlowNetwork);
         let excuse = self.world.eviction().or(slow_network);
         self.world.require_unless(
             excuse,
