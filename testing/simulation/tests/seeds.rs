@@ -189,7 +189,7 @@ fn every_invariant_of_whole_nodes_is_checked_and_holds() {
         (Invariant::StalledNodesTurnClientsAway, "probes,ballast,jobs,users,full-disk"),
         (Invariant::PausedNodesDropWrites, "late-writes,kills,pause"),
         (Invariant::NoWriteLandsLate, "late-writes,locks,isolation"),
-        (Invariant::LongRepliesOutlastLeaders, "long-replies,kill"),
+        (Invariant::LongRepliesOutlastLeaders, "long-replies,stop"),
         (Invariant::GatewaysHideFaults, "caches,counters,messages,idle-waiters,gateways,isolation"),
         (Invariant::RestoresAreOfTheirMoment, "backups,restores,bucket-outage"),
         (Invariant::SettingsHoldEverywhere, "eviction,expiry,full-store,settings,large-reads"),

@@ -23,8 +23,8 @@ const RECOVERY: Duration = secs(15);
 /// This long after a fault, the cluster can tolerate the next one.
 const AFTERMATH: Duration = secs(3);
 
-/// Words of the errors that a client gets when it is evicted for holding too much memory.
-const EVICTION_ERRORS: [&str; 2] = ["OOM not executed", "reply was dropped"];
+/// Words of the errors with which a node that is short of memory evicts a client, or refuses a command.
+const OVERLOAD_ERRORS: [&str; 3] = ["OOM not executed", "reply was dropped", "TRYAGAIN the node is busy"];
 
 const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
 
@@ -92,12 +92,12 @@ fn late_election(world: &World, failure: &Failure<'_>, time: Range<Duration>) ->
 }
 
 fn excuse_for(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Option<Excuse> {
-    let may_be_evicted = world.plan.has(Feature::SmallMemory) && world.plan.has_large_values();
-    let eviction = may_be_evicted.then_some(Excuse::ClientMemory);
+    let may_lack_memory = world.plan.has(Feature::SmallMemory) && world.plan.has_large_values();
+    let overload = may_lack_memory.then_some(Excuse::Overload);
     match failure {
-        Failure::ClosedConnection => eviction,
-        Failure::Error(error) if EVICTION_ERRORS.iter().any(|words| error.contains(words)) => {
-            eviction
+        Failure::ClosedConnection => overload,
+        Failure::Error(error) if OVERLOAD_ERRORS.iter().any(|words| error.contains(words)) => {
+            overload
         }
         // A command that is refused while it is queued aborts its transaction.
         Failure::Error(error) if error.starts_with("OOM") || error.starts_with("EXECABORT") => {

@@ -12,8 +12,8 @@ pub(super) enum Excuse {
     LongCommand,
     Maxmemory,
     Eviction,
-    /// The clients' share of the memory is too small for their values.
-    ClientMemory,
+    /// A node's memory is too small for its clients' values.
+    Overload,
     TakenPermission,
     KilledClient,
     /// The disks of a majority are full.
@@ -28,7 +28,7 @@ impl Excuse {
             Self::LongCommand => "no other command runs within it",
             Self::Maxmemory => "above `maxmemory` and on full disks, [writes are refused]",
             Self::Eviction => "Even a `volatile-` policy may take a lock",
-            Self::ClientMemory => "the [eviction of its client]",
+            Self::Overload => "a node that gets more work than its memory can hold",
             Self::TakenPermission => "A right that was taken away gives no access to data",
             Self::KilledClient => "A killed client writes no more",
             Self::FullDisks => {
@@ -50,7 +50,7 @@ mod tests {
             LongCommand,
             Maxmemory,
             Eviction,
-            ClientMemory,
+            Overload,
             TakenPermission,
             KilledClient,
             FullDisks,
