@@ -24,7 +24,8 @@ const RECOVERY: Duration = secs(15);
 const AFTERMATH: Duration = secs(3);
 
 /// Words of the errors with which a node that is short of memory evicts a client, or refuses a command.
-const OVERLOAD_ERRORS: [&str; 3] = ["OOM not executed", "reply was dropped", "TRYAGAIN the node is busy"];
+const OVERLOAD_ERRORS: [&str; 3] =
+    ["OOM not executed", "reply was dropped", "TRYAGAIN the node is busy"];
 
 const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
 

@@ -61,7 +61,7 @@ impl KnownBug {
         Self {
             summary: "large replies to other gateways evict the session of an idle gateway",
             invariants: &[Invariant::GatewaysHideFaults],
-            words: "",
+            words: "UNKNOWNRESULT",
             needs: &[&[ManyGateways], &[LargeWrites]],
             example: (15, "large-writes,pause,many-gateways"),
         },
