@@ -5,8 +5,8 @@ use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use oarlock_simulation::{
-    Campaign, Counter, Coverage, FailedRun, Features, KnownBug, RunOptions, Subject, Violation,
-    run_seeds,
+    Campaign, Counter, Coverage, FailedRun, Feature, Features, KnownBug, RunOptions, Subject,
+    Violation, run_seeds,
 };
 
 use crate::reduction::{Case, Symptom, reduce};
@@ -90,6 +90,7 @@ fn add_findings(findings: &mut Vec<Finding>, failed: &FailedRun, found_after: Du
         };
         if let Some(finding) = findings.iter_mut().find(is_same) {
             finding.seeds.push(failed.seed);
+            finding.seeds.dedup();
             continue;
         }
 
@@ -121,7 +122,7 @@ fn report(finding: &Finding, reduce_time: Duration, threads: usize) {
 fn report_empty_cells(coverage: &Coverage) -> bool {
     let empty = coverage.empty_cells();
     if !empty.is_empty() {
-        let name = |(one, other): &(_, _)| Features::from_iter([*one, *other]).to_string();
+        let name = |(one, other): &(Feature, Feature)| format!("{},{}", one.name(), other.name());
         let shown: Vec<String> = empty.iter().take(EMPTY_CELLS_SHOWN).map(name).collect();
         println!("{} combinations never ran together, such as {}.", empty.len(), shown.join("; "));
         println!(

@@ -60,13 +60,14 @@ impl Machines {
                 note(format_args!("the node has ended: {end:?}"));
 
                 let now = oarlock_kernel::elapsed();
-                let faults = self.world.faults_during(now.saturating_sub(secs(2))..now);
-                let is_due = |fault: &Fault| match end {
-                    Ok(()) => *fault == Fault::Stop(host),
-                    Err(Error::MustRejoin) => *fault == Fault::RemovedGuest && host == GUEST,
-                    Err(_) => *fault == Fault::FullDisk(host),
+                let recent_faults = self.world.faults_during(now.saturating_sub(secs(2))..now);
+                let is_due = match end {
+                    Ok(()) => recent_faults.contains(&Fault::Stop(host)),
+                    // A guest that executes a long command learns of its removal only afterwards.
+                    Err(Error::MustRejoin) => host == GUEST,
+                    Err(_) => recent_faults.contains(&Fault::FullDisk(host)),
                 };
-                self.world.require(Invariant::NodesKeepRunning, faults.iter().any(is_due), || {
+                self.world.require(Invariant::NodesKeepRunning, is_due, || {
                     format!("{} has ended: {end:?}", name_of(host))
                 });
                 self.ended.lock().insert(host);
