@@ -108,8 +108,9 @@ impl Kernel {
         });
     }
 
+    /// As in Linux, `epoll` reports the sockets in the order in which they became ready.
     pub(crate) fn announce_changed_sockets(&mut self) {
-        while let Some(socket) = self.network.changed.pop() {
+        while let Some(socket) = self.network.changed.pop_front() {
             self.announce(socket);
         }
     }

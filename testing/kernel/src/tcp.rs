@@ -168,7 +168,7 @@ pub(crate) struct Network {
     /// The capacity for sending that new sockets get.
     pub(crate) send_buffer_bytes: usize,
     /// The sockets whose readiness may have changed, until the kernel has woken their waiters.
-    pub(crate) changed: Vec<ObjectId>,
+    pub(crate) changed: VecDeque<ObjectId>,
     pub(crate) links: Links,
     sockets: NumberMap<ObjectId, Socket>,
     listeners: BTreeMap<(Host, u16), ObjectId>,
@@ -180,7 +180,7 @@ impl Default for Network {
         Self {
             latency: Duration::from_micros(50)..Duration::from_micros(400),
             send_buffer_bytes: BUFFER_BYTES,
-            changed: Vec::new(),
+            changed: VecDeque::new(),
             links: Links::default(),
             sockets: NumberMap::default(),
             listeners: BTreeMap::new(),
@@ -318,7 +318,7 @@ impl Network {
         how: c_int,
         scheduler: &mut Scheduler,
     ) -> Result<(), Errno> {
-        self.changed.push(id);
+        self.changed.push_back(id);
         let socket = self.socket(id);
         match socket.state {
             State::Listening(_) => self.stop_listening(id, scheduler),
@@ -523,7 +523,7 @@ impl Network {
         let sending = &mut self.socket(id).sending;
         sending.bytes.drain(..std::mem::take(&mut sending.arrived_bytes));
         sending.is_end_acknowledged = sending.is_shut && sending.bytes.is_empty();
-        self.changed.push(id);
+        self.changed.push_back(id);
     }
 
     /// Copies at most `count_max` more bytes to the other socket, and the end of the stream if that is next.
@@ -540,7 +540,7 @@ impl Network {
             other.received.extend(piece);
         }
         other.is_at_end |= sending.is_shut && sending.arrived_bytes == sending.bytes.len();
-        self.changed.push(remote);
+        self.changed.push_back(remote);
     }
 
     /// Lets the bytes arrive that a socket sends without waiting for an acknowledgement.
@@ -594,7 +594,7 @@ impl Network {
             socket.state = State::Broken;
             socket.error =
                 Some(if error == ECONNRESET && socket.is_at_end { EPIPE } else { error });
-            self.changed.push(id);
+            self.changed.push_back(id);
         }
     }
 }

@@ -19,6 +19,7 @@ use socket2::SockRef;
 
 use crate::{
     CountingAllocator, Host, cut, cut_one_way, elapsed, fingerprint, mend, run, set_bandwidth,
+    set_latency,
 };
 
 #[global_allocator]
@@ -242,6 +243,31 @@ fn a_write_to_an_eventfd_ends_one_wait() {
             epoll::wait(&epoll, room, Some(&Timespec::default())).unwrap()
         };
         assert_eq!([wait(), wait()], [1, 0]);
+    });
+}
+
+#[test]
+fn epoll_reports_sockets_in_the_order_in_which_they_became_ready() {
+    own_process!();
+    run(1, || {
+        set_latency(Duration::ZERO..Duration::ZERO);
+        let listener = TcpListener::bind("127.0.0.1:80").unwrap();
+        let epoll = epoll::create(CreateFlags::CLOEXEC).unwrap();
+        let pairs = [0, 1, 2].map(|token| {
+            let near = TcpStream::connect("127.0.0.1:80").unwrap();
+            let far = listener.accept().unwrap().0;
+            epoll::add(&epoll, &far, EventData::new_u64(token), EventFlags::IN).unwrap();
+            (near, far)
+        });
+
+        for position in [1, 2, 0] {
+            (&pairs[position].0).write_all(b"a").unwrap();
+        }
+        sleep(SECOND);
+        let mut events = Vec::with_capacity(3);
+        epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), None).unwrap();
+        let tokens: Vec<u64> = events.iter().map(|event| { event.data }.u64()).collect();
+        assert_eq!(tokens, [1, 2, 0]);
     });
 }
 
