@@ -229,17 +229,19 @@ fn each_known_bug_is_found() {
 #[test]
 fn a_seed_is_the_same_run_in_every_process() {
     let seeds = [1, 2, 3, 4, 5, 60, 700];
-    let subjects = [
-        (Subject::Cluster, &[][..], &seeds[..]),
-        (Subject::Placement, &["--placement"], &seeds[..2]),
-        (Subject::Placement, &["--shards"], &seeds[2..3]),
-        (Subject::Nodes, &["--nodes"], &seeds[..1]),
+    let features = "caches,jobs,large-writes,restores,kill,bucket,gateways";
+    let runs = [
+        (RunOptions::new(Subject::Cluster), &[][..], &seeds[..]),
+        (RunOptions::new(Subject::Placement), &["--placement"], &seeds[..2]),
+        (RunOptions::new(Subject::Placement), &["--shards"], &seeds[2..3]),
+        (with_features(features), &["--nodes", "--features", features], &seeds[..1]),
     ];
-    for (subject, flags, seeds) in subjects {
+    for (options, flags, seeds) in runs {
+        let subject = options.subject;
         for &seed in seeds {
             // Earlier runs on the same thread must make no difference either.
-            let first = run_seed(seed, RunOptions::new(subject)).unwrap();
-            let second = run_seed(seed, RunOptions::new(subject)).unwrap();
+            let first = run_seed(seed, options).unwrap();
+            let second = run_seed(seed, options).unwrap();
             assert_eq!(first, second, "{subject:?}, seed {seed}");
 
             let replay = Command::new(simulator())

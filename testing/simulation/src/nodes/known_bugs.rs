@@ -35,7 +35,7 @@ impl KnownBug {
             invariants: &[Invariant::HealthyClustersServe, Invariant::GatewaysHideFaults],
             words: "a client of G",
             needs: &[&[Gateways], &[SlowClientLinks], LARGE_VALUES],
-            example: (3, "counters,large-messages,gateways,slow-client-links"),
+            example: (5, "counters,large-messages,gateways,slow-client-links"),
         },
         Self {
             summary: "an abandoned write waits behind a long script, and lands late",
@@ -63,7 +63,7 @@ impl KnownBug {
             invariants: &[Invariant::GatewaysHideFaults],
             words: "UNKNOWNRESULT",
             needs: &[&[ManyGateways], &[LargeWrites]],
-            example: (15, "large-writes,pause,many-gateways"),
+            example: (17, "large-writes,pause,many-gateways"),
         },
         Self {
             summary: "commands fail while large values cross a slow link between nodes",
