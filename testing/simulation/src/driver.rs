@@ -193,7 +193,8 @@ fn run(seed: u64, mut simulation: impl Simulation) -> Result<PassedRun, FailedRu
 
     engine.count(Counter::Seeds);
     engine.counters.add(Counter::SimulatedMillis, engine.elapsed().as_millis() as u64);
-    let (counters, checks) = (engine.counters.clone(), engine.checks.clone());
+    let counters = engine.counters.clone();
+    let checks = engine.checks.clone();
     Ok(PassedRun { counters, checks, coverage: Coverage::default(), fingerprint })
 }
 

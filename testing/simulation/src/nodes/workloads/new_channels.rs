@@ -1,4 +1,4 @@
-//! Subscribes to a channel that nobody has used, and at once publishes on it at a node.
+//! Subscribes to a channel that no client has used before, and at once publishes on it at a node.
 //!
 //! The nodes send a gateway only the messages that it has asked for, so this races the gateway's request.
 
