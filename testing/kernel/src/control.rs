@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 
-use crate::c_library;
+use crate::c_library::{self, Context};
 use crate::disk::Disk;
 use crate::host::Host;
 use crate::kernel::{Kernel, WALL_START, new_process_id};
@@ -27,18 +27,14 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
         }
     }
 
-    let mut kernel = Kernel::new(seed);
-    let first = kernel.scheduler.add_thread(Host::default());
-    let kernel = Box::leak(Box::new(Mutex::new(kernel)));
-    let identity = Identity { kernel, thread: first, host: Host::default() };
-
     // A new thread has drawn no keys for hash maps yet.
     let result = thread::scope(|scope| {
         let simulate = || {
-            c_library::stay_on_this_processor();
-            c_library::avoid_preemption_by_woken_threads();
-            c_library::enlarge_futex_table();
-            c_library::enter(identity);
+            let context = Context::of_first_thread();
+            let mut kernel = Kernel::new(seed);
+            let thread = kernel.scheduler.add_thread(Host::default(), context);
+            let kernel = Box::leak(Box::new(Mutex::new(kernel)));
+            c_library::enter(Identity { kernel, thread, host: Host::default(), context });
             let _leave = Leave;
             assert!(c_library::is_replaced(), "the C library's functions were not replaced");
             main()

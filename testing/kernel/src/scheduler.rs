@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use oarlock_sync::random::{SplitMix64, mix};
 
+use crate::c_library::Context;
 use crate::host::Host;
 use crate::number_map::NumberMap;
 
@@ -46,30 +46,9 @@ pub(crate) enum Timer {
 /// When a timer is due. The number keeps timers of one moment in the order of their making.
 type TimerKey = (Duration, u64);
 
-/// Lets one real thread sleep until its turn.
-#[derive(Default)]
-pub(crate) struct Gate {
-    is_open: Mutex<bool>,
-    opened: Condvar,
-}
-
-impl Gate {
-    pub(crate) fn open(&self) {
-        *self.is_open.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.opened.notify_one();
-    }
-
-    /// Waits until the gate is open, and closes it.
-    pub(crate) fn pass(&self) {
-        let is_open = self.is_open.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_open = self.opened.wait_while(is_open, |is_open| !*is_open);
-        *is_open.unwrap_or_else(PoisonError::into_inner) = false;
-    }
-}
-
 pub(crate) struct Thread {
     pub(crate) host: Host,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) context: Context,
     /// Whether the deadline has ended its last wait.
     pub(crate) has_timed_out: bool,
     /// The addresses of its thread-local variables.
@@ -136,10 +115,15 @@ impl Scheduler {
     }
 
     /// Adds a thread that is neither runnable nor waiting, as the one that runs is.
-    pub(crate) fn add_thread(&mut self, host: Host) -> ThreadId {
-        let gate = Arc::default();
-        let thread =
-            Thread { host, gate, has_timed_out: false, locals: 0..0, signal: None, deadline: None };
+    pub(crate) fn add_thread(&mut self, host: Host, context: Context) -> ThreadId {
+        let thread = Thread {
+            host,
+            context,
+            has_timed_out: false,
+            locals: 0..0,
+            signal: None,
+            deadline: None,
+        };
         self.threads.push(Some(thread));
         self.threads.len() - 1
     }

@@ -5,12 +5,13 @@
 
 use std::cell::Cell;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::c_library::Context;
 use crate::host::Host;
 use crate::kernel::Kernel;
-use crate::scheduler::{Gate, Signal, ThreadId};
+use crate::scheduler::{Signal, ThreadId};
 
 /// A thread is preempted at one in this many of the calls that let another thread run.
 const PREEMPTION_RARITY: u64 = 16;
@@ -24,6 +25,7 @@ pub(crate) struct Identity {
     pub(crate) kernel: &'static Mutex<Kernel>,
     pub(crate) thread: ThreadId,
     pub(crate) host: Host,
+    pub(crate) context: Context,
 }
 
 thread_local! {
@@ -52,9 +54,9 @@ impl Identity {
         let mut kernel = self.lock();
         kernel.scheduler.remove_thread(self.thread);
         let next = kernel.next_thread();
-        let gate = Arc::clone(&kernel.scheduler.thread(next).gate);
+        let next = kernel.scheduler.thread(next).context;
         drop(kernel);
-        gate.open();
+        self.context.finish(next);
     }
 
     pub(crate) fn lock(self) -> MutexGuard<'static, Kernel> {
@@ -119,15 +121,9 @@ impl Call {
     fn switch(&self) {
         let mut kernel = self.kernel();
         let next = kernel.next_thread();
-        if next == self.identity.thread {
-            return;
-        }
-
-        let next_gate: Arc<Gate> = Arc::clone(&kernel.scheduler.thread(next).gate);
-        let own_gate = Arc::clone(&kernel.scheduler.thread(self.identity.thread).gate);
+        let next = kernel.scheduler.thread(next).context;
         drop(kernel);
-        next_gate.open();
-        own_gate.pass();
+        self.identity.context.switch_to(next);
     }
 }
 

@@ -12,6 +12,7 @@
 
 #![expect(unsafe_code, reason = "the functions of a C library take raw pointers")]
 
+mod context;
 mod files;
 mod heap;
 mod polling;
@@ -23,12 +24,11 @@ use std::ffi::{CStr, c_long, c_void};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
+pub(crate) use self::context::Context;
 pub(crate) use self::files::close_for_the_dead;
 pub use self::heap::CountingAllocator;
 pub(crate) use self::heap::{peak_heap_bytes, reset_heap_count};
-pub(crate) use self::threads::{
-    avoid_preemption_by_woken_threads, enlarge_futex_table, enter, stay_on_this_processor,
-};
+pub(crate) use self::threads::enter;
 use crate::descriptors::is_simulated;
 use crate::tcp::Errno;
 use crate::turn::Call;

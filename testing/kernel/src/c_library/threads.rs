@@ -1,16 +1,16 @@
 //! The start and the end of threads, and the futexes on which all of Rust's locks wait.
 
-use std::ffi::{c_int, c_long, c_ulong, c_void};
+use std::ffi::{c_int, c_long, c_void};
 use std::ops::Range;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, LazyLock};
 
 use libc::{cpu_set_t, dl_phdr_info, pthread_attr_t, pthread_key_t, pthread_t, timespec};
 
-use super::replace;
 use super::time::duration_at;
+use super::{Context, replace};
 use crate::kernel::MONOTONIC_START;
-use crate::scheduler::{Gate, Signal};
+use crate::scheduler::Signal;
 use crate::tcp::Errno;
 use crate::turn::{Call, Identity};
 
@@ -23,7 +23,6 @@ type Routine = extern "C" fn(*mut c_void) -> *mut c_void;
 /// What a new thread needs.
 struct Start {
     identity: Identity,
-    gate: Arc<Gate>,
     routine: Routine,
     argument: *mut c_void,
 }
@@ -46,54 +45,13 @@ static EXIT_KEY: LazyLock<pthread_key_t> = LazyLock::new(|| {
 
 extern "C" fn start_in_turn(start: *mut c_void) -> *mut c_void {
     // SAFETY: `pthread_create` has given up this box.
-    let Start { identity, gate, routine, argument } = *unsafe { Box::from_raw(start.cast()) };
+    let Start { identity, routine, argument } = *unsafe { Box::from_raw(start.cast()) };
     // SAFETY: the value is never read. It only must not be null.
     unsafe { libc::pthread_setspecific(*EXIT_KEY, std::ptr::dangling()) };
 
-    gate.pass();
+    identity.context.lend();
     enter(identity);
     routine(argument)
-}
-
-/// Keeps this thread, and those that it starts, on one real processor. Only one of them runs anyway, and
-/// waking a thread on another processor takes several times as long.
-pub(crate) fn stay_on_this_processor() {
-    // SAFETY: a set of zeros is valid, and the size is that of the set. If a call fails, runs are only slower.
-    unsafe {
-        let Ok(processor) = usize::try_from(libc::sched_getcpu()) else { return };
-        let mut set: cpu_set_t = std::mem::zeroed();
-        libc::CPU_SET(processor, &mut set);
-        libc::sched_setaffinity(0, size_of::<cpu_set_t>(), &raw const set);
-    }
-}
-
-/// Gives this thread, and those that it starts, the policy `SCHED_BATCH`. A thread that passes the turn on then goes to
-/// sleep before the next one runs. By default Linux would often switch to the woken thread at once, and later switch
-/// back only to let the first one go to sleep.
-pub(crate) fn avoid_preemption_by_woken_threads() {
-    // SAFETY: the pointer is to a valid parameter. If a call fails, runs are only slower.
-    unsafe {
-        if libc::sched_getscheduler(0) == libc::SCHED_OTHER {
-            libc::sched_setscheduler(
-                0,
-                libc::SCHED_BATCH,
-                &libc::sched_param { sched_priority: 0 },
-            );
-        }
-    }
-}
-
-/// Since 6.17, Linux sizes a process's table of futexes by its processors. Here hundreds of threads wait at
-/// once, and each wake-up would search a long chain.
-pub(crate) fn enlarge_futex_table() {
-    // From <linux/prctl.h>.
-    const PR_FUTEX_HASH: c_int = 78;
-    const PR_FUTEX_HASH_SET_SLOTS: c_ulong = 1;
-    const SLOTS: c_ulong = 4096;
-    const UNUSED: c_ulong = 0;
-
-    // SAFETY: the call takes no pointer. An earlier Linux refuses it, and has one large table anyway.
-    unsafe { libc::prctl(PR_FUTEX_HASH, PR_FUTEX_HASH_SET_SLOTS, SLOTS, UNUSED, UNUSED) };
 }
 
 /// `parking_lot` parks a thread on a futex among its thread-local variables. Now and then it hands a lock
@@ -183,15 +141,17 @@ replace! {
         argument: *mut c_void
     ) -> c_int,
     |call, _| {
-        let mut kernel = call.kernel();
-        let thread = kernel.scheduler.add_thread(call.host);
-        let gate = Arc::clone(&kernel.scheduler.thread(thread).gate);
-        let identity = Identity { thread, ..call.identity };
-        let start = Box::into_raw(Box::new(Start { identity, gate, routine, argument }));
+        let context = Context::new();
+        let thread = call.kernel().scheduler.add_thread(call.host, context);
+        let identity = Identity { thread, context, ..call.identity };
+        let start = Box::into_raw(Box::new(Start { identity, routine, argument }));
 
         // SAFETY: see the parent module. Within a call this is the real function.
         let error = unsafe { pthread_create(pthread, attributes, start_in_turn, start.cast()) };
         assert_eq!(error, 0, "the machine has no room for a thread");
+        context.wait_until_lent();
+
+        let mut kernel = call.kernel();
         // SAFETY: the real function has written it.
         kernel.pthreads.insert(unsafe { *pthread }, thread);
         kernel.scheduler.make_runnable(thread);
