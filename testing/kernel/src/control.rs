@@ -7,10 +7,11 @@ use std::sync::Mutex;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
 
-use crate::c_library::{self, Context};
+use crate::c_library::{self, Context, Sharing};
 use crate::disk::Disk;
 use crate::host::Host;
 use crate::kernel::{Kernel, WALL_START, new_process_id};
+use crate::processes::ProcessId;
 use crate::turn::{Call, Identity};
 
 /// Runs `main` as the first thread of a new simulation. The threads that are left when it returns never run
@@ -30,11 +31,7 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
     // A new thread has drawn no keys for hash maps yet.
     let result = thread::scope(|scope| {
         let simulate = || {
-            let context = Context::of_first_thread();
-            let mut kernel = Kernel::new(seed);
-            let thread = kernel.scheduler.add_thread(Host::default(), context);
-            let kernel = Box::leak(Box::new(Mutex::new(kernel)));
-            c_library::enter(Identity { kernel, thread, host: Host::default(), context });
+            c_library::enter(first_thread_of_new_kernel(seed));
             let _leave = Leave;
             assert!(c_library::is_replaced(), "the C library's functions were not replaced");
             main()
@@ -42,6 +39,15 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
         scope.spawn(simulate).join()
     });
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn first_thread_of_new_kernel(seed: u64) -> Identity {
+    let (host, process, context) = (Host::default(), ProcessId::FIRST, Context::of_first_thread());
+
+    let _sharing = Sharing::begin();
+    let mut kernel = Kernel::new(seed, c_library::real_pid());
+    let thread = kernel.scheduler.add_thread(host, process, context);
+    Identity { kernel: Box::leak(Box::new(Mutex::new(kernel))), thread, host, process, context }
 }
 
 fn call() -> Call {
@@ -105,6 +111,12 @@ pub fn set_send_buffer_bytes(bytes: usize) {
     call().kernel().network.send_buffer_bytes = bytes;
 }
 
+/// Puts all new sockets on host 0, so that all hosts reach each other over loopback. Hosts then differ only in their
+/// clocks and disks, like containers that use the network of their machine.
+pub fn share_network() {
+    call().kernel().network.is_shared = true;
+}
+
 impl Host {
     /// The host of the current thread, or `None` if the thread is not simulated.
     pub fn current() -> Option<Self> {
@@ -117,12 +129,18 @@ impl Host {
         name: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
-        // A new thread belongs to the host in the identity of the thread that starts it.
+        let spawned = self.enter(|| thread::Builder::new().name(name.to_owned()).spawn(work));
+        spawned.expect("the machine has room for a thread")
+    }
+
+    /// Calls `action` as if the current thread were on this host. So `action` uses this host's clock and disk, and the
+    /// threads and the child processes that it starts belong to this host.
+    pub fn enter<T>(self, action: impl FnOnce() -> T) -> T {
         let own = call().identity;
         Identity { host: self, ..own }.assume();
-        let spawned = thread::Builder::new().name(name.to_owned()).spawn(work);
+        let result = action();
         own.assume();
-        spawned.expect("the machine has room for a thread")
+        result
     }
 
     /// Ends all threads of the host, and closes their sockets and files, as `kill -9` does. Its next threads
@@ -131,18 +149,15 @@ impl Host {
         let call = call();
         assert_ne!(call.host, self, "a thread cannot kill its own host");
         let mut kernel = call.kernel();
+        assert!(!kernel.processes.are_several(), "kill a child process with a signal");
 
-        if let Some(process) = kernel.process(self) {
+        if let Some(process) = kernel.host_process(self) {
             process.id = new_process_id();
         }
         c_library::reset_heap_count(self);
-        for thread in kernel.scheduler.threads_of(self) {
-            kernel.scheduler.remove_thread(thread);
-        }
-        for descriptor in kernel.descriptors.of_host(self) {
-            kernel.close(descriptor).expect("the descriptor was just listed");
-        }
-        kernel.files.retain(|&descriptor, file| {
+        kernel.scheduler.remove_threads(|thread| thread.host == self);
+        kernel.close_descriptors(|owner| owner.host == self);
+        kernel.files.retain(|&(_, descriptor), file| {
             if file.host == self {
                 c_library::close_for_the_dead(descriptor);
             }
@@ -189,7 +204,7 @@ impl Host {
     pub fn set_hardware(self, memory_bytes: u64, step_time: Duration) {
         let call = call();
         let mut kernel = call.kernel();
-        let process = kernel.process(self).expect("host 0 has the real machine's hardware");
+        let process = kernel.host_process(self).expect("host 0 has the real machine's hardware");
         process.memory_bytes = memory_bytes;
         process.step_time = step_time;
     }
@@ -202,6 +217,11 @@ impl Host {
 
     /// Changes the host's disk.
     pub fn change_disk(self, change: impl FnOnce(&mut Disk)) {
-        change(call().kernel().disk(self));
+        let call = call();
+        let mut kernel = call.kernel();
+        let mut disk = kernel.disk(self).clone();
+        change(&mut disk);
+        // The copy is allocated while the kernel is locked, unlike a string that `change` may have moved in.
+        *kernel.disk(self) = disk.clone();
     }
 }

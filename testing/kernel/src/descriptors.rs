@@ -4,6 +4,7 @@ use std::ffi::c_int;
 
 use crate::host::Host;
 use crate::number_map::NumberMap;
+use crate::processes::ProcessId;
 use crate::scheduler::ObjectId;
 use crate::tcp::{Errno, Network};
 
@@ -21,9 +22,16 @@ pub(crate) struct Watch {
     pub(crate) token: u64,
 }
 
+/// Who has opened a descriptor. It is closed when that host is killed, or that process exits.
+#[derive(Clone, Copy)]
+pub(crate) struct Owner {
+    pub(crate) host: Host,
+    pub(crate) process: ProcessId,
+}
+
 #[derive(Clone, Copy)]
 struct Entry {
-    host: Host,
+    owner: Owner,
     object: ObjectId,
 }
 
@@ -47,25 +55,25 @@ pub(crate) struct Descriptors {
 }
 
 impl Descriptors {
-    pub(crate) fn add(&mut self, host: Host, object: ObjectId) -> c_int {
+    pub(crate) fn add(&mut self, owner: Owner, object: ObjectId) -> c_int {
         self.given += 1;
-        self.entries.insert(FIRST + self.given, Entry { host, object });
+        self.entries.insert(FIRST + self.given, Entry { owner, object });
         self.objects.entry(object).or_default().descriptors += 1;
         FIRST + self.given
     }
 
-    pub(crate) fn add_epoll(&mut self, host: Host, epoll: ObjectId) -> c_int {
+    pub(crate) fn add_epoll(&mut self, owner: Owner, epoll: ObjectId) -> c_int {
         self.ready_lists.insert(epoll, Vec::new());
-        self.add(host, epoll)
+        self.add(owner, epoll)
     }
 
     pub(crate) fn object(&self, descriptor: c_int) -> Result<ObjectId, Errno> {
         self.entries.get(&descriptor).map(|entry| entry.object).ok_or(libc::EBADF)
     }
 
-    /// The descriptors of `host`, the oldest first.
-    pub(crate) fn of_host(&self, host: Host) -> Vec<c_int> {
-        let entries = self.entries.iter().filter(|(_, entry)| entry.host == host);
+    /// The descriptors of the chosen owners, the oldest first.
+    pub(crate) fn of(&self, is_chosen: impl Fn(Owner) -> bool) -> Vec<c_int> {
+        let entries = self.entries.iter().filter(|(_, entry)| is_chosen(entry.owner));
         let mut descriptors: Vec<c_int> = entries.map(|(&descriptor, _)| descriptor).collect();
         descriptors.sort_unstable();
         descriptors

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::host::Host;
+use crate::processes::ProcessId;
 
 /// A file takes a whole number of blocks.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
@@ -17,7 +18,11 @@ pub struct Disk {
     /// How long a sync takes.
     pub sync_time: Range<Duration>,
     /// A part of a path, and how much longer each write and each sync of such a file takes.
-    pub slow_files: Option<(&'static str, Duration)>,
+    pub slow_files: Option<(String, Duration)>,
+    /// Whether each sync fails with `EIO`.
+    pub fails_syncs: bool,
+    /// The size of the file system.
+    pub total_bytes: u64,
     /// By how much the files may still grow. A file that is deleted makes room.
     pub free_bytes: u64,
     /// Whether another program takes that room at once.
@@ -29,6 +34,8 @@ impl Default for Disk {
         Self {
             sync_time: Duration::from_micros(100)..Duration::from_millis(1),
             slow_files: None,
+            fails_syncs: false,
+            total_bytes: 2 << 40,
             free_bytes: 1 << 40,
             has_rival: false,
         }
@@ -51,8 +58,8 @@ impl Disk {
     }
 
     pub(crate) fn delay_of(&self, file: &OpenFile) -> Duration {
-        match self.slow_files {
-            Some((part, delay)) if file.path.contains(part) => delay,
+        match &self.slow_files {
+            Some((part, delay)) if file.path.contains(part) => *delay,
             _ => Duration::ZERO,
         }
     }
@@ -68,5 +75,5 @@ pub(crate) struct OpenFile {
     pub(crate) path: String,
 }
 
-/// The open files, by their real descriptors.
-pub(crate) type OpenFiles = BTreeMap<c_int, OpenFile>;
+/// The open files, by their processes and their real descriptors.
+pub(crate) type OpenFiles = BTreeMap<(ProcessId, c_int), OpenFile>;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use oarlock_sync::random::SplitMix64;
 use oarlock_sync::simulated_process::SimulatedProcess;
 
-use crate::descriptors::Descriptors;
+use crate::descriptors::{Descriptors, Owner};
 use crate::disk::{Disk, OpenFiles};
 use crate::host::Host;
+use crate::processes::{ProcessId, Processes};
 use crate::scheduler::{ObjectId, Scheduler, Signal, ThreadId, Timer};
 use crate::tcp::{Errno, Network};
 
@@ -37,27 +38,29 @@ pub(crate) struct Kernel {
     pub(crate) descriptors: Descriptors,
     pub(crate) files: OpenFiles,
     pub(crate) disks: BTreeMap<Host, Disk>,
-    /// The process that runs on each host other than host 0.
-    processes: BTreeMap<Host, SimulatedProcess>,
+    pub(crate) processes: Processes,
+    /// For each host other than host 0, the process that its threads in the first real process appear to be in.
+    host_processes: BTreeMap<Host, SimulatedProcess>,
     /// By how many milliseconds each wrong wall clock is ahead.
     pub(crate) wall_errors: BTreeMap<Host, i64>,
     /// The hosts whose threads lose their processor for milliseconds now and then.
     pub(crate) overloaded: BTreeSet<Host>,
     /// The threads by the C library's names for them.
-    pub(crate) pthreads: BTreeMap<libc::pthread_t, ThreadId>,
+    pub(crate) pthreads: BTreeMap<(ProcessId, libc::pthread_t), ThreadId>,
     /// The source of `getrandom`.
     pub(crate) entropy: SplitMix64,
 }
 
 impl Kernel {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, real_pid: libc::pid_t) -> Self {
         Self {
             scheduler: Scheduler::new(seed),
             network: Network::default(),
             descriptors: Descriptors::default(),
             files: OpenFiles::new(),
             disks: BTreeMap::new(),
-            processes: BTreeMap::new(),
+            processes: Processes::new(real_pid),
+            host_processes: BTreeMap::new(),
             wall_errors: BTreeMap::new(),
             overloaded: BTreeSet::new(),
             pthreads: BTreeMap::new(),
@@ -77,13 +80,13 @@ impl Kernel {
     }
 
     /// The process on `host`. That of host 0 is the real one, so it has no entry.
-    pub(crate) fn process(&mut self, host: Host) -> Option<&mut SimulatedProcess> {
+    pub(crate) fn host_process(&mut self, host: Host) -> Option<&mut SimulatedProcess> {
         let new = || SimulatedProcess {
             id: new_process_id(),
             memory_bytes: DEFAULT_MEMORY_BYTES,
             step_time: DEFAULT_STEP_TIME,
         };
-        (host != Host::default()).then(|| self.processes.entry(host).or_insert_with(new))
+        (host != Host::default()).then(|| self.host_processes.entry(host).or_insert_with(new))
     }
 
     pub(crate) fn socket_id(&self, descriptor: c_int) -> Result<ObjectId, Errno> {
@@ -98,6 +101,35 @@ impl Kernel {
             self.network.close(object, &mut self.scheduler);
         }
         Ok(())
+    }
+
+    pub(crate) fn close_descriptors(&mut self, is_chosen: impl Fn(Owner) -> bool) {
+        for descriptor in self.descriptors.of(is_chosen) {
+            self.close(descriptor).expect("the descriptor was just listed");
+        }
+    }
+
+    pub(crate) fn remove_threads_and_descriptors(&mut self, process: ProcessId) {
+        self.scheduler.remove_threads(|thread| thread.process == process);
+        self.close_descriptors(|owner| owner.process == process);
+        self.files.retain(|&(owner, _), _| owner != process);
+    }
+
+    /// Removes a process that has exited, and its descendants, which Linux kills with it.
+    pub(crate) fn remove_process(&mut self, process: ProcessId) {
+        for child in self.processes.children_of(process) {
+            self.remove_process(child);
+        }
+        self.remove_threads_and_descriptors(process);
+        self.processes.get(process).has_exited = true;
+        self.scheduler.wake(Signal::ProcessExit(process), usize::MAX);
+        self.scheduler.wake(Signal::Pipes, usize::MAX);
+    }
+
+    pub(crate) fn replace_running_thread_if_removed(&mut self) {
+        if !self.scheduler.lives(self.scheduler.running) {
+            self.choose_next_thread();
+        }
     }
 
     /// Wakes the threads that wait for `object`, directly or through `epoll`.
@@ -115,8 +147,8 @@ impl Kernel {
         }
     }
 
-    /// Lets time pass and timers fire, until a thread can run. Returns that thread.
-    pub(crate) fn next_thread(&mut self) -> ThreadId {
+    /// Lets time pass and timers fire, until a thread can run, and makes that the running thread.
+    pub(crate) fn choose_next_thread(&mut self) {
         self.scheduler.end_step();
         loop {
             while let Some(timer) = self.scheduler.take_due_timer() {
@@ -124,8 +156,8 @@ impl Kernel {
             }
             self.announce_changed_sockets();
 
-            if let Some(thread) = self.scheduler.take_runnable() {
-                return thread;
+            if self.scheduler.run_another_thread() {
+                return;
             }
             self.scheduler.jump_to_next_timer();
         }

@@ -1,19 +1,22 @@
 //! A simulated operating system, under code that does not know of it.
 //!
-//! A program that links this crate gets its own versions of some fifty functions of the C library. On a
+//! A program that links this crate gets its own versions of some sixty functions of the C library. On a
 //! thread that was started within [`run`] they are simulated, and on all other threads they call the real
 //! ones. So the standard library, `parking_lot`, `crossbeam` and Oarlock run unchanged.
 //!
-//! - **Threads** are real, but only one runs at a time. It runs until it waits, or is preempted at a
-//!   system call. The seed chooses the next one.
+//! - **Threads** have real stacks and thread-local variables, but only one runs at a time. It runs until it waits, or is
+//!   preempted at a system call. The seed chooses the next one.
 //! - **Time** is virtual. It jumps to the next deadline when all threads wait.
 //! - **TCP** connects simulated [`Host`]s, and no byte reaches the real network. A link can be slow, or cut in
 //!   one or both directions.
-//! - **Files** are real, but a [`Disk`] decides how long a sync takes, and whether there is room.
+//! - **Files** are real, but a [`Disk`] decides how long a sync takes, whether it fails, and whether there is room.
 //! - **Random bytes** come from the seed.
+//! - **Child processes** are real, and their threads take turns with all others if they preload the library of
+//!   `oarlock-kernel-preload`. They can be stopped, signalled and killed, and can use pipes.
 //!
-//! All hosts share the real process, and so its static variables, except for those that are a `ProcessLocal` of
-//! `oarlock-sync`. Scripts take virtual time in proportion to their steps; other computation takes almost none.
+//! Threads on different hosts can share a real process, and so its static variables, except for those that are a
+//! `ProcessLocal` of `oarlock-sync`. On those threads, scripts take virtual time in proportion to their steps. All other
+//! computation takes almost none.
 //! A seed gives the same run in each new process.
 //!
 //! ```
@@ -40,11 +43,11 @@
 //! # std::io::Result::Ok(())
 //! ```
 //!
-//! Imports run downwards:
+//! The modules, from the top down:
 //! - `control`: what a test calls.
 //! - `c_library`: the replaced functions. They turn pointers into values, and have all `unsafe` code.
-//! - `turn`: passes the turn from thread to thread.
-//! - `kernel`: the whole state, made of `descriptors`, `tcp` with its `links`, `disk` and `scheduler`.
+//! - `turn`: passes the turn from thread to thread, with the contexts and the shared memory of `c_library`.
+//! - `kernel`: the whole state, made of `descriptors`, `tcp` with its `links`, `disk`, `processes` and `scheduler`.
 
 mod c_library;
 mod control;
@@ -54,16 +57,17 @@ mod host;
 mod kernel;
 mod links;
 mod number_map;
+mod processes;
 mod scheduler;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod turn;
 
-pub use c_library::CountingAllocator;
+pub use c_library::{CountingAllocator, PRELOAD_LIBRARY, SharingAllocator, join_run_of_parent};
 pub use control::{
     cut, cut_one_way, elapsed, fingerprint, mend, run, set_bandwidth, set_latency,
-    set_send_buffer_bytes, switches, true_wall_time,
+    set_send_buffer_bytes, share_network, switches, true_wall_time,
 };
 pub use disk::Disk;
 pub use host::Host;

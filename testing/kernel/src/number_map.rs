@@ -2,10 +2,32 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
+use std::ops::{Deref, DerefMut};
 
 /// A hash map whose keys are a few integers. Unlike the standard library's, it has no random seed, and so has the same
 /// order in every run.
-pub(crate) type NumberMap<K, V> = HashMap<K, V, BuildHasherDefault<NumberHasher>>;
+pub(crate) struct NumberMap<K, V>(HashMap<K, V, BuildHasherDefault<NumberHasher>>);
+
+impl<K, V> Default for NumberMap<K, V> {
+    /// A map without capacity points to a static variable, whose address differs in the other processes of a run.
+    fn default() -> Self {
+        Self(HashMap::with_capacity_and_hasher(1, BuildHasherDefault::new()))
+    }
+}
+
+impl<K, V> Deref for NumberMap<K, V> {
+    type Target = HashMap<K, V, BuildHasherDefault<NumberHasher>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<K, V> DerefMut for NumberMap<K, V> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct NumberHasher(u64);

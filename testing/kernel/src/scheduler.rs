@@ -10,6 +10,7 @@ use oarlock_sync::random::{SplitMix64, mix};
 use crate::c_library::Context;
 use crate::host::Host;
 use crate::number_map::NumberMap;
+use crate::processes::ProcessId;
 
 /// The position of a thread in the scheduler's table. None is given twice.
 pub(crate) type ThreadId = usize;
@@ -24,11 +25,15 @@ const STEP: Range<Duration> = Duration::from_micros(1)..Duration::from_micros(8)
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Signal {
     /// A wake-up of the futex at this address.
-    Futex(usize),
+    Futex(ProcessId, usize),
     /// Any change of an object.
     Object(ObjectId),
     /// The end of a thread.
     Exit(ThreadId),
+    /// The exit of a child process.
+    ProcessExit(ProcessId),
+    /// Any change of any real pipe.
+    Pipes,
     /// Nothing but the deadline.
     Never,
 }
@@ -48,6 +53,7 @@ type TimerKey = (Duration, u64);
 
 pub(crate) struct Thread {
     pub(crate) host: Host,
+    pub(crate) process: ProcessId,
     pub(crate) context: Context,
     /// Whether the deadline has ended its last wait.
     pub(crate) has_timed_out: bool,
@@ -65,11 +71,15 @@ pub(crate) struct Scheduler {
     pub(crate) switches: u64,
     /// The hosts whose threads get no turn.
     pub(crate) paused: BTreeSet<Host>,
+    /// The processes that have received `SIGSTOP`.
+    pub(crate) stopped: BTreeSet<ProcessId>,
+    /// The thread that has the turn.
+    pub(crate) running: ThreadId,
     /// The thread that gets the next turn if it can run, where that is not left to chance.
     pub(crate) next: Option<ThreadId>,
     threads: Vec<Option<Thread>>,
     /// The threads by the first address of their thread-local variables.
-    by_locals: BTreeMap<usize, ThreadId>,
+    by_locals: BTreeMap<(ProcessId, usize), ThreadId>,
     runnable: Vec<ThreadId>,
     waiting: NumberMap<Signal, Vec<ThreadId>>,
     /// Most waits end before their deadline. Their timers stay here until they reach the top, and are then skipped.
@@ -85,6 +95,8 @@ impl Scheduler {
             fingerprint: 0,
             switches: 0,
             paused: BTreeSet::new(),
+            stopped: BTreeSet::new(),
+            running: 0,
             threads: Vec::new(),
             by_locals: BTreeMap::new(),
             runnable: Vec::new(),
@@ -110,14 +122,24 @@ impl Scheduler {
         self.threads[id].as_mut().expect("the thread lives")
     }
 
+    pub(crate) fn running_thread(&mut self) -> &Thread {
+        self.thread(self.running)
+    }
+
     pub(crate) fn lives(&self, id: ThreadId) -> bool {
         self.threads[id].is_some()
     }
 
     /// Adds a thread that is neither runnable nor waiting, as the one that runs is.
-    pub(crate) fn add_thread(&mut self, host: Host, context: Context) -> ThreadId {
+    pub(crate) fn add_thread(
+        &mut self,
+        host: Host,
+        process: ProcessId,
+        context: Context,
+    ) -> ThreadId {
         let thread = Thread {
             host,
+            process,
             context,
             has_timed_out: false,
             locals: 0..0,
@@ -133,27 +155,28 @@ impl Scheduler {
         self.end_wait(id);
         self.runnable.retain(|&other| other != id);
         if let Some(thread) = self.threads[id].take() {
-            self.by_locals.remove(&thread.locals.start);
+            self.by_locals.remove(&(thread.process, thread.locals.start));
         }
         self.wake(Signal::Exit(id), usize::MAX);
     }
 
-    pub(crate) fn threads_of(&self, host: Host) -> Vec<ThreadId> {
-        (0..self.threads.len()).filter(|&id| self.host_of(id) == Some(host)).collect()
+    pub(crate) fn remove_threads(&mut self, is_removed: impl Fn(&Thread) -> bool) {
+        for id in 0..self.threads.len() {
+            if self.threads[id].as_ref().is_some_and(&is_removed) {
+                self.remove_thread(id);
+            }
+        }
     }
 
-    fn host_of(&self, id: ThreadId) -> Option<Host> {
-        self.threads[id].as_ref().map(|thread| thread.host)
-    }
-
-    /// The thread that has a thread-local variable at `address`.
-    pub(crate) fn owner_of(&self, address: usize) -> Option<ThreadId> {
-        let (_, &id) = self.by_locals.range(..=address).next_back()?;
+    /// The thread of `process` that has a thread-local variable at `address`.
+    pub(crate) fn owner_of(&self, process: ProcessId, address: usize) -> Option<ThreadId> {
+        let (_, &id) = self.by_locals.range((process, 0)..=(process, address)).next_back()?;
         self.threads[id].as_ref()?.locals.contains(&address).then_some(id)
     }
 
     pub(crate) fn set_locals(&mut self, id: ThreadId, locals: Range<usize>) {
-        self.by_locals.insert(locals.start, id);
+        let process = self.thread(id).process;
+        self.by_locals.insert((process, locals.start), id);
         self.thread(id).locals = locals;
     }
 
@@ -234,20 +257,23 @@ impl Scheduler {
         self.now = self.now.max(at);
     }
 
-    /// Chooses the thread that runs next, if any can.
-    pub(crate) fn take_runnable(&mut self) -> Option<ThreadId> {
+    /// Chooses the thread that runs next. Returns false if none can run.
+    pub(crate) fn run_another_thread(&mut self) -> bool {
         let count = self.runnable.len();
         let decided =
             self.next.take().and_then(|next| self.runnable.iter().position(|&id| id == next));
         let first = decided.unwrap_or_else(|| self.random.below(count.max(1) as u64) as usize);
         let may_run = |&at: &usize| {
-            self.host_of(self.runnable[at]).is_some_and(|host| !self.paused.contains(&host))
+            self.threads[self.runnable[at]].as_ref().is_some_and(|thread| {
+                !self.paused.contains(&thread.host) && !self.stopped.contains(&thread.process)
+            })
         };
-        let position = (first..count).chain(0..first).find(may_run)?;
+        let Some(position) = (first..count).chain(0..first).find(may_run) else { return false };
 
         let id = self.runnable.swap_remove(position);
+        self.running = id;
         self.switches += 1;
         self.fingerprint = mix(mix(self.fingerprint ^ id as u64) ^ self.now.as_nanos() as u64);
-        Some(id)
+        true
     }
 }

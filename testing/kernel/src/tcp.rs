@@ -170,8 +170,10 @@ pub(crate) struct Network {
     /// The sockets whose readiness may have changed, until the kernel has woken their waiters.
     pub(crate) changed: VecDeque<ObjectId>,
     pub(crate) links: Links,
+    /// Whether all new sockets are on host 0.
+    pub(crate) is_shared: bool,
     sockets: NumberMap<ObjectId, Socket>,
-    listeners: BTreeMap<(Host, u16), ObjectId>,
+    listeners: BTreeMap<(Host, u16, Ipv4Addr), ObjectId>,
     ports_given: u16,
 }
 
@@ -182,6 +184,7 @@ impl Default for Network {
             send_buffer_bytes: BUFFER_BYTES,
             changed: VecDeque::new(),
             links: Links::default(),
+            is_shared: false,
             sockets: NumberMap::default(),
             listeners: BTreeMap::new(),
             ports_given: 0,
@@ -200,6 +203,7 @@ impl Network {
     }
 
     pub(crate) fn open(&mut self, id: ObjectId, host: Host, is_datagram: bool) {
+        let host = if self.is_shared { Host::default() } else { host };
         let state = if is_datagram { State::Datagram } else { State::New };
         let send_buffer_bytes = self.send_buffer_bytes;
         self.sockets.insert(id, Socket { host, send_buffer_bytes, state, ..Socket::default() });
@@ -210,7 +214,7 @@ impl Network {
         if !address.ip().is_unspecified() && host_at(*address.ip(), host) != Some(host) {
             return Err(EADDRNOTAVAIL);
         }
-        if self.listeners.contains_key(&(host, address.port())) {
+        if self.is_in_use(id, address) {
             return Err(EADDRINUSE);
         }
 
@@ -222,9 +226,28 @@ impl Network {
         Ok(())
     }
 
+    /// Whether another socket of the same protocol keeps this one from `address`. As with `SO_REUSEADDR`, a TCP socket does
+    /// that only if it listens.
+    fn is_in_use(&self, id: ObjectId, address: SocketAddrV4) -> bool {
+        let Socket { host, ref state, .. } = self.sockets[&id];
+        if *state == State::Datagram {
+            let mut others = self.sockets.values().filter(|other| other.state == State::Datagram);
+            return others.any(|other| other.host == host && other.local == Some(address));
+        }
+
+        let port = address.port();
+        let mut on_port = self
+            .listeners
+            .range((host, port, Ipv4Addr::UNSPECIFIED)..=(host, port, Ipv4Addr::BROADCAST));
+        on_port.any(|(&(_, _, ip), _)| {
+            ip == *address.ip() || ip.is_unspecified() || address.ip().is_unspecified()
+        })
+    }
+
     pub(crate) fn listen(&mut self, id: ObjectId) -> Result<(), Errno> {
         let socket = self.socket(id);
-        let place = (socket.host, socket.local.ok_or(EINVAL)?.port());
+        let local = socket.local.ok_or(EINVAL)?;
+        let place = (socket.host, local.port(), *local.ip());
         if socket.state == State::New {
             socket.state = State::Listening(VecDeque::new());
             self.listeners.insert(place, id);
@@ -242,12 +265,16 @@ impl Network {
     pub(crate) fn connect(
         &mut self,
         id: ObjectId,
-        peer: SocketAddrV4,
+        mut peer: SocketAddrV4,
         scheduler: &mut Scheduler,
     ) -> Result<(), Errno> {
+        if peer.ip().is_unspecified() {
+            peer.set_ip(Ipv4Addr::LOCALHOST);
+        }
         let host = self.socket(id).host;
         host_at(*peer.ip(), host).ok_or(ENETUNREACH)?;
-        self.bind(id, SocketAddrV4::new(host.address(), 0))?;
+        let source = if peer.ip().is_loopback() { Ipv4Addr::LOCALHOST } else { host.address() };
+        self.bind(id, SocketAddrV4::new(source, 0))?;
 
         let socket = self.socket(id);
         socket.peer = Some(peer);
@@ -353,7 +380,7 @@ impl Network {
     /// Removes all sockets of `host`, and tells no peer.
     pub(crate) fn forget(&mut self, host: Host) {
         self.sockets.retain(|_, socket| socket.host != host);
-        self.listeners.retain(|(place, _), _| *place != host);
+        self.listeners.retain(|(place, ..), _| *place != host);
     }
 
     /// Sets the timer for keep-alive probes, if the options ask for them and none is set.
@@ -453,7 +480,10 @@ impl Network {
         let Socket { host, local, peer, .. } = *self.socket(id);
         let target = peer.expect("it is connecting");
         let host = host_at(*target.ip(), host).expect("`connect` has checked the address");
-        let Some(&listener) = self.listeners.get(&(host, target.port())) else {
+        let listener_at = |ip| self.listeners.get(&(host, target.port(), ip));
+        let Some(&listener) =
+            listener_at(*target.ip()).or_else(|| listener_at(Ipv4Addr::UNSPECIFIED))
+        else {
             return self.fail(id, ECONNREFUSED);
         };
 

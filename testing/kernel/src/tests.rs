@@ -456,7 +456,7 @@ fn a_disk_has_the_room_and_the_speed_that_it_was_given() {
     run(1, || {
         Host::default().change_disk(|disk| {
             disk.free_bytes = 8192;
-            disk.slow_files = Some(("/slow", 10 * SECOND));
+            disk.slow_files = Some(("/slow".to_owned(), 10 * SECOND));
         });
         fs::write(path("first"), [0; 5000]).unwrap();
         assert_eq!(fs::write(path("second"), [0]).unwrap_err().kind(), ErrorKind::StorageFull);

@@ -4,14 +4,16 @@
 //! the kernel itself asks of the C library goes to the real one, the wait for the next turn included.
 
 use std::cell::Cell;
-use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::ops::{Deref, DerefMut, Range};
+use std::sync::{Mutex, MutexGuard, TryLockError};
 use std::time::Duration;
 
-use crate::c_library::Context;
+use crate::c_library::{Context, Sharing, pass_turn, wait_for_turn};
+use crate::descriptors::Owner;
 use crate::host::Host;
 use crate::kernel::Kernel;
-use crate::scheduler::{Signal, ThreadId};
+use crate::processes::ProcessId;
+use crate::scheduler::{Signal, Thread, ThreadId};
 
 /// A thread is preempted at one in this many of the calls that let another thread run.
 const PREEMPTION_RARITY: u64 = 16;
@@ -25,6 +27,7 @@ pub(crate) struct Identity {
     pub(crate) kernel: &'static Mutex<Kernel>,
     pub(crate) thread: ThreadId,
     pub(crate) host: Host,
+    pub(crate) process: ProcessId,
     pub(crate) context: Context,
 }
 
@@ -53,14 +56,62 @@ impl Identity {
     pub(crate) fn exit(self) {
         let mut kernel = self.lock();
         kernel.scheduler.remove_thread(self.thread);
-        let next = kernel.next_thread();
-        let next = kernel.scheduler.thread(next).context;
-        drop(kernel);
-        self.context.finish(next);
+        kernel.choose_next_thread();
+        self.context.finish(self.next_context_of_process(kernel));
     }
 
-    pub(crate) fn lock(self) -> MutexGuard<'static, Kernel> {
-        self.kernel.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock(self) -> LockedKernel {
+        LockedKernel::of(self.kernel)
+    }
+
+    /// Waits until the running thread belongs to this thread's process, and returns its context. Meanwhile other
+    /// processes have the turn.
+    pub(crate) fn next_context_of_process(self, mut kernel: LockedKernel) -> Context {
+        loop {
+            let &Thread { process, context, .. } = kernel.scheduler.running_thread();
+            if process == self.process {
+                return context;
+            }
+
+            let other = kernel.processes.get(process).real_pid;
+            let own = kernel.processes.get(self.process).real_pid;
+            drop(kernel);
+            pass_turn(other);
+            wait_for_turn(own);
+            kernel = self.lock();
+        }
+    }
+}
+
+/// Access to the kernel's state. What the thread allocates meanwhile is visible to the other processes of the run.
+pub(crate) struct LockedKernel {
+    kernel: MutexGuard<'static, Kernel>,
+    _sharing: Sharing,
+}
+
+impl LockedKernel {
+    /// The caller has the turn, so it never has to wait for the lock.
+    pub(crate) fn of(kernel: &'static Mutex<Kernel>) -> Self {
+        let kernel = match kernel.try_lock() {
+            Ok(kernel) => kernel,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => panic!("the kernel is locked already"),
+        };
+        Self { kernel, _sharing: Sharing::begin() }
+    }
+}
+
+impl Deref for LockedKernel {
+    type Target = Kernel;
+
+    fn deref(&self) -> &Kernel {
+        &self.kernel
+    }
+}
+
+impl DerefMut for LockedKernel {
+    fn deref_mut(&mut self) -> &mut Kernel {
+        &mut self.kernel
     }
 }
 
@@ -77,8 +128,12 @@ impl Call {
         Some(Self { identity, host: identity.host })
     }
 
-    pub(crate) fn kernel(&self) -> MutexGuard<'static, Kernel> {
+    pub(crate) fn kernel(&self) -> LockedKernel {
         self.identity.lock()
+    }
+
+    pub(crate) fn owner(&self) -> Owner {
+        Owner { host: self.host, process: self.identity.process }
     }
 
     pub(crate) fn deadline_in(&self, timeout: Option<Duration>) -> Option<Duration> {
@@ -120,10 +175,8 @@ impl Call {
 
     fn switch(&self) {
         let mut kernel = self.kernel();
-        let next = kernel.next_thread();
-        let next = kernel.scheduler.thread(next).context;
-        drop(kernel);
-        self.identity.context.switch_to(next);
+        kernel.choose_next_thread();
+        self.identity.context.switch_to(self.identity.next_context_of_process(kernel));
     }
 }
 

@@ -3,7 +3,8 @@
 //!
 //! Write `#[virtual_time::test]` instead of `#[test]`. The test then runs unchanged on `oarlock-kernel`: one thread
 //! runs at a time, the clock jumps ahead when all threads wait, and TCP is simulated. Computation takes no virtual
-//! time, so such a test cannot measure speed. A process that it starts is not simulated.
+//! time, so such a test cannot measure speed. A process that it starts is simulated only if it preloads
+//! the library of `oarlock-kernel-preload`.
 //!
 //! ```
 //! #[virtual_time::test]

@@ -4,10 +4,10 @@ use std::ffi::{CStr, OsStr, c_char, c_int};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use super::replace;
 use super::sockets::send_bytes;
+use super::{checked, pipes, replace};
 use crate::descriptors::is_simulated;
-use crate::disk::{BLOCK_BYTES, OpenFile};
+use crate::disk::{BLOCK_BYTES, Disk, OpenFile};
 use crate::tcp::Errno;
 use crate::turn::Call;
 
@@ -15,15 +15,6 @@ use crate::turn::Call;
 pub(crate) fn close_for_the_dead(descriptor: c_int) {
     // SAFETY: the threads that own the descriptor never run again.
     unsafe { close(descriptor) };
-}
-
-fn last_errno() -> Errno {
-    std::io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO)
-}
-
-/// Turns what a real function has returned into a `Result`.
-fn checked<T: Default + PartialOrd>(returned: T) -> Result<T, Errno> {
-    if returned < T::default() { Err(last_errno()) } else { Ok(returned) }
 }
 
 /// Waits as long as the disk takes, and takes the room for `len` bytes at `offset`, or at the file's position.
@@ -51,16 +42,16 @@ fn prepare_write(
 
 fn delay_of(call: &Call, descriptor: c_int) -> Option<Duration> {
     let kernel = &mut *call.kernel();
-    let file = kernel.files.get(&descriptor)?;
+    let file = kernel.files.get(&(call.identity.process, descriptor))?;
     Some(kernel.disks.entry(call.host).or_default().delay_of(file))
 }
 
-fn sync(call: &Call, descriptor: c_int) -> c_int {
+fn sync(call: &Call, descriptor: c_int) -> Result<c_int, Errno> {
     let delay = delay_of(call, descriptor).unwrap_or_default();
     let sync_time = call.kernel().disk(call.host).sync_time.clone();
     let sync_time = call.kernel().scheduler.draw(&sync_time);
     call.sleep(sync_time + delay);
-    0
+    if call.kernel().disk(call.host).fails_syncs { Err(libc::EIO) } else { Ok(0) }
 }
 
 fn write_to_object(call: &Call, descriptor: c_int, bytes: &[u8]) -> Result<isize, Errno> {
@@ -78,15 +69,34 @@ fn write_to_object(call: &Call, descriptor: c_int, bytes: &[u8]) -> Result<isize
     Ok(bytes.len().cast_signed())
 }
 
+/// `real` is the real call that writes the same bytes.
+fn write_bytes(
+    call: &Call,
+    descriptor: c_int,
+    bytes: &[u8],
+    real: &dyn Fn() -> isize,
+) -> Result<isize, Errno> {
+    if is_simulated(descriptor) {
+        write_to_object(call, descriptor, bytes)
+    } else if pipes::is_pipe(call, descriptor) {
+        pipes::write(call, descriptor, bytes)
+    } else {
+        prepare_write(call, descriptor, None, bytes.len())?;
+        checked(real())
+    }
+}
+
 replace! {
     fn open64(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int,
     |call, _| {
         // Not every file system has direct I/O, and a run must not depend on the one that is used.
         // SAFETY: see the parent module. Within a call this is the real function.
         let descriptor = checked(unsafe { open64(path, flags & !libc::O_DIRECT, mode) })?;
+
+        let mut kernel = call.kernel();
         // SAFETY: see the parent module.
         let path = unsafe { CStr::from_ptr(path) }.to_string_lossy().into_owned();
-        call.kernel().files.insert(descriptor, OpenFile { host: call.host, path });
+        kernel.files.insert((call.identity.process, descriptor), OpenFile { host: call.host, path });
         Ok(descriptor)
     }
 
@@ -95,18 +105,17 @@ replace! {
         if is_simulated(descriptor) {
             return call.kernel().close(descriptor).map(|()| 0);
         }
-        call.kernel().files.remove(&descriptor);
+        call.kernel().files.remove(&(call.identity.process, descriptor));
+        if pipes::is_pipe(call, descriptor) {
+            pipes::announce_change(call);
+        }
         checked(real())
     }
 
     fn write(descriptor: c_int, bytes: *const u8, len: usize) -> isize,
     |call, real| {
-        if is_simulated(descriptor) {
-            // SAFETY: see the parent module.
-            return write_to_object(call, descriptor, unsafe { std::slice::from_raw_parts(bytes, len) });
-        }
-        prepare_write(call, descriptor, None, len)?;
-        checked(real())
+        // SAFETY: see the parent module.
+        write_bytes(call, descriptor, unsafe { std::slice::from_raw_parts(bytes, len) }, real)
     }
 
     fn writev(descriptor: c_int, pieces: *const libc::iovec, count: c_int) -> isize,
@@ -119,11 +128,7 @@ replace! {
                 std::slice::from_raw_parts(piece.iov_base.cast::<u8>(), piece.iov_len)
             });
         }
-        if is_simulated(descriptor) {
-            return write_to_object(call, descriptor, &bytes);
-        }
-        prepare_write(call, descriptor, None, bytes.len())?;
-        checked(real())
+        write_bytes(call, descriptor, &bytes, real)
     }
 
     fn pwrite64(descriptor: c_int, bytes: *const u8, len: usize, offset: i64) -> isize,
@@ -133,10 +138,10 @@ replace! {
     }
 
     fn fsync(descriptor: c_int) -> c_int,
-    |call, _| Ok(sync(call, descriptor))
+    |call, _| sync(call, descriptor)
 
     fn fdatasync(descriptor: c_int) -> c_int,
-    |call, _| Ok(sync(call, descriptor))
+    |call, _| sync(call, descriptor)
 
     fn unlink(path: *const c_char) -> c_int,
     |call, real| {
@@ -150,12 +155,13 @@ replace! {
     fn statvfs64(path: *const c_char, result: *mut libc::statvfs64) -> c_int,
     |call, real| {
         checked(real())?;
-        let free_blocks = call.kernel().disk(call.host).free_bytes / BLOCK_BYTES;
+        let &mut Disk { total_bytes, free_bytes, .. } = call.kernel().disk(call.host);
+        let free_blocks = free_bytes / BLOCK_BYTES;
         // SAFETY: the real function has filled it.
         let result = unsafe { &mut *result };
         result.f_bsize = BLOCK_BYTES;
         result.f_frsize = BLOCK_BYTES;
-        result.f_blocks = (2 << 40) / BLOCK_BYTES;
+        result.f_blocks = total_bytes / BLOCK_BYTES;
         result.f_bfree = free_blocks;
         result.f_bavail = free_blocks;
         Ok(0)

@@ -12,10 +12,13 @@
 
 #![expect(unsafe_code, reason = "the functions of a C library take raw pointers")]
 
+mod children;
 mod context;
 mod files;
 mod heap;
+mod pipes;
 mod polling;
+mod shared_memory;
 mod sockets;
 mod threads;
 mod time;
@@ -24,10 +27,13 @@ use std::ffi::{CStr, c_long, c_void};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
+pub use self::children::{PRELOAD_LIBRARY, join_run_of_parent};
 pub(crate) use self::context::Context;
 pub(crate) use self::files::close_for_the_dead;
 pub use self::heap::CountingAllocator;
 pub(crate) use self::heap::{peak_heap_bytes, reset_heap_count};
+pub use self::shared_memory::SharingAllocator;
+pub(crate) use self::shared_memory::{Sharing, pass_turn, real_pid, wait_for_turn};
 pub(crate) use self::threads::enter;
 use crate::descriptors::is_simulated;
 use crate::tcp::Errno;
@@ -95,6 +101,12 @@ fn set_errno(error: Errno) {
     unsafe { *libc::__errno_location() = error };
 }
 
+/// Turns what a real function has returned into a `Result`.
+fn checked<T: Default + PartialOrd>(returned: T) -> Result<T, Errno> {
+    let errno = || std::io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO);
+    if returned < T::default() { Err(errno()) } else { Ok(returned) }
+}
+
 /// Whether the standard library calls our functions. Otherwise a test would use the real network.
 pub(crate) fn is_replaced() -> bool {
     let socket = std::net::UdpSocket::bind("127.0.0.1:0");
@@ -132,7 +144,4 @@ replace! {
         unsafe { fill_at_random(call, buffer, len) };
         Ok(len.cast_signed())
     }
-
-    fn getpid() -> libc::pid_t,
-    |call, _| Ok(1000 + libc::pid_t::from(call.host.number()))
 }

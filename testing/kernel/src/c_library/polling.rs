@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use libc::{epoll_event, pollfd};
 
-use super::replace;
 use super::time::duration_at;
+use super::{pipes, replace};
 use crate::descriptors::{Watch, is_simulated};
 use crate::scheduler::Signal;
 use crate::tcp::Errno;
@@ -15,7 +15,7 @@ use crate::turn::Call;
 pub(super) fn open_eventfd(call: &Call) -> c_int {
     let mut kernel = call.kernel();
     let object = kernel.scheduler.new_number();
-    kernel.descriptors.add(call.host, object)
+    kernel.descriptors.add(call.owner(), object)
 }
 
 /// A negative number stands for no time-out.
@@ -23,15 +23,18 @@ fn deadline_in_millis(call: &Call, millis: c_int) -> Option<Duration> {
     call.deadline_in(u64::try_from(millis).ok().map(Duration::from_millis))
 }
 
-unsafe fn poll_socket(
+unsafe fn poll_entries(
     call: &Call,
     entries: *mut pollfd,
     count: libc::nfds_t,
     deadline: Option<Duration>,
 ) -> Result<c_int, Errno> {
-    assert_eq!(count, 1, "`poll` is simulated for one socket only");
     // SAFETY: the caller has `count` entries there.
-    let entry = unsafe { &mut *entries };
+    let entries = unsafe { std::slice::from_raw_parts_mut(entries, count as usize) };
+    if !entries.iter().any(|entry| is_simulated(entry.fd)) {
+        return pipes::poll(call, entries, deadline);
+    }
+    let [entry] = entries else { panic!("`poll` is simulated for one socket only") };
     let socket = call.kernel().socket_id(entry.fd)?;
 
     // The flags of `poll` have the values of those of `epoll`.
@@ -51,7 +54,7 @@ replace! {
     |call, _| {
         let mut kernel = call.kernel();
         let object = kernel.scheduler.new_number();
-        Ok(kernel.descriptors.add_epoll(call.host, object))
+        Ok(kernel.descriptors.add_epoll(call.owner(), object))
     }
 
     fn epoll_ctl(epoll: c_int, operation: c_int, descriptor: c_int, event: *mut epoll_event) -> c_int
@@ -113,7 +116,7 @@ replace! {
 
     fn poll(entries: *mut pollfd, count: libc::nfds_t, millis: c_int) -> c_int,
     // SAFETY: see the parent module.
-    |call, _| unsafe { poll_socket(call, entries, count, deadline_in_millis(call, millis)) }
+    |call, _| unsafe { poll_entries(call, entries, count, deadline_in_millis(call, millis)) }
 
     fn ppoll(
         entries: *mut pollfd,
@@ -122,5 +125,5 @@ replace! {
         signals: *const libc::sigset_t
     ) -> c_int,
     // SAFETY: see the parent module.
-    |call, _| unsafe { poll_socket(call, entries, count, call.deadline_in(duration_at(timeout))) }
+    |call, _| unsafe { poll_entries(call, entries, count, call.deadline_in(duration_at(timeout))) }
 }

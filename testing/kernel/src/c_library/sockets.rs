@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use libc::{EAGAIN, IPPROTO_TCP, SOL_SOCKET, sockaddr_in, socklen_t};
 
-use super::replace;
+use super::{pipes, replace};
 use crate::descriptors::is_simulated;
 use crate::kernel::Kernel;
 use crate::scheduler::{ObjectId, Signal};
@@ -120,7 +120,7 @@ replace! {
         let socket = kernel.scheduler.new_number();
         kernel.network.open(socket, call.host, is_datagram);
         kernel.network.socket(socket).options.is_nonblocking = kind & libc::SOCK_NONBLOCK != 0;
-        Ok(kernel.descriptors.add(call.host, socket))
+        Ok(kernel.descriptors.add(call.owner(), socket))
     }
 
     fn bind(descriptor: c_int, address: *const sockaddr_in, len: socklen_t) -> c_int
@@ -147,7 +147,7 @@ replace! {
 
         let mut kernel = call.kernel();
         kernel.network.socket(socket).options.is_nonblocking = flags & libc::SOCK_NONBLOCK != 0;
-        Ok(kernel.descriptors.add(call.host, socket))
+        Ok(kernel.descriptors.add(call.owner(), socket))
     }
 
     fn connect(descriptor: c_int, address: *const sockaddr_in, len: socklen_t) -> c_int
@@ -168,14 +168,20 @@ replace! {
         result.map_err(|error| if error == EAGAIN { libc::EINPROGRESS } else { error })
     }
 
-    fn send(descriptor: c_int, bytes: *const u8, len: usize, flags: c_int) -> isize
-        where is_simulated(descriptor),
-    // SAFETY: see the parent module.
-    |call, _| send_bytes(call, descriptor, unsafe { std::slice::from_raw_parts(bytes, len) }, flags)
+    fn send(descriptor: c_int, bytes: *const u8, len: usize, flags: c_int) -> isize,
+    |call, real| {
+        if !is_simulated(descriptor) {
+            return pipes::transfer(call, descriptor, libc::POLLOUT, flags, real);
+        }
+        // SAFETY: see the parent module.
+        send_bytes(call, descriptor, unsafe { std::slice::from_raw_parts(bytes, len) }, flags)
+    }
 
-    fn recv(descriptor: c_int, buffer: *mut u8, len: usize, flags: c_int) -> isize
-        where is_simulated(descriptor),
-    |call, _| {
+    fn recv(descriptor: c_int, buffer: *mut u8, len: usize, flags: c_int) -> isize,
+    |call, real| {
+        if !is_simulated(descriptor) {
+            return pipes::transfer(call, descriptor, libc::POLLIN, flags, real);
+        }
         let receive = |kernel: &mut Kernel, socket| {
             // The caller's buffer may be uninitialised, and so cannot be a slice.
             let mut end = buffer;
@@ -267,7 +273,7 @@ replace! {
         let mut kernel = call.kernel();
         let object = kernel.descriptors.object(descriptor)?;
         match command {
-            libc::F_DUPFD_CLOEXEC => Ok(kernel.descriptors.add(call.host, object)),
+            libc::F_DUPFD_CLOEXEC => Ok(kernel.descriptors.add(call.owner(), object)),
             libc::F_GETFL if kernel.network.socket(object).options.is_nonblocking => Ok(libc::O_NONBLOCK),
             libc::F_GETFL | libc::F_GETFD | libc::F_SETFD => Ok(0),
             libc::F_SETFL => {

@@ -59,8 +59,8 @@ extern "C" fn start_in_turn(start: *mut c_void) -> *mut c_void {
 /// from run to run. So that thread always runs next: it then gets the lock either way.
 fn wake(call: &Call, address: usize, count_max: usize) -> usize {
     let mut kernel = call.kernel();
-    let woken = kernel.scheduler.wake(Signal::Futex(address), count_max);
-    let unparked = kernel.scheduler.owner_of(address);
+    let woken = kernel.scheduler.wake(Signal::Futex(call.identity.process, address), count_max);
+    let unparked = kernel.scheduler.owner_of(call.identity.process, address);
     kernel.scheduler.next = unparked;
     drop(kernel);
 
@@ -76,7 +76,7 @@ fn wake(call: &Call, address: usize, count_max: usize) -> usize {
 pub(crate) fn enter(identity: Identity) {
     let mut kernel = identity.lock();
     kernel.scheduler.set_locals(identity.thread, thread_locals());
-    if let Some(process) = kernel.process(identity.host) {
+    if let Some(process) = kernel.host_process(identity.host) {
         process.enter();
     }
     drop(kernel);
@@ -130,7 +130,11 @@ pub(super) unsafe fn futex(
     if word.load(Ordering::Relaxed) != value {
         return Err(libc::EAGAIN);
     }
-    if call.wait(Signal::Futex(address), deadline) { Ok(0) } else { Err(libc::ETIMEDOUT) }
+    if call.wait(Signal::Futex(call.identity.process, address), deadline) {
+        Ok(0)
+    } else {
+        Err(libc::ETIMEDOUT)
+    }
 }
 
 replace! {
@@ -142,7 +146,7 @@ replace! {
     ) -> c_int,
     |call, _| {
         let context = Context::new();
-        let thread = call.kernel().scheduler.add_thread(call.host, context);
+        let thread = call.kernel().scheduler.add_thread(call.host, call.identity.process, context);
         let identity = Identity { thread, context, ..call.identity };
         let start = Box::into_raw(Box::new(Start { identity, routine, argument }));
 
@@ -153,14 +157,14 @@ replace! {
 
         let mut kernel = call.kernel();
         // SAFETY: the real function has written it.
-        kernel.pthreads.insert(unsafe { *pthread }, thread);
+        kernel.pthreads.insert((call.identity.process, unsafe { *pthread }), thread);
         kernel.scheduler.make_runnable(thread);
         Ok(0)
     }
 
     fn pthread_join(pthread: pthread_t, result: *mut *mut c_void) -> c_int,
     |call, real| {
-        let thread = call.kernel().pthreads.remove(&pthread);
+        let thread = call.kernel().pthreads.remove(&(call.identity.process, pthread));
         if let Some(thread) = thread.filter(|&thread| call.kernel().scheduler.lives(thread)) {
             call.wait(Signal::Exit(thread), None);
         }

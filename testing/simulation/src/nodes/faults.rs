@@ -405,7 +405,7 @@ fn with_disk(node: Host, change: impl FnOnce(&mut Disk), meanwhile: impl FnOnce(
 }
 
 fn slow_down_snapshots(disk: &mut Disk) {
-    disk.slow_files = Some(("snapshot", secs(2)));
+    disk.slow_files = Some(("snapshot".to_owned(), secs(2)));
 }
 
 fn counter_of(fault: Fault) -> Counter {

@@ -1,0 +1,224 @@
+//! The start of simulated child processes, their signals and their exit.
+//!
+//! A child is a real process that runs an unchanged program. If its `LD_PRELOAD` names [`PRELOAD_LIBRARY`], that library
+//! replaces the same functions of the C library in the child, and [joins](join_run_of_parent) the run before `main`
+//! begins. Any other child runs in real time.
+//!
+//! A process can exit, or be killed, while it has the turn. So a real thread of its parent waits for each child, removes
+//! it from the kernel, and passes the turn on.
+//!
+//! A simulated child is killed when its parent exits. It can start programs with `posix_spawn`, or replace itself with
+//! `exec`, but it must not `fork`.
+
+use std::ffi::{CStr, c_char, c_int, c_void};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use libc::{cpu_set_t, pid_t, posix_spawn_file_actions_t, posix_spawnattr_t};
+
+use super::shared_memory::{self, pass_turn, real_pid, wait_for_turn};
+use super::{Context, checked, enter, replace};
+use crate::kernel::Kernel;
+use crate::processes::{Process, ProcessId};
+use crate::scheduler::Signal;
+use crate::turn::{Call, Identity, LockedKernel};
+
+/// The file name of the shared library that makes a child process part of the run.
+pub const PRELOAD_LIBRARY: &str = "liboarlock_kernel_preload.so";
+
+/// How long a program takes to start. A test that polls with a tool therefore starts no more processes in each virtual
+/// second than it would in a real one.
+const LOAD_TIME: Duration = Duration::from_millis(50);
+
+/// Makes this process part of its parent's run, and returns at its first turn. The preloaded library calls this before
+/// `main`. It does nothing if the parent is not simulated.
+pub fn join_run_of_parent() {
+    let Some(kernel) = shared_memory::inherited_kernel() else { return };
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::c_long::from(libc::SIGKILL)) };
+    wait_for_turn(real_pid());
+
+    let mut locked = LockedKernel::of(kernel);
+    let process = locked.processes.with_real_pid(real_pid()).expect("the parent has added it");
+    // After an `exec`, the kernel still has the threads and the sockets of the earlier program.
+    locked.remove_threads_and_descriptors(process);
+
+    let context = Context::of_first_thread();
+    let host = locked.processes.get(process).host;
+    let thread = locked.scheduler.add_thread(host, process, context);
+    locked.scheduler.make_runnable(thread);
+    locked.replace_running_thread_if_removed();
+
+    let identity = Identity { kernel, thread, host, process, context };
+    context.switch_to(identity.next_context_of_process(locked));
+    enter(identity);
+    std::thread::sleep(LOAD_TIME);
+}
+
+/// # Safety
+/// `environment` must be a list of C strings that ends with a null pointer.
+unsafe fn preloads_kernel(environment: *const *mut c_char) -> bool {
+    // SAFETY: see above.
+    let entries = (0..).map(|position| unsafe { *environment.add(position) });
+    entries.take_while(|entry| !entry.is_null()).any(|entry| {
+        // SAFETY: see above.
+        let entry = unsafe { CStr::from_ptr(entry) }.to_string_lossy();
+        entry.starts_with("LD_PRELOAD=") && entry.contains(PRELOAD_LIBRARY)
+    })
+}
+
+/// Keeps this real thread, and the processes that it starts, on one processor. Only one of them runs anyway, and waking
+/// a process on another processor takes several times as long.
+///
+/// It also sets the policy `SCHED_BATCH`. By default Linux would often switch to the woken process at once, and later
+/// switch back only to let the first one go to sleep.
+fn take_turns_on_this_processor() {
+    // SAFETY: a set of zeros is valid, and the size is that of the set. If a call fails, runs are only slower.
+    unsafe {
+        let Ok(processor) = usize::try_from(libc::sched_getcpu()) else { return };
+        let mut set: cpu_set_t = std::mem::zeroed();
+        libc::CPU_SET(processor, &mut set);
+        libc::sched_setaffinity(0, size_of::<cpu_set_t>(), &raw const set);
+
+        if libc::sched_getscheduler(0) == libc::SCHED_OTHER {
+            let parameter = libc::sched_param { sched_priority: 0 };
+            libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const parameter);
+        }
+    }
+}
+
+/// What the thread that waits for a child's exit needs.
+struct Watched {
+    kernel: &'static Mutex<Kernel>,
+    child: ProcessId,
+    real_pid: pid_t,
+}
+
+/// This does not use `std::thread`, whose threads take locks that simulated threads also take.
+fn start_watching(watched: Watched) {
+    extern "C" fn watch(watched: *mut c_void) -> *mut c_void {
+        // SAFETY: `start_watching` has given up this box.
+        let Watched { kernel, child, real_pid } = *unsafe { Box::from_raw(watched.cast()) };
+        // SAFETY: a `siginfo_t` of zeros is valid. The flags leave the exit status for the simulated `waitpid`.
+        let wait = || unsafe {
+            let flags = libc::WEXITED | libc::WNOWAIT;
+            checked(libc::waitid(
+                libc::P_PID,
+                real_pid.cast_unsigned(),
+                &mut std::mem::zeroed(),
+                flags,
+            ))
+        };
+        while wait() == Err(libc::EINTR) {}
+
+        // A process that was killed from outside the run gets the turn later.
+        wait_for_turn(real_pid);
+        let mut kernel = LockedKernel::of(kernel);
+        kernel.remove_process(child);
+        kernel.replace_running_thread_if_removed();
+
+        let next = kernel.scheduler.running_thread().process;
+        let next = kernel.processes.get(next).real_pid;
+        drop(kernel);
+        pass_turn(next);
+        std::ptr::null_mut()
+    }
+
+    let mut thread = 0;
+    let watched = Box::into_raw(Box::new(watched)).cast();
+    // SAFETY: the pointers are valid. Within a call this is the real function.
+    unsafe {
+        let error = libc::pthread_create(&raw mut thread, std::ptr::null(), watch, watched);
+        assert_eq!(error, 0, "the machine has no room for a thread");
+        libc::pthread_detach(thread);
+    }
+}
+
+/// Lets a process join the run, handle a signal or die. None of its simulated threads runs meanwhile: it finds that the
+/// running thread is the caller, and so gives the turn back.
+fn lend_turn(to_real_pid: pid_t) {
+    pass_turn(to_real_pid);
+    wait_for_turn(real_pid());
+}
+
+fn send_signal(call: &Call, process: ProcessId, signal: c_int) {
+    let mut kernel = call.kernel();
+    let &mut Process { real_pid, has_exited, .. } = kernel.processes.get(process);
+    match signal {
+        _ if has_exited => {}
+        libc::SIGSTOP => _ = kernel.scheduler.stopped.insert(process),
+        libc::SIGCONT => _ = kernel.scheduler.stopped.remove(&process),
+        _ => {
+            assert_ne!(process, call.identity.process, "a signal to the caller is not simulated");
+            drop(kernel);
+            // SAFETY: the call takes no pointer. Within a call this is the real function.
+            unsafe { kill(real_pid, signal) };
+            lend_turn(real_pid);
+            // A handler usually writes to a pipe.
+            call.kernel().scheduler.wake(Signal::Pipes, usize::MAX);
+        }
+    }
+}
+
+replace! {
+    fn posix_spawnp(
+        pid: *mut pid_t,
+        program: *const c_char,
+        actions: *const posix_spawn_file_actions_t,
+        attributes: *const posix_spawnattr_t,
+        arguments: *const *mut c_char,
+        environment: *const *mut c_char
+    ) -> c_int,
+    |call, real| {
+        // SAFETY: see the parent module.
+        if !unsafe { preloads_kernel(environment) } {
+            return Ok(real());
+        }
+        take_turns_on_this_processor();
+        shared_memory::publish(call.identity.kernel);
+        let error = real();
+        if error != 0 {
+            return Ok(error);
+        }
+
+        // SAFETY: the real function has written it.
+        let pid = unsafe { &mut *pid };
+        let real_pid = *pid;
+        let parent = Some(call.identity.process);
+        let process = Process { real_pid, parent, host: call.host, has_exited: false };
+        let child = call.kernel().processes.add(process);
+        *pid = child.simulated_pid();
+
+        start_watching(Watched { kernel: call.identity.kernel, child, real_pid });
+        lend_turn(real_pid);
+        Ok(0)
+    }
+
+    fn waitpid(pid: pid_t, status: *mut c_int, options: c_int) -> pid_t,
+    |call, real| {
+        let Some(child) = ProcessId::of_simulated_pid(pid) else { return checked(real()) };
+        while !call.kernel().processes.get(child).has_exited {
+            if options & libc::WNOHANG != 0 {
+                return Ok(0);
+            }
+            call.wait(Signal::ProcessExit(child), None);
+        }
+
+        let real_pid = call.kernel().processes.get(child).real_pid;
+        // SAFETY: see the parent module. Within a call this is the real function.
+        checked(unsafe { waitpid(real_pid, status, 0) }).map(|_| pid)
+    }
+
+    fn kill(pid: pid_t, signal: c_int) -> c_int,
+    |call, real| {
+        let Some(process) = ProcessId::of_simulated_pid(pid) else { return checked(real()) };
+        send_signal(call, process, signal);
+        Ok(0)
+    }
+
+    fn getpid() -> pid_t,
+    |call, _| Ok(match call.identity.process {
+        ProcessId::FIRST => 1000 + pid_t::from(call.host.number()),
+        child => child.simulated_pid(),
+    })
+}

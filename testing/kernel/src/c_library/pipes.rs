@@ -1,0 +1,84 @@
+//! Pipes and socket pairs in a run with several processes.
+//!
+//! These are real, but a thread must not block on them in Linux, because it would keep the turn. So it waits for
+//! [`Signal::Pipes`], which is given whenever any pipe may have changed, and then looks again.
+
+use std::ffi::c_int;
+use std::time::Duration;
+
+use libc::pollfd;
+
+use super::{checked, replace};
+use crate::descriptors::is_simulated;
+use crate::scheduler::Signal;
+use crate::tcp::Errno;
+use crate::turn::Call;
+
+/// Whether `descriptor` is a real pipe or socket, in a run with several processes.
+pub(super) fn is_pipe(call: &Call, descriptor: c_int) -> bool {
+    if is_simulated(descriptor) || !call.kernel().processes.are_several() {
+        return false;
+    }
+    // SAFETY: a `stat` of zeros is valid, and the call only asks about the descriptor.
+    let mode = unsafe {
+        let mut status: libc::stat = std::mem::zeroed();
+        libc::fstat(descriptor, &raw mut status);
+        status.st_mode
+    };
+    matches!(mode & libc::S_IFMT, libc::S_IFIFO | libc::S_IFSOCK)
+}
+
+pub(super) fn announce_change(call: &Call) {
+    call.kernel().scheduler.wake(Signal::Pipes, usize::MAX);
+}
+
+/// `poll` on real descriptors, in virtual time.
+pub(super) fn poll(
+    call: &Call,
+    entries: &mut [pollfd],
+    deadline: Option<Duration>,
+) -> Result<c_int, Errno> {
+    loop {
+        // SAFETY: the slice has that many entries. Within a call this is the real function.
+        let count = checked(unsafe { libc::poll(entries.as_mut_ptr(), entries.len() as _, 0) })?;
+        if count > 0 || !call.wait(Signal::Pipes, deadline) {
+            return Ok(count);
+        }
+    }
+}
+
+/// Makes the `real` call, which reads or writes any real descriptor. If that is a pipe and the call would block, first
+/// waits for `events`. `flags` are those of `send` and `recv`.
+pub(super) fn transfer(
+    call: &Call,
+    descriptor: c_int,
+    events: i16,
+    flags: c_int,
+    real: &dyn Fn() -> isize,
+) -> Result<isize, Errno> {
+    if !is_pipe(call, descriptor) {
+        return checked(real());
+    }
+
+    // SAFETY: the call only asks about the descriptor.
+    let mode = unsafe { libc::fcntl(descriptor, libc::F_GETFL) };
+    if mode & libc::O_NONBLOCK == 0 && flags & libc::MSG_DONTWAIT == 0 {
+        poll(call, &mut [pollfd { fd: descriptor, events, revents: 0 }], None)?;
+    }
+    let count = checked(real())?;
+    announce_change(call);
+    Ok(count)
+}
+
+/// A pipe that is ready takes [`libc::PIPE_BUF`] bytes without blocking, so this writes at most that many.
+pub(super) fn write(call: &Call, descriptor: c_int, bytes: &[u8]) -> Result<isize, Errno> {
+    let len = bytes.len().min(libc::PIPE_BUF);
+    // SAFETY: the slice has that many bytes. Within a call this is the real function.
+    let write = || unsafe { libc::write(descriptor, bytes.as_ptr().cast(), len) };
+    transfer(call, descriptor, libc::POLLOUT, 0, &write)
+}
+
+replace! {
+    fn read(descriptor: c_int, buffer: *mut u8, len: usize) -> isize,
+    |call, real| transfer(call, descriptor, libc::POLLIN, 0, real)
+}
