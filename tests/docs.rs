@@ -148,10 +148,16 @@ fn paths_in_code_spans_exist() {
 }
 
 #[test]
-fn each_guarantee_names_a_test_that_exists() {
-    let is_source = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == "rs");
+fn each_guarantee_names_a_test_that_does_not_depend_on_real_time() {
+    const REAL_TIME_TESTS: [&str; 4] =
+        ["tests/chaos.rs", "tests/mapreduce", "tests/released", "tests/server"];
+    /// It changes a resource limit of a running process.
+    const NEEDS_REAL_SYSTEM: &str = "a_node_follows_its_limit_down_and_up";
+
+    let is_source = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "rs");
     let read = |path: &PathBuf| fs::read_to_string(root().join(path)).expect("a source is text");
-    let sources: String = repository().iter().filter(is_source).map(read).collect();
+    let sources: Vec<(String, PathBuf)> =
+        repository().into_iter().filter(is_source).map(|path| (read(&path), path)).collect();
 
     let page = prose(Path::new("docs/guarantees.md"));
     let promises = page.lines().filter(|line| line.starts_with("| **")).count();
@@ -160,6 +166,12 @@ fn each_guarantee_names_a_test_that_exists() {
     assert!(tests.len() > promises && promises > 0, "{promises} promises name only {tests:?}");
 
     for test in tests {
-        assert!(sources.contains(&format!("fn {test}()")), "there is no test {test}");
+        // An `#[ignore]` would stand between the attribute and the function.
+        let definition = format!("test]\nfn {test}()");
+        let source = sources.iter().find(|(text, _)| text.contains(&definition));
+        let (_, path) = source.unwrap_or_else(|| panic!("{test} is no test, or is ignored"));
+
+        let uses_real_time = REAL_TIME_TESTS.iter().any(|folder| path.starts_with(folder));
+        assert_eq!(uses_real_time, test == NEEDS_REAL_SYSTEM, "{test} is in {}", path.display());
     }
 }

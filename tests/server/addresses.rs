@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use oarlock_processes::{Addrs, Process, Serve};
 use redis::Commands as _;
 
-use crate::processes::{Nodes, free_ports, oarlock, program, run, run_err, wait_for};
+use crate::support::processes::{Nodes, free_ports, oarlock, program, run, run_err, wait_for};
 
 /// The arguments of `serve` for a single node 1, followed by `more`. In an argument, `%` stands for
 /// a client port and `#` for a peer port.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use redis::{Commands as _, Connection, Value};
 
-use crate::machine;
-use crate::processes::{Nodes, Start, info_number, run, run_err, run_ok, wait_for};
+use crate::support::machine;
+use crate::support::processes::{Nodes, Start, info_number, run, run_err, run_ok, wait_for};
 
 fn nodes_of_2_gib() -> Nodes {
     let start = Start { args: vec!["--memory=2GiB".to_owned()], ..Start::default() };

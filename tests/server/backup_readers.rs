@@ -8,7 +8,7 @@ use oarlock_processes::{Addrs, Process, Program, Serve};
 use redis::Commands as _;
 use tempfile::TempDir;
 
-use crate::processes::{program, redis_at, run_ok, wait_for};
+use crate::support::processes::{program, redis_at, run_ok, wait_for};
 
 /// Ids that only the tests which run as root use.
 const NODE_USER: u32 = 61_001;

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use crate::processes::{Nodes, run_err, run_ok};
+use crate::support::processes::{Nodes, run_err, run_ok};
 
 fn args<'a>(addrs: &'a [String], more: &[&'a str]) -> Vec<&'a str> {
     let mut args = vec!["bench", "--seconds", "1", "--warmup", "0.1", "--json"];

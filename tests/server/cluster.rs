@@ -8,8 +8,8 @@ use redis::Commands as _;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::directories::{contents, flip_bit_of};
-use crate::groups::query;
-use crate::processes::{oarlock, redis_at, run, run_err, run_ok, wait_for};
+use crate::support::commands::query;
+use crate::support::processes::{oarlock, redis_at, run, run_err, run_ok, wait_for};
 
 /// The first of three consecutive ports, which `oarlock cluster` needs.
 fn three_ports() -> u16 {

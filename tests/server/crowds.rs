@@ -7,8 +7,8 @@ use std::time::Duration;
 use redis::Commands as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::machine;
-use crate::processes::{Nodes, wait_for};
+use crate::support::machine;
+use crate::support::processes::{Nodes, wait_for};
 
 const IDLE: usize = 5000;
 const BUSY: usize = 64;

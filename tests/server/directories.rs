@@ -9,7 +9,7 @@ use oarlock::storage::{
     Batch, DiskOptions, DiskPersister, Entry, HardState, Persister, SnapshotMeta,
 };
 
-use crate::processes::{free_ports, run, run_err, run_ok};
+use crate::support::processes::{free_ports, run, run_err, run_ok};
 
 const CLUSTER: u64 = 7;
 

@@ -16,7 +16,7 @@ use oarlock::server::{
 use oarlock_rpc::tcp::Listener;
 use redis::Commands as _;
 
-use crate::processes::{free_ports, wait_for};
+use crate::support::processes::{free_ports, wait_for};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -4,9 +4,9 @@ use std::{mem, thread};
 
 use redis::Commands as _;
 
-use crate::groups::{query, run_at};
-use crate::machine;
-use crate::processes::{Nodes, info_number, run, run_err, wait_for};
+use crate::support::commands::{query, run_at};
+use crate::support::machine;
+use crate::support::processes::{Nodes, info_number, run, run_err, wait_for};
 
 const MAXMEMORY: u64 = 400_000;
 

@@ -10,7 +10,7 @@ use oarlock::rpc::tcp::{EndOptions, Identity, TcpEnd};
 use oarlock::storage::DiskPersister;
 use redis::Commands as _;
 
-use crate::processes::{Nodes, wait_for};
+use crate::support::processes::{Nodes, wait_for};
 
 /// Fixes the sequence of inputs, and the node and port that each input goes to.
 const SEED: u64 = 1;

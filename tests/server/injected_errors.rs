@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use redis::Commands as _;
 
-use crate::processes::{Nodes, Start, run_ok, wait_for};
+use crate::support::processes::{Nodes, Start, run_ok, wait_for};
 
 /// The node into which the errors are injected.
 const VICTIM: usize = 3;

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use redis::Commands as _;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-use crate::processes::{Nodes, oarlock, wait_for};
+use crate::support::processes::{Nodes, oarlock, wait_for};
 
 /// Prints the fencing number, and waits for the end of its input.
 const JOB: &str = "echo $OARLOCK_FENCING_NUMBER; read line; exit 42";

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use oarlock_processes::{Addrs, PATIENCE, Process, Serve, Signal};
 
-use crate::processes::{Nodes, program, redis_at, run_ok, wait_for};
+use crate::support::processes::{Nodes, program, redis_at, run_ok, wait_for};
 
 /// These writes log more lines than fit into the pipe and the logger's queue.
 const WRITES: usize = 10_000;

@@ -1,9 +1,15 @@
 //! A node knows its memory, and survives a command that makes more values than that holds.
 
+use std::process::Command;
+
 use oarlock_processes::{Addrs, Cluster};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use crate::processes::{Nodes, Start, info_number, oarlock, program, redis_at, run_err, wait_for};
+use crate::support::commands::{assert_fails_at, execute, query, run_at};
+use crate::support::machine;
+use crate::support::processes::{
+    Nodes, Start, info_number, oarlock, program, redis_at, run_err, wait_for,
+};
 
 #[test]
 fn a_node_follows_its_limit_down_and_up() {
@@ -72,6 +78,7 @@ fn one_entry_may_make_more_values_than_memory_holds() {
         through: [limited.clone(), limited.clone(), limited],
         // At level 1 a transaction may make 256 MiB.
         args: ["--hold-level", "1"].map(str::to_owned).to_vec(),
+        ..Start::default()
     };
     let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
     let mut redis = nodes.redis(nodes.leader());
@@ -95,4 +102,51 @@ fn one_entry_may_make_more_values_than_memory_holds() {
         assert!(wait_for("a read", || get.query::<bool>(&mut redis).ok()));
         assert_eq!(nodes.ended(id), None);
     }
+}
+
+#[test]
+fn new_cluster_merges_more_data_than_fits_in_its_memory() {
+    const VALUES: usize = 64;
+    const VALUE_BYTES: usize = 1 << 20;
+    const LIMITED: &str = r#"ulimit -d 65536 && exec "$0" "$@""#;
+
+    let _machine = machine::reserve();
+    let mut nodes = Nodes::start();
+    let leader = nodes.leader();
+    run_at(&nodes, leader, "group add");
+
+    // Each short entry makes a long value, so the replay needs memory as well as the merge.
+    let redis = &mut nodes.redis(leader);
+    for number in 0..VALUES {
+        execute(redis, &format!("SETRANGE {number} {} x", VALUE_BYTES - 1));
+    }
+    let new = nodes.new_place();
+    let dir = nodes.dir_of(new).display().to_string();
+    run_at(&nodes, leader, &format!("backup {dir}"));
+    (1..=3).for_each(|id| nodes.stop(id));
+
+    let output = Command::new("sh")
+        .args(["-c", LIMITED, env!("CARGO_BIN_EXE_oarlock")])
+        .args(["log", "new-cluster", &dir, &nodes.member(new)])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    nodes.start_node(new);
+    let redis = &mut nodes.redis(new);
+    for number in 0..VALUES {
+        let line = format!("GETRANGE {number} {} -1", VALUE_BYTES - 2);
+        assert_eq!(wait_for("the node serves", || query::<String>(redis, &line).ok()), "\0x");
+    }
+}
+
+#[test]
+fn a_group_is_refused_if_the_node_lacks_the_memory_for_it() {
+    let limited = ["sh", "-c", r#"ulimit -d 195584 && exec "$0" "$@""#].map(str::to_owned).to_vec();
+    let start = Start { through: [limited, Vec::new(), Vec::new()], ..Start::default() };
+    let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+    nodes.leader();
+    wait_for("node 1 answers", || nodes.status(1));
+    run_at(&nodes, 1, "group add");
+    assert_fails_at(&nodes, 1, "group add", "enough for 2 groups but not for 3");
 }

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use oarlock_processes::Process;
 
-use crate::processes::{Nodes, Start, free_ports, oarlock, run, run_err, wait_for};
+use crate::support::processes::{Nodes, Start, free_ports, oarlock, run, run_err, wait_for};
 
 fn serve(id: &str, dir: &std::path::Path, ports: &[u16]) -> Vec<String> {
     let address = |port: u16| format!("127.0.0.1:{port}");
@@ -151,7 +151,7 @@ fn clients_without_the_password_neither_read_nor_write() {
     assert!(error.unwrap_err().to_string().contains("NOAUTH"));
     // A program on the same machine needs no password if it uses Oarlock's own protocol.
     let addr = nodes.client_addr(2);
-    assert_eq!(crate::processes::run_ok(&["get", "k", "--addr", &addr]).trim(), "v");
+    assert_eq!(crate::support::processes::run_ok(&["get", "k", "--addr", &addr]).trim(), "v");
 }
 
 #[test]

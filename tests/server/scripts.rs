@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use oarlock_processes::{Addrs, Process, Serve, Signal};
 
-use crate::processes::{Nodes, free_ports, oarlock, program, run, run_ok, wait_for};
+use crate::support::processes::{Nodes, free_ports, oarlock, program, run, run_ok, wait_for};
 
 #[test]
 fn a_value_is_stored_as_it_is_given_and_printed_as_it_is_stored() {

@@ -11,9 +11,9 @@ use oarlock::rpc::tcp::{
 };
 use oarlock::rpc::{Denial, End, Method, ReplySlot, Service, UnknownMethod};
 
-use super::certificates::Authority;
 use super::secured::Node;
-use crate::processes::{PATIENCE, wait_for};
+use crate::support::certificates::Authority;
+use crate::support::processes::{PATIENCE, wait_for};
 
 const ECHO: Method = Method::urgent("Test.Echo");
 

@@ -10,9 +10,9 @@ use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use rcgen::date_time_ymd;
 
 use super::assert_denied;
-use super::certificates::{Authority, Pair};
 use super::secured::{Node, ask, connect, run_line, serve_line};
-use crate::processes::wait_for;
+use crate::support::certificates::{Authority, Pair};
+use crate::support::processes::wait_for;
 
 #[test]
 fn a_wrong_file_is_named_with_its_cure_and_nothing_is_written() {

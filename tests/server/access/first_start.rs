@@ -4,8 +4,8 @@ use std::fs;
 
 use redis::Commands as _;
 
-use crate::groups::{execute, run_at};
-use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
+use crate::support::commands::{execute, run_at};
+use crate::support::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
 
 fn login(nodes: &Nodes, id: usize, password: &str) -> redis::Connection {
     connect(nodes, id, &format!("admin:{password}@"))

@@ -8,9 +8,9 @@ use std::process::{Command, Output};
 use oarlock_processes::Process;
 
 use super::{assert_denied, assert_done};
-use crate::gateways::Gateway;
-use crate::groups::query;
-use crate::processes::{free_ports, oarlock, wait_for};
+use crate::support::commands::query;
+use crate::support::gateway::Gateway;
+use crate::support::processes::{free_ports, oarlock, wait_for};
 
 fn init(dir: &Path, flags: &str) -> Output {
     oarlock(["init"]).arg(dir).args(flags.split_whitespace()).output().unwrap()

@@ -1,6 +1,5 @@
 //! Passwords and TLS, for Redis clients and for the program's own commands.
 
-pub(crate) mod certificates;
 mod console;
 mod denials;
 mod files;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{assert_denied, assert_done};
-use crate::processes::{Nodes, Start, oarlock};
+use crate::support::processes::{Nodes, Start, oarlock};
 
 #[test]
 fn every_tool_gives_the_password_and_ends_at_once_if_it_is_wrong() {

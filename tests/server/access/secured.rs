@@ -9,7 +9,7 @@ use std::time::Instant;
 use oarlock::rpc::tcp::{Stream, TlsClient, TlsConnector as _, TlsFiles};
 use oarlock_processes::{Addrs, Process, Serve};
 
-use crate::processes::{PATIENCE, oarlock};
+use crate::support::processes::{PATIENCE, oarlock};
 
 /// Dropping it kills the node.
 pub(super) struct Node {

@@ -8,10 +8,10 @@ use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use redis::Value;
 use socket2::{Domain, Socket, Type};
 
-use super::certificates::Authority;
 use super::secured::{Node, ask, connect, encode, encrypt, expect, run_line};
 use super::{assert_denied, assert_done};
-use crate::processes::{oarlock, wait_for};
+use crate::support::certificates::Authority;
+use crate::support::processes::{oarlock, wait_for};
 
 #[test]
 fn long_pipelines_and_values_pass_through_tls_in_both_directions() {

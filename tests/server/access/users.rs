@@ -6,7 +6,7 @@ use std::process::Output;
 use redis::{Commands as _, Connection};
 
 use super::{assert_denied, assert_done};
-use crate::processes::{Nodes, Start, oarlock, wait_for};
+use crate::support::processes::{Nodes, Start, oarlock, wait_for};
 
 fn connect(nodes: &Nodes, id: usize, user_and_password: &str) -> redis::RedisResult<Connection> {
     redis::Client::open(format!("redis://{user_and_password}{}", nodes.client_addr(id)))?

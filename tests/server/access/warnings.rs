@@ -4,10 +4,10 @@ use std::fs;
 
 use rcgen::SanType;
 
-use super::certificates::Authority;
 use super::secured::{Node, run_line};
 use super::{assert_denied, assert_done};
-use crate::processes::{free_ports, wait_for};
+use crate::support::certificates::Authority;
+use crate::support::processes::{free_ports, wait_for};
 
 const OPEN_TO_CLIENTS: &str = "may do everything without a password";
 const OPEN_TO_NODES: &str = "is trusted as a node";

@@ -14,8 +14,8 @@ use redis::Commands as _;
 use serde_json::Value;
 
 use self::servers::{ADDRESS, Fault, KEY_ID, Kind, SECRET, Server};
-use crate::expiry::clock_ahead_by;
-use crate::processes::{Nodes, Start, oarlock, redis_at, run, run_ok, wait_for};
+use crate::support::clocks::clock_ahead_by;
+use crate::support::processes::{Nodes, Start, oarlock, redis_at, run, run_ok, wait_for};
 
 /// Three nodes with a bucket.
 struct Site {
@@ -622,7 +622,8 @@ fn a_tool_with_a_wrong_clock_reads_the_bucket_and_every_tool_takes_its_address()
     }
 
     for seconds in [-7200, 7200] {
-        let mut command = crate::processes::program().through(clock_ahead_by(seconds)).command();
+        let mut command =
+            crate::support::processes::program().through(clock_ahead_by(seconds)).command();
         let output =
             command.args(["log", "verify", ADDRESS]).args(site.server.flags()).output().unwrap();
         assert!(output.status.success(), "{seconds}: {output:?}");

@@ -14,7 +14,7 @@ use oarlock_server::BucketOptions;
 use oarlock_server::backup::bucket::Bucket;
 use parking_lot::Mutex;
 
-use crate::processes::{free_ports, wait_for};
+use crate::support::processes::{free_ports, wait_for};
 
 pub(super) const KEY_ID: &str = "GK0123456789abcdef01234567";
 pub(super) const SECRET: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::servers::{ADDRESS, Fault, Kind};
 use super::{Site, Writer, restored_keys};
-use crate::processes::{oarlock, wait_for};
+use crate::support::processes::{oarlock, wait_for};
 
 /// Returns the stand-by's place too, once it follows.
 fn follow(site: &mut Site) -> (usize, Process) {

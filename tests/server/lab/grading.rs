@@ -6,7 +6,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use super::{Playground, check_has, line_of, script, stderr, stdout};
-use crate::processes::oarlock;
+use crate::support::processes::oarlock;
 
 impl Playground {
     fn json(&self) -> Value {

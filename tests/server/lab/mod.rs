@@ -10,7 +10,7 @@ use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
 
-use crate::processes::{oarlock, wait_for};
+use crate::support::processes::{oarlock, wait_for};
 
 /// The files that the script and the runner write, each in a folder of its own.
 struct Playground {

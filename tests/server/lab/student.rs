@@ -7,7 +7,7 @@ use std::process::Output;
 use serde_json::Value;
 
 use super::{check_has, stderr, stdout};
-use crate::processes::oarlock;
+use crate::support::processes::oarlock;
 
 /// Runs `oarlock lab ARGS` in `folder`.
 fn lab(folder: &Path, args: &str) -> Output {

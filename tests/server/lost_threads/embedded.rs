@@ -13,7 +13,7 @@ use oarlock_raft::{PeerId, Peers};
 use oarlock_rpc::End;
 use oarlock_storage::MemoryPersister;
 
-use crate::processes::{PATIENCE, wait_for};
+use crate::support::processes::{PATIENCE, wait_for};
 
 fn open(peers: Peers, options: KvOptions) -> KvServer {
     KvServer::open(PeerId(1), peers, Box::new(MemoryPersister::new()), options).unwrap()

@@ -12,8 +12,8 @@ use oarlock_kvserver::Clerk;
 use oarlock_processes::{Addrs, PATIENCE, Process, Serve, free_addr, wait_for};
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 
-use crate::access::certificates::Authority;
-use crate::processes::oarlock;
+use crate::support::certificates::Authority;
+use crate::support::processes::oarlock;
 
 /// How a test brings a thread to its checkpoint.
 #[derive(Clone, Copy, PartialEq)]

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 
 use super::running::Redis;
 use super::{import_at, outcome, query};
-use crate::processes::{Nodes, free_ports, oarlock, run_ok, wait_for};
+use crate::support::processes::{Nodes, free_ports, oarlock, run_ok, wait_for};
 
 /// One step of an application. Applying any of these twice, or not at all, would show.
 const STEP: &str = "local n = redis.call('INCR', 'steps')

@@ -5,7 +5,7 @@ use std::fs;
 use redis::Commands as _;
 
 use super::{import_at, outcome, query};
-use crate::processes::{Nodes, oarlock};
+use crate::support::processes::{Nodes, oarlock};
 
 /// A file with these records, and no checksum.
 fn file_with(records: &[u8]) -> Vec<u8> {

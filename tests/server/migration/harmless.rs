@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use super::following::{assert_ends, follow};
 use super::running::Redis;
 use super::{import_at, outcome, query};
-use crate::processes::{Nodes, free_ports, redis_at, wait_for};
+use crate::support::processes::{Nodes, free_ports, redis_at, wait_for};
 
 fn info(redis: &mut redis::Connection, section: &str) -> String {
     query(redis, &format!("INFO {section}"))

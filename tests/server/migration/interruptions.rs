@@ -11,7 +11,7 @@ use oarlock_processes::PATIENCE;
 use redis::Commands as _;
 
 use super::{import_at, outcome, query};
-use crate::processes::{Nodes, oarlock, wait_for};
+use crate::support::processes::{Nodes, oarlock, wait_for};
 
 /// The list is long enough for six pieces.
 const ELEMENTS: u32 = 600;

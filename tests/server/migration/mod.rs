@@ -15,8 +15,8 @@ use std::process::{Command, Output};
 
 use redis::Commands as _;
 
-use crate::expiry::clock_ahead_by;
-use crate::processes::{Nodes, oarlock, program, run_ok};
+use crate::support::clocks::clock_ahead_by;
+use crate::support::processes::{Nodes, oarlock, program, run_ok};
 
 const LEFT_OUT: i32 = 10;
 

@@ -6,7 +6,7 @@ use redis::Commands as _;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{LEFT_OUT, import_at, outcome, query};
-use crate::processes::{Nodes, oarlock, run_err, run_ok, wait_for};
+use crate::support::processes::{Nodes, oarlock, run_err, run_ok, wait_for};
 
 #[test]
 fn a_check_names_the_libraries_that_the_import_leaves_out() {

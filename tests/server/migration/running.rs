@@ -7,7 +7,7 @@ use std::process::Command;
 use oarlock_processes::Process;
 
 use super::{check_common_keys, file_of, import_at, outcome, query};
-use crate::processes::{Nodes, free_ports, oarlock, wait_for};
+use crate::support::processes::{Nodes, free_ports, oarlock, wait_for};
 
 /// A Redis that has loaded a file. Dropping this value kills it.
 pub(super) struct Redis {

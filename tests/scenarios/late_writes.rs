@@ -1,0 +1,90 @@
+//! A write that its client has given up does not land after that client's later writes.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
+
+use oarlock_processes::Signal;
+use redis::Commands as _;
+
+use crate::links::Links;
+use crate::support::processes::{Nodes, wait_for};
+
+/// Longer than the pauses and silences that a node lets pass.
+const OUTAGE: Duration = Duration::from_secs(4);
+
+fn write_until_answered(nodes: &Nodes, id: usize, key: &str, value: &str) {
+    wait_for("a write", || nodes.redis(id).set::<_, _, ()>(key, value).ok());
+}
+
+fn value_of(nodes: &Nodes, id: usize, key: &str) -> String {
+    wait_for("a read", || nodes.redis(id).get(key).ok())
+}
+
+#[virtual_time::test]
+fn a_node_that_wakes_from_a_pause_executes_only_the_writes_of_clients_that_still_wait() {
+    let nodes = Nodes::start();
+    let leader = nodes.leader();
+    let paused = leader % 3 + 1;
+    write_until_answered(&nodes, paused, "order", "new");
+    let [mut leaving, mut staying] = [paused; 2].map(|id| nodes.redis(id));
+
+    nodes.signal(paused, Signal::STOP);
+    write_until_answered(&nodes, leader, "order", "paid");
+    leaving.send_packed_command(b"SET order paid\r\n").unwrap();
+    drop(leaving);
+    staying.send_packed_command(b"INCR visits\r\n").unwrap();
+    write_until_answered(&nodes, leader, "order", "shipped");
+    thread::sleep(OUTAGE);
+    nodes.signal(paused, Signal::CONT);
+
+    assert_eq!(staying.recv_response().unwrap(), redis::Value::Int(1));
+    nodes.log(paused).wait_for("has left during a pause");
+    assert_eq!(value_of(&nodes, paused, "order"), "shipped");
+}
+
+#[virtual_time::test]
+fn a_long_pipeline_behind_a_blocked_pop_is_executed_only_if_its_client_still_waits() {
+    const COMMANDS: usize = 60_000;
+    let nodes = Nodes::start();
+    let leader = nodes.leader();
+    let pipeline =
+        |key| "BLPOP jobs 0\r\n".to_owned() + &format!("INCR {key}\r\n").repeat(COMMANDS);
+    let [mut leaving, staying] =
+        [(); 2].map(|()| TcpStream::connect(nodes.client_addr(leader)).unwrap());
+
+    // The kernel keeps most of the bytes at the client, with the end behind them.
+    leaving.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
+    _ = leaving.write_all(pipeline("left").as_bytes());
+    drop(leaving);
+    thread::scope(|scope| {
+        scope.spawn(|| (&staying).write_all(pipeline("stayed").as_bytes()).unwrap());
+        thread::sleep(OUTAGE);
+        nodes.redis(leader).rpush::<_, _, ()>("jobs", &["first", "second"]).unwrap();
+
+        let last_reply = format!(":{COMMANDS}");
+        assert!(BufReader::new(&staying).lines().any(|line| line.unwrap() == last_reply));
+    });
+    assert_eq!(nodes.redis(leader).get("left"), Ok(None::<u64>));
+    assert_eq!(nodes.redis(leader).llen("jobs"), Ok(1));
+}
+
+#[virtual_time::test]
+fn a_write_that_a_link_has_held_back_is_not_executed() {
+    let (nodes, links) = Links::start();
+    let leader = nodes.leader();
+    let follower = leader % 3 + 1;
+    write_until_answered(&nodes, follower, "order", "new");
+
+    links.hold(follower, leader);
+    let error = nodes.redis(follower).set::<_, _, ()>("order", "paid").unwrap_err();
+    assert_eq!(error.code(), Some("UNKNOWNRESULT"));
+    write_until_answered(&nodes, leader, "order", "shipped");
+    thread::sleep(OUTAGE / 2);
+    links.mend(follower, leader);
+
+    // This write follows the one that was held back.
+    write_until_answered(&nodes, follower, "later", "1");
+    assert_eq!(value_of(&nodes, follower, "order"), "shipped");
+}

@@ -1,0 +1,129 @@
+//! Nodes of mixed levels. A node with `--hold-level 1` stands for one of an earlier release;
+//! `oarlock-chaos upgrade` runs the real one.
+
+use oarlock::kvserver::{Level, Op, Request};
+use oarlock::raft::EntryKind;
+use oarlock::storage::Identity;
+use oarlock::storage::inspect::Salvage;
+use oarlock::{Entry, EntryId, codec};
+use serde_json::json;
+
+use crate::support::processes::{Nodes, Start, run_err, run_ok, wait_for};
+
+/// A wrapper for a node's command line that adds the hold.
+fn holding() -> Vec<String> {
+    ["sh", "-c", r#"exec "$0" "$@" --hold-level 1"#].map(str::to_owned).to_vec()
+}
+
+fn info(nodes: &Nodes, id: usize) -> String {
+    redis::cmd("INFO").arg("raft").query(&mut nodes.redis(id)).unwrap()
+}
+
+/// Sends a command of level 2.
+fn config_set(nodes: &Nodes, id: usize) -> redis::RedisResult<()> {
+    redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1gb"]).query(&mut nodes.redis(id))
+}
+
+#[virtual_time::test]
+fn one_node_holds_the_level_of_all_groups_until_it_lets_go() {
+    let start = Start { through: [Vec::new(), Vec::new(), holding()], ..Start::default() };
+    let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+    let addr = nodes.client_addr(1);
+    run_ok(&["put", "k", "v", "--addr", &addr]);
+    run_ok(&["group", "add", "--addr", &addr]);
+
+    let cure = "node 3 holds level 1 (start it without `--hold-level`)";
+    let status = run_ok(&["status", "--addr", &addr]);
+    let cells = format!("{}    1\n", env!("CARGO_PKG_VERSION"));
+    assert!(status.contains(cure) && status.matches(&cells).count() == 3, "{status}");
+    wait_for("INFO names the node", || info(&nodes, 2).contains(cure).then_some(()));
+    let refusal = config_set(&nodes, 2).unwrap_err().to_string();
+    assert!(refusal.contains(cure), "{refusal}");
+    assert_eq!(nodes.full_status(1).unwrap()["group_levels"], json!({"1": 1, "2": 1}));
+
+    nodes.terminate(3);
+    nodes.start_node_through(3, &[]);
+    let risen = json!({"1": 4, "2": 4});
+    wait_for("both groups rise", || (nodes.full_status(1)?["group_levels"] == risen).then_some(()));
+    wait_for("INFO has it", || info(&nodes, 1).contains("raft_level:4\r").then_some(()));
+    assert_eq!(run_ok(&["get", "k", "--addr", &addr]), "v\n");
+}
+
+#[virtual_time::test]
+fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level() {
+    let mut nodes = Nodes::start();
+    let addr = nodes.client_addr(1);
+    // The very first command may meet no leader yet, but never a lower level.
+    wait_for("a leader", || match config_set(&nodes, 1) {
+        Err(error) if matches!(error.code(), Some("CLUSTERDOWN" | "UNKNOWNRESULT")) => None,
+        result => Some(result),
+    })
+    .unwrap();
+    run_ok(&["put", "k", "v", "--addr", &addr]);
+
+    let new = nodes.new_place();
+    nodes.start_node_through(new, &holding());
+    let error = run_err(&["member", "add", &nodes.member(new), "--addr", &addr]);
+    assert!(error.contains("at level 4, but node 4 holds level 1"), "{error}");
+    assert!(!run_ok(&["member", "list", "--addr", &addr]).contains("learner"));
+
+    // The restored node holds level 1, so its level can come only from the backup.
+    let restored = nodes.new_place();
+    let dir = nodes.dir_of(restored).display().to_string();
+    run_ok(&["backup", &dir, "--addr", &addr]);
+    assert_eq!(run_ok(&["log", "dump", &dir]).matches(": raises the level to 4\n").count(), 1);
+    run_ok(&["log", "new-cluster", &dir, &nodes.member(restored)]);
+    nodes.start_node_through(restored, &holding());
+    assert_eq!(run_ok(&["get", "k", "--addr", &nodes.client_addr(restored)]), "v\n");
+    let status = run_ok(&["status", "--addr", &nodes.client_addr(restored)]);
+    assert!(status.contains("holds level 1 in vain: the cluster is at level 4"), "{status}");
+}
+
+#[virtual_time::test]
+fn a_node_that_meets_an_unknown_level_ends_with_3_and_names_the_version() {
+    let mut nodes = Nodes::start();
+    let new = nodes.new_place();
+    let dir = nodes.dir_of(new).display().to_string();
+    run_ok(&["put", "k", "v", "--addr", &nodes.client_addr(1)]);
+    run_ok(&["backup", &dir, "--addr", &nodes.client_addr(1)]);
+
+    // The backup gets one more entry, as a later release would write it.
+    let mut salvage = Salvage::read(dir.as_ref()).unwrap();
+    let ops = vec![Op::RaiseLevel { level: Level::new(77), release: "9.1.0".into() }];
+    let data = codec::encode(&Request { ops, ..Request::raise_level(Level::TWO) }).unwrap().into();
+    let id = EntryId::new(salvage.last().index + 1, salvage.last().term);
+    salvage.entries.push(Entry { id, tag: EntryKind::Command.tag(), data });
+    salvage.put_in_place(Identity { cluster_id: 7, node_id: 9 }).unwrap();
+
+    run_ok(&["log", "new-cluster", &dir, &nodes.member(new)]);
+    nodes.start_node(new);
+    let status = wait_for("it ends", || nodes.ended(new));
+    let log = nodes.last_words(new);
+    assert!(status.code() == Some(3) && log.contains("run Oarlock 9.1.0 or later"), "{log}");
+}
+
+#[virtual_time::test]
+fn settings_reach_a_group_that_is_added_later_and_each_change_reaches_all_groups() {
+    let nodes = Nodes::start();
+    let set_maxmemory = |id, size| {
+        let mut command = redis::cmd("CONFIG");
+        command.arg(&["SET", "maxmemory", size]).exec(&mut nodes.redis(id)).unwrap();
+    };
+    // The slots of these two keys are in different groups once there are two.
+    let refusals = |id| {
+        ["a", "b"].map(|key| {
+            let result = redis::cmd("APPEND").arg(&[key, "value"]).exec(&mut nodes.redis(id));
+            result.is_err_and(|error| error.code() == Some("OOM"))
+        })
+    };
+
+    assert_eq!(refusals(1), [false; 2]);
+    set_maxmemory(1, "1");
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    assert_eq!(refusals(2), [true; 2]);
+
+    set_maxmemory(2, "1mb");
+    assert_eq!(refusals(3), [false; 2]);
+    set_maxmemory(3, "1");
+    assert_eq!(refusals(1), [true; 2]);
+}

@@ -1,0 +1,105 @@
+//! Large and long commands of several clients: each takes effect once and in its client's order,
+//! however often the store postpones it.
+
+use std::thread;
+
+use redis::{Commands as _, Connection, Pipeline};
+
+use crate::groups::wait_for_keys_per_group;
+use crate::support::processes::{Nodes, info_number, run_ok, wait_for};
+
+/// Increments its key, and takes longer than the trial of a command.
+const LONG_SCRIPT: &str = "local n = redis.call('incr', KEYS[1]) for i = 1, 300000 do end return n";
+
+const ROUNDS: usize = 2;
+
+fn add_long_script(pipeline: &mut Pipeline, counter: &str) {
+    pipeline.cmd("EVAL").arg(LONG_SCRIPT).arg(1).arg(counter);
+}
+
+/// Adds large writes. An entry ends after 16 MiB, so the last of them goes with another.
+fn add_large_commands(pipeline: &mut Pipeline, large: &str) {
+    for _ in 0..6 {
+        pipeline.del(large).ignore().setrange(large, 4_000_000, "x").ignore();
+    }
+}
+
+/// A transaction that increments `counter` twice, and takes longer than its trial.
+fn long_transaction(counter: &str) -> Pipeline {
+    let mut transaction = redis::pipe();
+    add_long_script(transaction.atomic().incr(counter, 1), counter);
+    transaction
+}
+
+/// Checks that the store postpones each kind of command of this test, even for its only client.
+///
+/// A pipeline that is executed at once takes one entry of the log, and a postponed command takes
+/// another. The store counts steps and bytes, so the result does not depend on the machine.
+fn assert_that_the_commands_are_postponed(nodes: &Nodes) {
+    // `INFO` shows the log of the first group, which has this key.
+    let key = "{b} alone";
+    let mut script = redis::pipe();
+    add_long_script(&mut script, key);
+    let mut large = redis::pipe();
+    add_large_commands(&mut large, key);
+
+    let last_index = || {
+        wait_for("the leader's log", || {
+            info_number(&mut nodes.redis(nodes.leader()), "raft_last_index")
+        })
+    };
+    let mut redis = nodes.redis(1);
+    // Level 1 postpones nothing, and a cluster begins there if one of its nodes is slow to start.
+    wait_for("level 2", || info_number(&mut redis, "raft_level").filter(|&level| level >= 2));
+    // The first write also waits for the entries that begin a cluster and a session.
+    let () = redis.del(key).unwrap();
+    for (kind, pipeline) in
+        [("script", script), ("transaction", long_transaction(key)), ("large", large)]
+    {
+        let before = last_index();
+        pipeline.exec(&mut redis).unwrap();
+        let entries = last_index() - before;
+        assert!(entries > 1, "{kind}: not postponed, because it took {entries} entry");
+    }
+    let () = redis.del(key).unwrap();
+}
+
+/// Sends one pipeline of long scripts, transactions and plain commands that all count on `counter`,
+/// with large commands on `large` in between.
+fn count_in_one_pipeline(redis: &mut Connection, counter: &str, large: &str) {
+    let mut pipeline = redis::pipe();
+    for _ in 0..ROUNDS {
+        add_long_script(&mut pipeline, counter);
+        add_large_commands(&mut pipeline, large);
+        pipeline.incr(counter, 1);
+    }
+    let counts: Vec<usize> = pipeline.query(redis).unwrap();
+    assert_eq!(counts, (1..=2 * ROUNDS).collect::<Vec<_>>(), "{counter}");
+
+    redis::cmd("WATCH").arg(counter).exec(redis).unwrap();
+    let counts: Option<[usize; 2]> = long_transaction(counter).query(redis).unwrap();
+    assert_eq!(counts, Some([2 * ROUNDS + 1, 2 * ROUNDS + 2]), "{counter}");
+}
+
+#[virtual_time::test]
+fn long_commands_of_clients_at_every_node_are_executed_once_and_in_order() {
+    let nodes = Nodes::start();
+    for groups in [1, 2] {
+        if groups == 2 {
+            let () = nodes.redis(1).flushall().unwrap();
+            run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+        }
+        assert_that_the_commands_are_postponed(&nodes);
+
+        // With two groups, the tags `{a}` and `{b}` are in different ones.
+        thread::scope(|scope| {
+            for (id, counter, large) in [(1, "a", "b"), (2, "b", "a"), (3, "a", "a")] {
+                let mut redis = nodes.redis(id);
+                let counter = format!("{{{counter}}} counter {id}");
+                let large = format!("{{{large}}} large {id}");
+                scope.spawn(move || count_in_one_pipeline(&mut redis, &counter, &large));
+            }
+        });
+    }
+    wait_for_keys_per_group(&nodes, &["2", "4"]);
+}

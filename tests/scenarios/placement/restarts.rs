@@ -1,0 +1,38 @@
+//! What the tools say of a node in the moment after its start, when the other nodes have not dialled it
+//! again yet.
+
+use crate::support::commands::run_at;
+use crate::support::processes::Nodes;
+
+/// Restarts a follower, and returns as soon as it serves. Returns the leader and that follower.
+fn restart_follower(nodes: &mut Nodes) -> (usize, usize) {
+    let leader = nodes.leader();
+    let follower = leader % 3 + 1;
+    nodes.kill(follower);
+    nodes.start_node(follower);
+    redis::cmd("PING").exec(&mut nodes.redis(follower)).unwrap();
+    (leader, follower)
+}
+
+#[virtual_time::test]
+fn no_tool_takes_a_node_that_has_just_started_for_one_that_is_gone() {
+    let mut nodes = Nodes::start();
+    for _ in 0..3 {
+        let (leader, _) = restart_follower(&mut nodes);
+        let table = run_at(&nodes, leader, "member list");
+        assert_eq!(table.matches(" yes ").count(), 3, "{table}");
+
+        let (leader, follower) = restart_follower(&mut nodes);
+        let health = crate::support::processes::run(&[
+            "health",
+            "--json",
+            "--addr",
+            &nodes.client_addr(leader),
+        ]);
+        let health: serde_json::Value = serde_json::from_slice(&health.stdout).unwrap();
+        assert!(health["nodes"][follower - 1]["version"].is_string(), "{health}");
+    }
+
+    let (leader, _) = restart_follower(&mut nodes);
+    run_at(&nodes, leader, "group add");
+}

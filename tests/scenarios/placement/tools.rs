@@ -1,0 +1,192 @@
+//! The operator's tools, on a cluster in which no node has all groups.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use oarlock::storage::inspect::Salvage;
+use oarlock_processes::Process;
+use redis::Commands as _;
+use serde_json::Value;
+
+use super::holders;
+use crate::groups::{SetOnDrop, check_keys, filled, filled_cluster};
+use crate::support::commands::{query, run_at};
+use crate::support::processes::{
+    Nodes, Start, info_number, oarlock, run, run_err, run_ok, wait_for,
+};
+
+const NODES: usize = 4;
+
+#[virtual_time::test]
+fn the_tools_cover_all_groups_wherever_they_lie() {
+    let mut nodes = filled_cluster();
+    let new = nodes.start_joining();
+    run_at(&nodes, 1, &format!("member add {}", nodes.member(new)));
+    run_at(&nodes, 1, "group replicas 1");
+    run_at(&nodes, 1, "group add");
+    let [second, third] = [2, 3].map(|group| holders(&nodes, NODES, group)[0]);
+    let empty = (1..=NODES).find(|id| ![second, third].contains(id)).unwrap();
+
+    check_status_and_health(&nodes, empty, [second, third]);
+    let backup = nodes.new_place();
+    let said = run_at(&nodes, empty, &format!("backup {}", dir(&nodes, backup)));
+    assert!(said.contains("3 groups"), "{said}");
+    (1..=NODES).for_each(|id| nodes.kill(id));
+
+    let survivor = nodes.new_place();
+    fs::rename(nodes.dir_of(empty), nodes.dir_of(survivor)).unwrap();
+    merge_survivors(&nodes, survivor, [second, third]);
+    check_log_commands(&nodes, second);
+
+    run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
+    for restored in [backup, survivor] {
+        nodes.start_node(restored);
+        check_keys(&mut nodes.redis(restored));
+    }
+}
+
+#[virtual_time::test]
+fn a_backup_begins_again_if_slots_move_meanwhile() {
+    // At this level the groups are copied one after the other, so a dead node halts the copy midway.
+    let start = Start { args: ["--hold-level", "2"].map(str::to_owned).into(), ..Start::default() };
+    let mut nodes = filled(Nodes::start_in(tempfile::tempdir().unwrap(), start));
+    for command in ["group replicas 1", "group add", "group add"] {
+        run_at(&nodes, 1, command);
+    }
+    let [second, last] = [2, 4].map(|group| holders(&nodes, 3, group)[0]);
+    nodes.kill(last);
+    let error = wait_for("an error", || {
+        let loaded = query::<String>(&mut nodes.redis(second), "SCRIPT LOAD return(1)");
+        loaded.err().filter(|error| error.code() == Some("CLUSTERDOWN"))
+    });
+    assert!(error.to_string().contains("group 4"), "{error}");
+
+    let backup = nodes.new_place();
+    let mut command = oarlock(["backup", &dir(&nodes, backup), "--addr"]);
+    command.arg(nodes.client_addr(second));
+    let mut copying = Process::start(&mut command, nodes.path().join("backup.log")).unwrap();
+    let copied = nodes.dir_of(backup).with_extension("incomplete").join("data/group-3");
+    wait_for("a copy of group 3", || copied.exists().then_some(()));
+    let before_move = info_number(&mut nodes.redis(nodes.leader()), "raft_last_index").unwrap();
+    run_at(&nodes, second, "group move 0-999 3");
+    nodes.start_node(last);
+    assert!(copying.wait().success());
+    let said = copying.log().text();
+    assert!(said.contains("a moment of its own") && said.contains("not at level 3"), "{said}");
+
+    // The first group was copied before the move, so only a second copy has later entries.
+    assert!(Salvage::read(&nodes.dir_of(backup)).unwrap().last().index > before_move);
+
+    run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
+    nodes.start_node(backup);
+    check_keys(&mut nodes.redis(backup));
+}
+
+fn dir(nodes: &Nodes, id: usize) -> String {
+    nodes.dir_of(id).display().to_string()
+}
+
+/// Asks the node `empty`, which has no replica. The `holders` have those of the groups 2 and 3.
+fn check_status_and_health(nodes: &Nodes, empty: usize, holders: [usize; 2]) {
+    let status = nodes.full_status(empty).unwrap();
+    for (group, holder) in ["2", "3"].into_iter().zip(holders) {
+        assert_eq!(status["groups"][group][0]["status"]["id"], holder, "{status}");
+    }
+
+    let health = wait_for("no finding", || {
+        let output = run(&["health", "--json", "--addr", &nodes.client_addr(empty)]);
+        let health: Value = serde_json::from_slice(&output.stdout).ok()?;
+        (health["summary"] == "All is well: 4 nodes, 3 groups.").then_some(health)
+    });
+    assert_eq!(health["readiness"]["is_sound_voter"], true, "{health}");
+    let spare: Value = (1..=NODES).filter(|id| !holders.contains(id)).collect();
+    assert_eq!(health["verdict"]["may_stop"], spare, "{health}");
+}
+
+/// Makes a new cluster of the directory of `survivor`, which has neither group.
+fn merge_survivors(nodes: &Nodes, survivor: usize, holders: [usize; 2]) {
+    let [second, third] = holders.map(|id| dir(nodes, id));
+    let command = ["log", "new-cluster", &dir(nodes, survivor), &nodes.member(survivor)];
+
+    let error = run_err(&[&command[..], &["--with", &second]].concat());
+    assert!(error.contains("no whole copy of group 3, with the slots 8192-16383."), "{error}");
+    let error = run_err(&[&command[..], &["--with", &format!("{second}/group-2")]].concat());
+    assert!(error.contains("is the folder of one group"), "{error}");
+    let said = run_ok(&[&command[..], &["--with", &second, "--with", &third]].concat());
+    assert!(said.contains("3 groups are one now") && !said.contains("given up"), "{said}");
+
+    let command = ["log", "new-cluster", &third, &nodes.member(survivor), "--allow-missing-groups"];
+    let said = run_ok(&command);
+    assert!(said.contains("given up: group 2, with the slots 0-8191"), "{said}");
+}
+
+/// Damages the replica of group 2 at `holder`, and then group 1 there too.
+fn check_log_commands(nodes: &Nodes, holder: usize) {
+    let node_dir = dir(nodes, holder);
+    let dump = run_ok(&["log", "dump", "--json", &node_dir]);
+    let last: Value = serde_json::from_str(dump.lines().last().unwrap()).unwrap();
+    assert_eq!(last["group"], 2, "{last}");
+
+    let damage = |folder: &str| {
+        let files = fs::read_dir(nodes.dir_of(holder).join(folder)).unwrap().flatten();
+        for file in files.filter(|it| it.path().extension().is_some_and(|it| it == "log")) {
+            let file = fs::File::options().write(true).open(file.path()).unwrap();
+            file.write_all_at(&[0xff; 64], 0).unwrap();
+        }
+    };
+    damage("group-2");
+    let error = run_err(&["log", "repair", &node_dir, "--as-node", "9"]);
+    assert!(error.contains("group 2") && error.contains("made anew"), "{error}");
+
+    damage("");
+    let output = run(&["log", "verify", &node_dir]);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(error.contains("group 1: ") && error.contains("group 2: "), "{error}");
+}
+
+#[virtual_time::test]
+fn a_backup_of_placed_groups_has_no_write_without_those_that_were_answered_before_it() {
+    const BACKUPS: usize = 3;
+    // With three groups, each has some of these keys.
+    const COUNTERS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+    let args = ["--snapshot-log-bytes", "65536"].map(str::to_owned).into();
+    let mut nodes =
+        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+    for command in ["group replicas 2", "group add", "group add"] {
+        run_at(&nodes, nodes.leader(), command);
+    }
+    let backups = [(); BACKUPS].map(|()| nodes.new_place());
+
+    let done = AtomicBool::new(false);
+    let mut writer = nodes.redis(1);
+    thread::scope(|scope| {
+        let _done = SetOnDrop(&done);
+        scope.spawn(|| {
+            for round in (1..).take_while(|_| !done.load(Ordering::SeqCst)) {
+                for key in COUNTERS {
+                    wait_for("a write", || writer.set::<_, u64, ()>(key, round).ok());
+                }
+            }
+        });
+        wait_for("a round", || nodes.redis(1).get::<_, Option<u64>>("f").ok()?);
+        for (asked, backup) in (1..).zip(backups) {
+            let output =
+                run(&["backup", &dir(&nodes, backup), "--addr", &nodes.client_addr(asked)]);
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success() && !said.contains("warning"), "{said}");
+        }
+    });
+
+    for backup in backups {
+        run_ok(&["log", "new-cluster", &dir(&nodes, backup), &nodes.member(backup)]);
+        nodes.start_node(backup);
+        let rounds: Vec<u64> = wait_for("a read", || nodes.redis(backup).mget(&COUNTERS).ok());
+        let is_of_one_moment = rounds.is_sorted_by(|a, b| a >= b) && rounds[0] <= rounds[5] + 1;
+        assert!(is_of_one_moment, "{rounds:?}");
+        nodes.kill(backup);
+    }
+}

@@ -1,0 +1,426 @@
+//! Going back to any moment, as `docs/operate/backups.md` describes it.
+
+use std::cell::Cell;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use oarlock::storage::inspect::Scratch;
+use oarlock_kernel::Host;
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_server::BucketOptions;
+use oarlock_server::admin::messages::ask;
+use oarlock_server::backup::restore::survey::survey;
+use oarlock_server::backup::restore::{Observer, Sources, Until, replay};
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply};
+use redis::Commands as _;
+
+use crate::support::clocks::with_clock_ahead;
+use crate::support::commands::fencing_number;
+use crate::support::processes::{
+    Nodes, PATIENCE, Start, program, redis_at, run, run_err, run_ok, wait_for,
+};
+
+/// The simulated host of a tool whose clock is wrong.
+const TOOL_HOST: Host = Host::new(u8::MAX);
+
+/// Three nodes that share the returned directory, once that has their first backup.
+fn archiving_nodes() -> (Nodes, String) {
+    let dir = tempfile::tempdir().unwrap();
+    let shelf = dir.path().join("backups").display().to_string();
+    fs::create_dir(&shelf).unwrap();
+    let args = ["--backup-dir", &shelf, "--backup-every", "365d", "--snapshot-log-bytes", "65536"];
+    let nodes =
+        Nodes::start_in(dir, Start { args: args.map(str::to_owned).into(), ..Start::default() });
+    nodes.wait_for_bootstrap();
+    wait_until_restorable(&shelf);
+    (nodes, shelf)
+}
+
+fn wait_until_restorable(shelf: &str) {
+    let now = SystemTime::now();
+    wait_for("the present can be restored", || {
+        let list: serde_json::Value =
+            serde_json::from_slice(&run(&["backup", "list", shelf, "--json"]).stdout).ok()?;
+        let end =
+            humantime::parse_rfc3339(list["spans"].as_array()?.last()?["to"].as_str()?).unwrap();
+        (end > now).then_some(())
+    });
+}
+
+/// Restores `source`, and returns the new node when it serves.
+fn restore(nodes: &mut Nodes, source: &str, until: &str) -> usize {
+    let new = nodes.new_place();
+    let id = new.to_string();
+    let dir = nodes.dir_of(new).display().to_string();
+    let addrs = ["--peer-addr", &nodes.peer_addr(new), "--client-addr", &nodes.client_addr(new)];
+    run_ok(
+        &[&["restore", source, "--until", until, "--dir", &dir, "--id", &id][..], &addrs].concat(),
+    );
+    nodes.start_node(new);
+    wait_for("it serves", || redis::cmd("DBSIZE").exec(&mut nodes.redis(new)).ok());
+    new
+}
+
+/// The entries before the flushes in `source`, one for each group.
+fn before_flushes(source: &str) -> Vec<String> {
+    let before = |line: &str| {
+        let found: serde_json::Value = serde_json::from_str(line).unwrap();
+        assert_eq!((&found["command"], &found["user"]), (&"FLUSHALL".into(), &"default".into()));
+        format!("{}:{}", found["group"], found["index"].as_u64().unwrap() - 1)
+    };
+    run_ok(&["log", "dump", source, "--find", "flushall", "--json"]).lines().map(before).collect()
+}
+
+fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut paths: Vec<_> = dir.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    paths
+        .into_iter()
+        .flat_map(|it| {
+            if it.is_dir() { files_in(&it) } else { vec![(it.clone(), fs::read(it).unwrap())] }
+        })
+        .collect()
+}
+
+#[virtual_time::test]
+fn each_moment_has_the_writes_answered_by_then_and_no_later_one_through_changes_of_leaders_and_groups()
+ {
+    let (mut nodes, shelf) = archiving_nodes();
+    let leader = nodes.leader();
+    let addr = nodes.client_addr(leader % 3 + 1);
+
+    // The key N is written between the moments N - 1 and N.
+    let is_over = Arc::new(AtomicBool::new(false));
+    let writer = std::thread::spawn({
+        let mut redis = redis_at(&addr);
+        let is_over = is_over.clone();
+        move || {
+            let mut moments = Vec::new();
+            while !is_over.load(Ordering::SeqCst) {
+                wait_for("a write", || redis.set::<_, _, ()>(moments.len(), "v").ok());
+                std::thread::sleep(Duration::from_millis(2));
+                moments.push(SystemTime::now());
+                std::thread::sleep(Duration::from_millis(2));
+            }
+            redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
+            redis.set::<_, _, ()>("after", "v").unwrap();
+            moments
+        }
+    });
+    let leadership = nodes.leadership();
+    nodes.kill(leader);
+    nodes.start_node(leader);
+    nodes.leadership_after(leadership);
+    wait_for("all are back", || run(&["health", "--addr", &addr]).status.success().then_some(()));
+    for change in [&["add"][..], &["add"], &["remove", "2"]] {
+        run_ok(&[&["group"], change, &["--addr", &addr]].concat());
+    }
+    is_over.store(true, Ordering::SeqCst);
+    let moments = writer.join().unwrap();
+    let last_fencing_number = fencing_number(&nodes, leader, "a");
+    wait_until_restorable(&shelf);
+
+    let flushes = before_flushes(&shelf);
+    assert_eq!(flushes.len(), 2, "{flushes:?}");
+    let times = (0..moments.len()).step_by(moments.len().div_ceil(10));
+    let times =
+        times.map(|nth| (humantime::format_rfc3339_micros(moments[nth]).to_string(), nth + 1));
+    for (until, count) in times.chain(flushes.into_iter().map(|entry| (entry, moments.len()))) {
+        let new = restore(&mut nodes, &shelf, &until);
+        let mut keys: Vec<usize> = nodes.redis(new).keys("*").unwrap();
+        keys.sort_unstable();
+        assert!(
+            keys.iter().copied().eq(0..count),
+            "until {until}: {} keys, not {count}",
+            keys.len()
+        );
+        assert!(fencing_number(&nodes, new, "a") > last_fencing_number);
+        nodes.kill(new);
+    }
+
+    (1..=3).for_each(|id| nodes.terminate(id));
+    let archive = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+    fs::remove_dir_all(archive.join("group-3")).unwrap();
+    let error = run_err(&["restore", &shelf, "--dir", &format!("{shelf}-new")]);
+    assert!(error.contains("no copy of group 3") && error.contains("--with"), "{error}");
+}
+
+#[virtual_time::test]
+fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
+    let (mut nodes, shelf) = archiving_nodes();
+    let mut redis = nodes.redis(1);
+    redis.set::<_, _, ()>("key", "v").unwrap();
+    let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+
+    // A node writes its last archived entry and all later ones again, so one that is behind would leave no gap.
+    redis.set::<_, _, ()>("key", "marker").unwrap();
+    let archive = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+    let has_marker = |bytes: &Vec<u8>| bytes.windows(6).any(|it| it == b"marker");
+    wait_for("each node has archived the marker", || {
+        let files = fs::read_dir(archive.join("group-1"))
+            .unwrap()
+            .filter_map(|it| fs::read(it.ok()?.path()).ok());
+        (files.filter(has_marker).count() >= 3).then_some(())
+    });
+    wait_until_restorable(&shelf);
+
+    let aside = format!("{shelf}-aside");
+    fs::rename(&shelf, &aside).unwrap();
+    let health = || {
+        String::from_utf8(run(&["health", "--json", "--addr", &nodes.client_addr(1)]).stdout)
+            .unwrap()
+    };
+    wait_for("a finding at each node", || {
+        (health().matches("archive_failed").count() == 3).then_some(())
+    });
+    redis.set::<_, _, ()>("meanwhile", "v").unwrap();
+    fs::remove_dir_all(Path::new(&aside).join(archive.file_name().unwrap())).unwrap();
+    fs::rename(&aside, &shelf).unwrap();
+
+    wait_until_restorable(&shelf);
+    assert!((1..=3).any(|id| nodes.log(id).text().contains("has a gap before entry")));
+    wait_for("no finding", || (!health().contains("archive_")).then_some(()));
+    for (until, cause) in [
+        (&*lost_moment, "the archive lacks"),
+        ("2999-01-01T00:00:00Z", "in the future"),
+        ("99999999", "ends too early"),
+        ("13:20", "A time is written"),
+        ("2001-01-01T00:00:00Z", "before"),
+    ] {
+        let error = run_err(&["restore", &shelf, "--until", until, "--dir", &aside]);
+        assert!(error.contains(cause) && !Path::new(&aside).exists(), "{until}: {error}");
+    }
+    let new = restore(&mut nodes, &shelf, "end");
+    assert_eq!(nodes.redis(new).exists::<_, u32>(["key", "meanwhile"].as_slice()).unwrap(), 2);
+}
+
+#[virtual_time::test]
+fn a_stopped_node_is_restored_from_its_older_snapshot_and_stays_unchanged() {
+    let mut nodes = Nodes::start();
+    let leader = nodes.leader();
+    let mut redis = nodes.redis(leader);
+    redis.set::<_, _, ()>("key", "v").unwrap();
+    let undated = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
+    // A change of users makes the node take a snapshot.
+    redis::cmd("ACL").arg(["SETUSER", "ann", ">tiger"].as_slice()).exec(&mut redis).unwrap();
+    nodes.log(leader).wait_for("wrote a snapshot");
+
+    let source = nodes.dir_of(leader).display().to_string();
+    let elsewhere = format!("{source}-new");
+    assert!(run_err(&["restore", &source, "--dir", &elsewhere]).contains("in use"));
+    nodes.terminate(leader);
+    let before = files_in(source.as_ref());
+
+    assert!(run_ok(&["log", "dump", &source]).contains("ACL SETUSER ann (redacted)\n"));
+    for (flags, cause) in [
+        (&["--dir", &source][..], "is not empty"),
+        (&["--dir", &format!("{source}/new")], "within the source"),
+        (&["--dir", &elsewhere, "--until", &undated], "have no time"),
+    ] {
+        let error = run_err(&[&["restore", &source], flags].concat());
+        assert!(error.contains(cause), "{error}");
+    }
+    let new = restore(&mut nodes, &source, &before_flushes(&source)[0]);
+    assert_eq!(nodes.redis(new).get::<_, String>("key").unwrap(), "v");
+    assert!(files_in(source.as_ref()) == before);
+}
+
+#[virtual_time::test]
+fn a_part_of_a_source_does_not_pass_for_the_whole() {
+    let (mut nodes, shelf) = archiving_nodes();
+    let [backup, new] = ["backup", "new"].map(|name| format!("{shelf}-{name}"));
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    run_ok(&["backup", &backup, "--addr", &nodes.client_addr(1)]);
+    wait_until_restorable(&shelf);
+    (1..=3).for_each(|id| nodes.kill(id));
+
+    fs::remove_file(format!("{backup}/IDENTITY")).unwrap();
+    assert!(run_err(&["restore", &backup, "--dir", &new]).contains("has no backup"));
+    assert!(
+        run_err(&["restore", &format!("{backup}/group-2"), "--dir", &new])
+            .contains("only one group")
+    );
+
+    run_ok(&["backup", "list", &shelf]);
+    let paths = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let archive = paths(shelf.as_ref()).min().unwrap();
+    for file in paths(&archive).filter(|it| it.is_dir()).flat_map(|folder| paths(&folder)) {
+        fs::write(file, [1; 4096]).unwrap();
+    }
+    assert!(run_err(&["backup", "list", &shelf]).contains("the last writes cannot"));
+
+    fs::remove_dir_all(archive).unwrap();
+    let said = String::from_utf8(run(&["restore", &shelf, "--dir", &new]).stderr).unwrap();
+    assert!(said.contains("no archived log was read"), "{said}");
+}
+
+/// The folder of `group` in the archive on the `shelf`.
+fn archived(shelf: &str, group: u64) -> PathBuf {
+    let paths = fs::read_dir(shelf).unwrap().map(|entry| entry.unwrap().path());
+    paths.min().unwrap().join(format!("group-{group}"))
+}
+
+fn write_files(files: &[(PathBuf, Vec<u8>)]) {
+    for (path, bytes) in files {
+        fs::write(path, bytes).unwrap();
+    }
+}
+
+fn scratch(nodes: &Nodes) -> Arc<Scratch> {
+    Arc::new(Scratch::beside(&nodes.path().join("scratch"), 1 << 20))
+}
+
+/// Passes each line of the progress to its function.
+struct OnProgress<F>(F);
+
+impl<F: Fn(String)> Observer for OnProgress<F> {
+    fn progress(&self, line: &dyn Fn() -> String) {
+        self.0(line());
+    }
+
+    fn warn(&self, _: &str) {}
+}
+
+#[virtual_time::test]
+fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
+    let (mut nodes, shelf) = archiving_nodes();
+    // So far the backup alone may have all entries, and a cut would lose none.
+    wait_until_restorable(&shelf);
+    (1..=3).for_each(|id| nodes.kill(id));
+    let files = files_in(&archived(&shelf, 1));
+    let warnings = |name: &str, flags: &[&str]| {
+        let output =
+            run(&[&["restore", &shelf, "--dir", &format!("{shelf}-{name}")], flags].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+
+    for (path, bytes) in &files {
+        fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
+    }
+    let new = format!("{shelf}-new");
+    for command in [
+        &["restore", &shelf, "--dir", &new][..],
+        &["backup", "list", &shelf],
+        &["log", "dump", &shelf],
+    ] {
+        let error = run_err(command);
+        assert!(error.contains("it is cut off"), "{command:?}: {error}");
+    }
+    assert!(warnings("cut", &["--until", "end"]).contains("it is cut off"));
+
+    for (name, tail) in [("torn", &b"OAL1"[..]), ("zeros", &[0; 4096])] {
+        for (path, bytes) in &files {
+            fs::write(path, [bytes, tail].concat()).unwrap();
+        }
+        assert!(warnings(name, &[]).contains("ends within a write"), "{name}");
+    }
+}
+
+#[virtual_time::test]
+fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
+    let (mut nodes, shelf) = archiving_nodes();
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    wait_until_restorable(&shelf);
+    let short = files_in(&archived(&shelf, 1));
+    let short_end = SystemTime::now();
+    while short_end.elapsed().unwrap() < Duration::from_secs(11) {
+        wait_until_restorable(&shelf);
+    }
+    wait_until_restorable(&shelf);
+    (1..=3).for_each(|id| nodes.kill(id));
+    let whole = files_in(&archived(&shelf, 1));
+
+    let restore_behind_by = |seconds: i32, flags: &[&str]| {
+        with_clock_ahead(TOOL_HOST, -seconds, |wrapper| {
+            let mut command = program().through(wrapper).command();
+            command.args(["restore", &shelf, "--dir", &format!("{shelf}-{seconds}")]);
+            command.args(flags).output().unwrap()
+        })
+    };
+    write_files(&short);
+    for seconds in [9, 0, 3600] {
+        let said = String::from_utf8(restore_behind_by(seconds, &[]).stderr).unwrap();
+        assert!(said.contains("ends too early"), "{seconds}: {said}");
+    }
+
+    let has_grown = Cell::new(false);
+    let grow = OnProgress(|line: String| {
+        if line.contains("group 2") && !has_grown.replace(true) {
+            write_files(&whole);
+        }
+    });
+    let sources =
+        Sources::choose(&[shelf.clone().into()], &BucketOptions::default(), None, Until::Latest)
+            .unwrap();
+    replay(&sources, Until::Latest, &scratch(&nodes), &grow).unwrap();
+
+    let at_once = String::from_utf8(restore_behind_by(1, &[]).stderr).unwrap();
+    assert!(at_once.contains("was stopped first"), "{at_once}");
+    let an_hour_later = String::from_utf8(restore_behind_by(-3600, &[]).stderr).unwrap();
+    assert!(an_hour_later.contains("If the cluster has served since"), "{an_hour_later}");
+    let moment = humantime::format_rfc3339(short_end).to_string();
+    assert!(restore_behind_by(3600, &["--until", &moment]).status.success());
+}
+
+#[virtual_time::test]
+fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
+    let (mut nodes, shelf) = archiving_nodes();
+    // A refused removal stays in the log, as a cancelled one does.
+    let node = TcpEnd::connect(EndOptions::client(nodes.client_addr(1))).unwrap();
+    let removal = GroupsCall(Some((1, GroupChange::Remove(GroupId(2)))));
+    let reply = ask(&node, GROUPS_CALL, &removal, Instant::now() + PATIENCE);
+    assert!(matches!(reply, Ok(Some(GroupsReply(Err(_))))));
+
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    wait_until_restorable(&shelf);
+    let short = files_in(&archived(&shelf, 2));
+    let short_end = SystemTime::now();
+    wait_until_restorable(&shelf);
+    (1..=3).for_each(|id| nodes.kill(id));
+    write_files(&short);
+
+    let list = run(&["backup", "list", &shelf, "--json"]).stdout;
+    let list: serde_json::Value = serde_json::from_slice(&list).unwrap();
+    let end = humantime::parse_rfc3339(list["spans"][0]["to"].as_str().unwrap()).unwrap();
+    assert!(end <= short_end, "{list}");
+}
+
+#[virtual_time::test]
+fn a_survey_turns_to_the_backup_that_has_replaced_the_only_one() {
+    let (nodes, shelf) = archiving_nodes();
+    let newer = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
+    let older = Path::new(&shelf).join("scheduled-2020-01-01T00-00-00Z");
+    fs::rename(&newer, &older).unwrap();
+    let sources =
+        Sources::choose(&[shelf.into()], &BucketOptions::default(), None, Until::Latest).unwrap();
+    fs::rename(older, &newer).unwrap();
+
+    let found = survey(&sources, &scratch(&nodes), &OnProgress(drop::<String>));
+    assert!(found.backups.iter().any(|it| it.path == newer));
+    assert_eq!(found.defect, None);
+}
+
+#[virtual_time::test]
+fn a_new_cluster_from_a_node_of_level_1_gives_higher_fencing_numbers_than_the_old_one() {
+    let args = ["--hold-level", "1"].map(str::to_owned).into();
+    let mut nodes =
+        Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
+    nodes.wait_for_bootstrap();
+    fencing_number(&nodes, 1, "a");
+    nodes.wait_for_bootstrap();
+    nodes.terminate(3);
+    let last = (0..10).map(|_| fencing_number(&nodes, 1, "a")).max().unwrap();
+
+    let new = nodes.new_place();
+    fs::rename(nodes.dir_of(3), nodes.dir_of(new)).unwrap();
+    run_ok(&["log", "new-cluster", nodes.dir_of(new).to_str().unwrap(), &nodes.member(new)]);
+    nodes.start_node(new);
+    wait_for("it serves", || redis::cmd("DBSIZE").exec(&mut nodes.redis(new)).ok());
+    assert!(fencing_number(&nodes, new, "a") > last);
+}
