@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use oarlock_processes::{Addrs, Process, Serve};
 use redis::Commands as _;
 
-use crate::support::processes::{Nodes, Start, oarlock, redis_at, run, run_err, run_ok, wait_for};
+use crate::support::processes::{
+    Nodes, Start, is_simulated, oarlock, redis_at, run, run_err, run_ok, wait_for,
+};
 
 #[virtual_time::test]
 fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_before() {
@@ -98,6 +100,7 @@ fn a_backup_that_was_killed_or_is_late_blocks_nothing_and_one_without_a_group_is
     while !data.exists() && killed.try_wait().unwrap().is_none() {
         std::thread::yield_now();
     }
+    assert!(!is_simulated() || data.exists(), "the backup is over already");
     killed.kill().unwrap();
     killed.wait().unwrap();
     _ = fs::remove_dir_all(&dir);

@@ -10,7 +10,7 @@ use oarlock::kvserver::{Answer, Clerk, Op};
 use redis::Commands as _;
 
 use crate::support::commands::{clerk, query, run_at};
-use crate::support::processes::{Nodes, PATIENCE, Start, wait_for};
+use crate::support::processes::{Nodes, PATIENCE, Start, is_simulated, wait_for};
 
 const LATE_MAX: Duration = Duration::from_secs(1);
 
@@ -116,7 +116,10 @@ fn keys_and_locks_expire_on_time_through_failovers_with_wrong_clocks() {
 }
 
 fn check_expiry_through_failovers(clock: Clock) {
-    let seed = number_from("OARLOCK_SEED").unwrap_or_else(|| fastrand::u64(..));
+    // In virtual time, one seed must replay both the clocks and the order of the threads.
+    let unless_requested =
+        if is_simulated() { virtual_time::DEFAULT_SEED } else { fastrand::u64(..) };
+    let seed = virtual_time::requested_seed().unwrap_or(unless_requested);
     println!("OARLOCK_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
     let clocks_ahead = [(); 3].map(|()| clock(&mut random));
@@ -150,6 +153,33 @@ fn check_expiry_through_failovers(clock: Clock) {
     for ((earlier, _, until), (later, taken, _)) in held.iter().zip(&held[1..]) {
         assert!(earlier < later && until <= taken, "{earlier} and {later} held the lock at once");
     }
+}
+
+#[virtual_time::test]
+fn a_lock_keeps_its_holder_through_failovers_until_it_expires() {
+    const TIME_TO_LIVE: Duration = Duration::from_secs(10);
+
+    let mut nodes = Nodes::start();
+    let (mut holder, mut rival) = (clerk(&nodes, 1..=3), clerk(&nodes, 1..=3));
+    let try_lock = |clerk: &mut Clerk| {
+        clerk.try_lock(b"lock", TIME_TO_LIVE, Instant::now() + PATIENCE).unwrap()
+    };
+    let held = try_lock(&mut holder).expect("the lock is free");
+
+    let mut leader = nodes.leadership();
+    let mut failovers = 0;
+    let taken = wait_for("the rival gets the lock", || {
+        if failovers < 2 {
+            nodes.kill(leader.id);
+            nodes.start_node(leader.id);
+            leader = nodes.leadership_after(leader);
+            failovers += 1;
+        }
+        try_lock(&mut rival)
+    });
+
+    assert!(Instant::now() >= held.valid_until(), "the lock has two holders");
+    assert!(taken.fencing_number() > held.fencing_number());
 }
 
 #[virtual_time::test]

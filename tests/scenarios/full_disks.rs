@@ -2,7 +2,7 @@
 //! and everything resumes by itself when there is space.
 //!
 //! In virtual time the disks are simulated. In real time they are mounted in a mount namespace of the test's own, which
-//! not every machine allows, so those tests run only with `--ignored`.
+//! not every machine allows. So the tests that always use real time run only with `--ignored`.
 //! `OARLOCK_FULL_CYCLES=200` fills and frees that many times.
 
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@ use redis::{Commands as _, Connection, FromRedisValue, Value};
 use crate::links::Links;
 use crate::support::commands::{assert_fails_at, execute, fencing_number, query, run_at};
 use crate::support::machine;
-use crate::support::processes::{Nodes, info_number, oarlock, run, run_ok, wait_for};
+use crate::support::processes::{Nodes, info_number, is_simulated, oarlock, run, run_ok, wait_for};
 
 /// The number of keys that [`filled_cluster`] writes.
 const KEYS: usize = 500;
@@ -298,6 +298,7 @@ fn a_move_continues_after_all_nodes_were_killed_and_groups_follow_changes_of_mem
         let list = run_at(&nodes, 1, "group list");
         (!list.contains("16384")).then_some(())
     });
+    assert!(!is_simulated() || adding.try_wait().unwrap().is_none(), "the move is over already");
     (1..=3).for_each(|id| nodes.kill(id));
     adding.kill().unwrap();
     adding.wait().unwrap();

@@ -44,7 +44,8 @@ pub(crate) fn program() -> Program {
 
     oarlock_kernel::share_network();
     oarlock_kernel::set_latency(SIMULATED_LATENCY);
-    program.with_env("LD_PRELOAD", &oarlock_kernel_preload::library().to_string_lossy())
+    let variables = oarlock_kernel_preload::environment();
+    variables.iter().fold(program, |program, (name, value)| program.with_env(name, value))
 }
 
 /// The program under test, with these arguments.

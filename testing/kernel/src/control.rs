@@ -200,7 +200,8 @@ impl Host {
     }
 
     /// Sets the memory that the host's next threads find, and how long they take for one step of a script. The defaults
-    /// are 8 GiB and 20 ns. Host 0 is the real machine, on which a script takes no virtual time.
+    /// are 8 GiB and 20 ns. Host 0 is the real machine, on which a script takes no virtual time. A child process has
+    /// that machine's hardware on every host.
     pub fn set_hardware(self, memory_bytes: u64, step_time: Duration) {
         let call = call();
         let mut kernel = call.kernel();

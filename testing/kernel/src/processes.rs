@@ -8,7 +8,7 @@ use libc::pid_t;
 
 use crate::host::Host;
 
-/// The process ids that simulated threads see begin here. Linux gives no id above 2²², so a call that is not simulated
+/// The ids of simulated children begin here. Linux gives no id above 2²², so a call that is not simulated
 /// cannot reach an unrelated process through one.
 const FIRST_SIMULATED_PID: pid_t = 1 << 30;
 
@@ -66,6 +66,16 @@ impl Processes {
     pub(crate) fn children_of(&self, parent: ProcessId) -> Vec<ProcessId> {
         let children = self.running().filter(|(_, process)| process.parent == Some(parent));
         children.map(|(id, _)| id).collect()
+    }
+
+    /// The real ids of all descendants of `ancestor`.
+    pub(crate) fn real_pids_below(&self, ancestor: ProcessId) -> Vec<pid_t> {
+        let mut pids = Vec::new();
+        for child in self.children_of(ancestor) {
+            pids.push(self.0[child.0 as usize].real_pid);
+            pids.extend(self.real_pids_below(child));
+        }
+        pids
     }
 
     fn running(&self) -> impl Iterator<Item = (ProcessId, &Process)> {

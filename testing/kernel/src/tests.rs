@@ -472,6 +472,40 @@ fn a_disk_has_the_room_and_the_speed_that_it_was_given() {
 /// `rustix` implements `poll` with `ppoll`. The real function would report a simulated socket as invalid, which a
 /// caller takes for ready.
 #[test]
+fn a_file_is_modified_at_the_wall_time_of_its_host() {
+    own_process!();
+    run(1, || {
+        sleep(3600 * SECOND);
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(b"data").unwrap();
+
+        let age = file.metadata().unwrap().modified().unwrap().elapsed().unwrap();
+        assert!(age < SECOND, "{age:?}");
+    });
+}
+
+#[test]
+fn listeners_on_one_port_are_told_apart_by_their_addresses() {
+    own_process!();
+    let test = || {
+        let first = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = first.local_addr().unwrap().port();
+        let second = TcpListener::bind(("127.0.0.2", port)).unwrap();
+        assert_eq!(TcpListener::bind(("0.0.0.0", port)).unwrap_err().kind(), ErrorKind::AddrInUse);
+
+        let stream = TcpStream::connect(("127.0.0.2", port)).unwrap();
+        assert_eq!(second.accept().unwrap().1, stream.local_addr().unwrap());
+        drop(second);
+        assert_eq!(
+            TcpStream::connect(("127.0.0.2", port)).unwrap_err().kind(),
+            ErrorKind::ConnectionRefused
+        );
+    };
+    test();
+    run(1, test);
+}
+
+#[test]
 fn poll_reports_a_hang_up_only_after_the_peer_has_closed() {
     own_process!();
     on_both(|one, other| {

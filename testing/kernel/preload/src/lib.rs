@@ -1,9 +1,9 @@
 //! Runs unchanged programs as simulated child processes of a test.
 //!
 //! Cargo builds this crate in two forms. The test links the Rust library, which keeps the kernel's state in shared
-//! memory. A child preloads the shared library at [`library`], which contains a second copy of the kernel's code.
+//! memory. A child preloads the shared library by [`environment`], and so gets a second copy of the kernel's code.
 
-use std::path::PathBuf;
+use std::env;
 
 use oarlock_kernel::{PRELOAD_LIBRARY, SharingAllocator};
 
@@ -18,15 +18,28 @@ static ALLOCATOR: SharingAllocator = SharingAllocator;
 #[unsafe(link_section = ".init_array")]
 static BEFORE_MAIN: extern "C" fn() = join_run_of_parent;
 
+/// This also runs in the test itself, which links the library instead of preloading it.
 extern "C" fn join_run_of_parent() {
-    oarlock_kernel::join_run_of_parent();
+    if env::var_os("LD_PRELOAD").is_some_and(|library| library == PRELOAD_LIBRARY) {
+        oarlock_kernel::join_run_of_parent();
+    }
 }
 
-/// The value of `LD_PRELOAD` for a simulated child. Cargo puts the library into the folder of the test executables.
-pub fn library() -> PathBuf {
-    let test = std::env::current_exe().expect("Linux names the running executable");
-    let library = test.with_file_name(PRELOAD_LIBRARY);
+/// The environment variables that make a child process part of the run.
+///
+/// Cargo puts the library into the folder of the test executables. `LD_PRELOAD` has only its name, because that variable
+/// cannot hold a path with a space.
+pub fn environment() -> [(&'static str, String); 2] {
+    let mut folder = env::current_exe().expect("Linux names the running executable");
+    folder.pop();
     // The dynamic linker would only print a warning, and the child would use the real network.
-    assert!(library.is_file(), "cargo has not built {}", library.display());
-    library
+    assert!(
+        folder.join(PRELOAD_LIBRARY).is_file(),
+        "cargo has not built {PRELOAD_LIBRARY} in {}",
+        folder.display()
+    );
+
+    let folder = folder.to_str().filter(|folder| !folder.contains([':', ';']));
+    let folder = folder.expect("the path of the target folder must be UTF-8, without `:` or `;`");
+    [("LD_PRELOAD", PRELOAD_LIBRARY.to_owned()), ("LD_LIBRARY_PATH", folder.to_owned())]
 }

@@ -7,11 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use oarlock_kernel::Host;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 
 fn child(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulated_child"));
-    command.args(arguments).env("LD_PRELOAD", oarlock_kernel_preload::library());
+    command.args(arguments).envs(oarlock_kernel_preload::environment());
     command
 }
 
@@ -84,6 +84,9 @@ fn a_stopped_child_replies_after_it_continues_and_a_killed_one_closes_its_socket
 
 #[virtual_time::test]
 fn the_run_goes_on_after_a_child_has_crashed_in_its_turn() {
+    let no_core_dump = Rlimit { current: Some(0), ..getrlimit(Resource::Core) };
+    setrlimit(Resource::Core, no_core_dump).unwrap();
+
     let status = child(&["abort"]).status().unwrap();
     assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()));
 }

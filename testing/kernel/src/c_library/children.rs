@@ -1,6 +1,6 @@
 //! The start of simulated child processes, their signals and their exit.
 //!
-//! A child is a real process that runs an unchanged program. If its `LD_PRELOAD` names [`PRELOAD_LIBRARY`], that library
+//! A child is a real process that runs an unchanged program. If its `LD_PRELOAD` is [`PRELOAD_LIBRARY`], that library
 //! replaces the same functions of the C library in the child, and [joins](join_run_of_parent) the run before `main`
 //! begins. Any other child runs in real time.
 //!
@@ -8,7 +8,8 @@
 //! it from the kernel, and passes the turn on.
 //!
 //! A simulated child is killed when its parent exits. It can start programs with `posix_spawn`, or replace itself with
-//! `exec`, but it must not `fork`.
+//! `exec`, but it must not `fork`. The standard library's `Command` forks for `pre_exec`, and before glibc 2.29 also
+//! for `current_dir`.
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::sync::Mutex;
@@ -31,9 +32,9 @@ pub const PRELOAD_LIBRARY: &str = "liboarlock_kernel_preload.so";
 const LOAD_TIME: Duration = Duration::from_millis(50);
 
 /// Makes this process part of its parent's run, and returns at its first turn. The preloaded library calls this before
-/// `main`. It does nothing if the parent is not simulated.
+/// `main`. It panics if the parent is not simulated.
 pub fn join_run_of_parent() {
-    let Some(kernel) = shared_memory::inherited_kernel() else { return };
+    let kernel = shared_memory::inherited_kernel();
     // SAFETY: the call takes no pointer.
     unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::c_long::from(libc::SIGKILL)) };
     wait_for_turn(real_pid());
@@ -62,8 +63,8 @@ unsafe fn preloads_kernel(environment: *const *mut c_char) -> bool {
     let entries = (0..).map(|position| unsafe { *environment.add(position) });
     entries.take_while(|entry| !entry.is_null()).any(|entry| {
         // SAFETY: see above.
-        let entry = unsafe { CStr::from_ptr(entry) }.to_string_lossy();
-        entry.starts_with("LD_PRELOAD=") && entry.contains(PRELOAD_LIBRARY)
+        let entry = unsafe { CStr::from_ptr(entry) }.to_bytes();
+        entry.strip_prefix(b"LD_PRELOAD=") == Some(PRELOAD_LIBRARY.as_bytes())
     })
 }
 
@@ -75,9 +76,11 @@ unsafe fn preloads_kernel(environment: *const *mut c_char) -> bool {
 fn take_turns_on_this_processor() {
     // SAFETY: a set of zeros is valid, and the size is that of the set. If a call fails, runs are only slower.
     unsafe {
-        let Ok(processor) = usize::try_from(libc::sched_getcpu()) else { return };
+        // `sched_getcpu` would report the processor of the real thread that has lent this context.
+        let mut processor = 0_u32;
+        libc::syscall(libc::SYS_getcpu, &raw mut processor, 0_usize, 0_usize);
         let mut set: cpu_set_t = std::mem::zeroed();
-        libc::CPU_SET(processor, &mut set);
+        libc::CPU_SET(processor as usize, &mut set);
         libc::sched_setaffinity(0, size_of::<cpu_set_t>(), &raw const set);
 
         if libc::sched_getscheduler(0) == libc::SCHED_OTHER {
@@ -114,6 +117,7 @@ fn start_watching(watched: Watched) {
         // A process that was killed from outside the run gets the turn later.
         wait_for_turn(real_pid);
         let mut kernel = LockedKernel::of(kernel);
+        kernel.processes.real_pids_below(child).into_iter().for_each(wait_for_exit);
         kernel.remove_process(child);
         kernel.replace_running_thread_if_removed();
 
@@ -134,6 +138,20 @@ fn start_watching(watched: Watched) {
     }
 }
 
+/// Blocks the real thread until a process that is being killed has closed its pipes and released its file locks.
+fn wait_for_exit(real_pid: pid_t) {
+    // SAFETY: the descriptor is new, and the pointer is to one entry. The first call fails if the process is gone.
+    unsafe {
+        let Ok(process @ 0..) = c_int::try_from(libc::syscall(libc::SYS_pidfd_open, real_pid, 0))
+        else {
+            return;
+        };
+        let mut entry = libc::pollfd { fd: process, events: libc::POLLIN, revents: 0 };
+        while checked(libc::poll(&raw mut entry, 1, -1)) == Err(libc::EINTR) {}
+        libc::close(process);
+    }
+}
+
 /// Lets a process join the run, handle a signal or die. None of its simulated threads runs meanwhile: it finds that the
 /// running thread is the caller, and so gives the turn back.
 fn lend_turn(to_real_pid: pid_t) {
@@ -149,7 +167,6 @@ fn send_signal(call: &Call, process: ProcessId, signal: c_int) {
         libc::SIGSTOP => _ = kernel.scheduler.stopped.insert(process),
         libc::SIGCONT => _ = kernel.scheduler.stopped.remove(&process),
         _ => {
-            assert_ne!(process, call.identity.process, "a signal to the caller is not simulated");
             drop(kernel);
             // SAFETY: the call takes no pointer. Within a call this is the real function.
             unsafe { kill(real_pid, signal) };
@@ -157,6 +174,13 @@ fn send_signal(call: &Call, process: ProcessId, signal: c_int) {
             // A handler usually writes to a pipe.
             call.kernel().scheduler.wake(Signal::Pipes, usize::MAX);
         }
+    }
+}
+
+fn own_pid(call: &Call) -> pid_t {
+    match call.identity.process {
+        ProcessId::FIRST => 1000 + pid_t::from(call.host.number()),
+        child => child.simulated_pid(),
     }
 }
 
@@ -174,7 +198,9 @@ replace! {
         if !unsafe { preloads_kernel(environment) } {
             return Ok(real());
         }
-        take_turns_on_this_processor();
+        if !call.kernel().processes.are_several() {
+            take_turns_on_this_processor();
+        }
         shared_memory::publish(call.identity.kernel);
         let error = real();
         if error != 0 {
@@ -211,14 +237,19 @@ replace! {
 
     fn kill(pid: pid_t, signal: c_int) -> c_int,
     |call, real| {
+        assert_ne!(pid, own_pid(call), "a signal to the calling process is not simulated");
         let Some(process) = ProcessId::of_simulated_pid(pid) else { return checked(real()) };
         send_signal(call, process, signal);
         Ok(0)
     }
 
+    fn fork() -> pid_t,
+    |call, real| {
+        let are_several = call.kernel().processes.are_several();
+        assert!(!are_several, "`fork` is not simulated: run this test in real time");
+        checked(real())
+    }
+
     fn getpid() -> pid_t,
-    |call, _| Ok(match call.identity.process {
-        ProcessId::FIRST => 1000 + pid_t::from(call.host.number()),
-        child => child.simulated_pid(),
-    })
+    |call, _| Ok(own_pid(call))
 }

@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use super::sockets::send_bytes;
+use super::time::in_c;
 use super::{checked, pipes, replace};
 use crate::descriptors::is_simulated;
 use crate::disk::{BLOCK_BYTES, Disk, OpenFile};
@@ -17,15 +18,16 @@ pub(crate) fn close_for_the_dead(descriptor: c_int) {
     unsafe { close(descriptor) };
 }
 
-/// Waits as long as the disk takes, and takes the room for `len` bytes at `offset`, or at the file's position.
-/// Does nothing for a descriptor that no simulated thread has opened, such as standard output.
-fn prepare_write(
+/// Makes the `real` call that writes `len` bytes at `offset`, or at the file's position. That takes the disk's time and
+/// space, unless no simulated thread has opened the descriptor, as with standard output.
+fn write_to_file(
     call: &Call,
     descriptor: c_int,
     offset: Option<i64>,
     len: usize,
-) -> Result<(), Errno> {
-    let Some(delay) = delay_of(call, descriptor) else { return Ok(()) };
+    real: &dyn Fn() -> isize,
+) -> Result<isize, Errno> {
+    let Some(delay) = delay_of(call, descriptor) else { return checked(real()) };
     if !delay.is_zero() {
         call.sleep(delay);
     }
@@ -37,7 +39,20 @@ fn prepare_write(
         (checked(libc::lseek(descriptor, 0, libc::SEEK_CUR))?, status.st_size.unsigned_abs())
     };
     let end = offset.unwrap_or(position).unsigned_abs() + len as u64;
-    if call.kernel().disk(call.host).grow(old_len, end) { Ok(()) } else { Err(libc::ENOSPC) }
+    if !call.kernel().disk(call.host).grow(old_len, end) {
+        return Err(libc::ENOSPC);
+    }
+
+    let count = checked(real())?;
+    set_modification_time(call, descriptor);
+    Ok(count)
+}
+
+/// Linux has set the real time, on which a run must not depend.
+fn set_modification_time(call: &Call, descriptor: c_int) {
+    let time = in_c(call.kernel().wall_time(call.host));
+    // SAFETY: the pointer is to two times. If the call fails, the file keeps the real time.
+    unsafe { libc::futimens(descriptor, [time; 2].as_ptr()) };
 }
 
 fn delay_of(call: &Call, descriptor: c_int) -> Option<Duration> {
@@ -81,8 +96,7 @@ fn write_bytes(
     } else if pipes::is_pipe(call, descriptor) {
         pipes::write(call, descriptor, bytes)
     } else {
-        prepare_write(call, descriptor, None, bytes.len())?;
-        checked(real())
+        write_to_file(call, descriptor, None, bytes.len(), real)
     }
 }
 
@@ -132,10 +146,7 @@ replace! {
     }
 
     fn pwrite64(descriptor: c_int, bytes: *const u8, len: usize, offset: i64) -> isize,
-    |call, real| {
-        prepare_write(call, descriptor, Some(offset), len)?;
-        checked(real())
-    }
+    |call, real| write_to_file(call, descriptor, Some(offset), len, real)
 
     fn fsync(descriptor: c_int) -> c_int,
     |call, _| sync(call, descriptor)

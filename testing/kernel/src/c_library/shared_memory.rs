@@ -19,7 +19,7 @@ use crate::kernel::Kernel;
 const ADDRESS: usize = 0x20_0000_0000;
 
 /// Only the pages that are used take memory.
-const BYTES: usize = 16 << 30;
+const BYTES: usize = 4 << 30;
 
 /// The descriptor under which a child inherits the memory. It is below the usual limit of 1,024 open files.
 const DESCRIPTOR: c_int = 1000;
@@ -133,7 +133,15 @@ fn create() -> bool {
         libc::ftruncate(memory, BYTES as libc::off_t) == 0
             && libc::fcntl(memory, libc::F_DUPFD, DESCRIPTOR) == DESCRIPTOR
     };
-    is_created && map()
+    let is_mapped = is_created && map();
+    if !is_mapped {
+        // An allocator must not allocate or panic.
+        const ADVICE: &str = "the simulated kernel cannot create its shared memory; it needs `ulimit -n` above 1000, and \
+                              `ulimit -v` and `ulimit -f` above 4 GiB\n";
+        // SAFETY: the text has that many bytes.
+        unsafe { libc::write(libc::STDERR_FILENO, ADVICE.as_ptr().cast(), ADVICE.len()) };
+    }
+    is_mapped
 }
 
 fn map() -> bool {
@@ -142,6 +150,10 @@ fn map() -> bool {
     let flags = libc::MAP_SHARED | libc::MAP_FIXED_NOREPLACE;
     // SAFETY: the flags forbid the replacement of another mapping.
     let is_mapped = unsafe { libc::mmap(address, BYTES, access, flags, DESCRIPTOR, 0) } == address;
+    if is_mapped {
+        // SAFETY: the advice changes no contents. Without it, a core dump would allocate and write every page.
+        unsafe { libc::madvise(address, BYTES, libc::MADV_DONTDUMP) };
+    }
     IS_MAPPED.store(is_mapped, Ordering::Relaxed);
     is_mapped
 }
@@ -162,9 +174,14 @@ pub(super) fn publish(kernel: &'static Mutex<Kernel>) {
 }
 
 /// Maps the memory that this process has inherited, and returns the kernel in it.
-pub(super) fn inherited_kernel() -> Option<&'static Mutex<Kernel>> {
+pub(super) fn inherited_kernel() -> &'static Mutex<Kernel> {
+    assert!(
+        map(),
+        "cannot map the simulated kernel of the parent: {}",
+        std::io::Error::last_os_error()
+    );
     // SAFETY: the parent has published a kernel, which is never freed.
-    map().then(|| unsafe { &*header().kernel.load(Ordering::Acquire) })
+    unsafe { &*header().kernel.load(Ordering::Acquire) }
 }
 
 /// The id of this process. Simulated threads get another one from `getpid`.

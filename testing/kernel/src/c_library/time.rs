@@ -19,6 +19,10 @@ pub(super) unsafe fn duration_at(pointer: *const timespec) -> Option<Duration> {
     Some(Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32))
 }
 
+pub(super) fn in_c(time: Duration) -> timespec {
+    timespec { tv_sec: time.as_secs().cast_signed(), tv_nsec: time.subsec_nanos().into() }
+}
+
 replace! {
     fn clock_gettime(clock: clockid_t, result: *mut timespec) -> c_int,
     |call, _| {
@@ -29,9 +33,8 @@ replace! {
             _ => MONOTONIC_START + kernel.scheduler.now,
         };
 
-        let tv_sec = time.as_secs().cast_signed();
         // SAFETY: see the parent module.
-        unsafe { result.write(timespec { tv_sec, tv_nsec: time.subsec_nanos().into() }) };
+        unsafe { result.write(in_c(time)) };
         Ok(0)
     }
 

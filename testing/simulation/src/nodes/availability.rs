@@ -23,9 +23,14 @@ const RECOVERY: Duration = secs(15);
 /// This long after a fault, the cluster can tolerate the next one.
 const AFTERMATH: Duration = secs(3);
 
-/// Words of the errors with which a node that is short of memory evicts a client, or refuses a command.
-const OVERLOAD_ERRORS: [&str; 3] =
-    ["OOM not executed", "reply was dropped", "TRYAGAIN the node is busy"];
+/// Words of the errors with which a node that is short of memory evicts a client, or refuses a command. The last two are
+/// the same refusal, for an ordinary command and for a slow one.
+const OVERLOAD_ERRORS: [&str; 4] = [
+    "OOM not executed",
+    "reply was dropped",
+    "TRYAGAIN the node is busy",
+    "TRYAGAIN this is a long",
+];
 
 const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
 

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use super::coverage::Activity;
 use super::excuse::Excuse;
 use super::features::Feature;
+use super::known_bugs::KnownBug;
 use super::plan::{Plan, is_gateway, workload_at};
 use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
@@ -106,8 +107,8 @@ pub(super) struct World {
     pub(super) episodes: Mutex<Vec<Episode>>,
     pub(super) counters: Mutex<Counters>,
     pub(super) checks: Mutex<Checks>,
-    /// The first violation of each invariant that lets the run go on.
-    pub(super) violations: Mutex<BTreeMap<Invariant, String>>,
+    /// The first violation that lets the run go on, for each invariant and each known bug that explains it.
+    pub(super) violations: Mutex<BTreeMap<(Invariant, Option<&'static str>), String>>,
     /// The workloads that set `maxmemory` take turns by this lock.
     pub(super) maxmemory_turn: Mutex<()>,
     pub(super) activity: Activity,
@@ -290,7 +291,10 @@ impl World {
         }
         let message = invariant.violation(&describe());
         note(format_args!("{message}"));
-        self.violations.lock().entry(invariant).or_insert(message);
+
+        // A known bug must not hide a later violation of the same invariant that has another cause.
+        let known_bug = KnownBug::explaining(&message, self.plan.features).map(|bug| bug.summary);
+        self.violations.lock().entry((invariant, known_bug)).or_insert(message);
     }
 
     fn note_excused(&self, excuse: Excuse, invariant: Invariant, description: &str) {
