@@ -28,7 +28,10 @@ fn assert_serves(nodes: &Nodes, id: usize) {
 
 #[virtual_time::test]
 fn a_leader_whose_sync_fails_stops_and_names_the_file_and_the_others_go_on() {
-    assert!(is_simulated(), "only a simulated disk can fail on request");
+    assert!(
+        is_simulated(),
+        "only a simulated disk can fail on request: unset OARLOCK_TIME, or add --skip failing_disks::"
+    );
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
     write_keys(&nodes, leader, "before");

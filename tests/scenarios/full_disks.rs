@@ -48,7 +48,8 @@ impl Disks {
         let disks = if is_simulated() {
             for id in 1..=3 {
                 host_of(id).change_disk(|disk| {
-                    (disk.total_bytes, disk.free_bytes) = (DISK_MIB << 20, DISK_MIB << 20)
+                    disk.total_bytes = DISK_MIB << 20;
+                    disk.free_bytes = DISK_MIB << 20;
                 });
             }
             Self::Simulated

@@ -18,13 +18,13 @@ const EMPTY_CELLS_SHOWN: usize = 10;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// For how long new seeds are started.
-    #[arg(long, default_value_t = 30)]
+    /// For how many whole minutes new seeds are started. The seeds that are running then still finish.
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
     /// The first seed. Default: a random one.
-    #[arg(long)]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(..u64::MAX / 2))]
     from: Option<u64>,
-    /// How many seeds run at once. Default: one for each core.
+    /// How many seeds run at once. Each may need about 1 GiB of memory. Default: one for each core.
     #[arg(long)]
     threads: Option<NonZero<usize>>,
     /// For how long to reduce each kind of failure afterwards. 0 reduces nothing.

@@ -89,7 +89,7 @@ struct RunArguments {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// How many seeds run at once.
+    /// How many seeds run at once. 0 means one for each core.
     #[arg(long, default_value_t = 2)]
     threads: usize,
     /// Stop after this many seeds have failed.
@@ -172,8 +172,13 @@ fn run(subject: Subject, arguments: &RunArguments) -> anyhow::Result<bool> {
         features.is_none() || subject == Subject::Nodes,
         "only the command `nodes` takes --features"
     );
-    let seeds = from..from.saturating_add(seeds);
-    let threads = if show { 1 } else { threads };
+    let end = from.checked_add(seeds).context("the last seed is too large: give a lower --from")?;
+    let seeds = from..end;
+    let threads = match threads {
+        _ if show => 1,
+        0 => std::thread::available_parallelism()?.get(),
+        threads => threads,
+    };
 
     with_mutant(RunOptions { subject, mutant, features, show }, |options| {
         let began = Instant::now();

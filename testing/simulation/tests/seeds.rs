@@ -187,7 +187,7 @@ fn every_invariant_of_whole_nodes_is_checked_and_holds() {
         (Invariant::GroupsFailAlone, "registers,transactions,groups,cut-link"),
         (Invariant::SlotsMovePastOneCutLink, "streams,list-moves,lock-renewal,cut-link-under-move"),
         (Invariant::StalledNodesTurnClientsAway, "probes,ballast,jobs,users,full-disk"),
-        (Invariant::PausedNodesDropWrites, "late-writes,kills,pause"),
+        (Invariant::PausedNodesDropWrites, "late-writes,client-kills,pause"),
         (Invariant::NoWriteLandsLate, "late-writes,locks,isolation"),
         (Invariant::LongRepliesOutlastLeaders, "long-replies,stop"),
         (Invariant::GatewaysHideFaults, "caches,counters,messages,idle-waiters,gateways,isolation"),

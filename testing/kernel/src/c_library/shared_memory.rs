@@ -130,7 +130,7 @@ fn create() -> bool {
     // SAFETY: the name ends with a zero. `F_DUPFD` replaces no open descriptor, and its copy is inherited.
     let is_created = unsafe {
         let memory = libc::memfd_create(c"oarlock-kernel".as_ptr(), libc::MFD_CLOEXEC);
-        libc::ftruncate(memory, BYTES as libc::off_t) == 0
+        libc::ftruncate(memory, BYTES.cast_signed() as libc::off_t) == 0
             && libc::fcntl(memory, libc::F_DUPFD, DESCRIPTOR) == DESCRIPTOR
     };
     let is_mapped = is_created && map();

@@ -30,7 +30,7 @@ pub(crate) fn features_for(mistake: It) -> Features {
         It::EncodesQuestionAsState => "caches,idle-waiters,full-disk,kill",
         It::FencesOnlyForOwnCache => "caches",
         It::WritesForDepartedClients | It::SendsWritesFromBeforePause => "late-writes,pause",
-        It::KilledClientsGoOn | It::AnswersKillAtOnce => "kills",
+        It::KilledClientsGoOn | It::AnswersKillAtOnce => "client-kills",
         It::ForgetsLongReplies => "long-replies,kill,stop",
         It::SharesTurnWithPipeline => "locks",
         It::TrustsGateways => "permissions,gateways",

@@ -12,7 +12,7 @@ use oarlock_kernel::{Host, elapsed};
 
 use super::excuse::Excuse;
 use super::features::Feature;
-use super::plan::is_gateway;
+use super::plan::{is_gateway, workload_at};
 use super::world::{Fault, World, name_of};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
@@ -85,7 +85,12 @@ pub(super) fn check(
         excuse = excuse.or_else(|| late_election(world, &failure, time));
     }
     world.fail_at_end_unless(excuse, invariant, || {
-        format!("a client of {} has got {failure:?} at {:?}", name_of(front), elapsed())
+        let workload = Host::current().and_then(workload_at).map_or("none", Feature::name);
+        format!(
+            "a client of {} has got {failure:?} at {:?}, in the workload {workload}",
+            name_of(front),
+            elapsed()
+        )
     });
 }
 

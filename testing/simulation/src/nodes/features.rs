@@ -56,7 +56,7 @@ features! {
         GroupChanges "group-changes",
         IdleWaiters "idle-waiters",
         Jobs "jobs",
-        Kills "kills",
+        Kills "client-kills",
         LargeMessages "large-messages",
         LargeReads "large-reads",
         LargeWrites "large-writes",
@@ -225,8 +225,17 @@ impl FromStr for Features {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = |name: &str| {
             Feature::ALL.iter().copied().find(|feature| feature.name() == name).ok_or_else(|| {
-                let all: Self = Feature::ALL.iter().copied().collect();
-                format!("there is no feature {name:?}; choose from {all}")
+                let names = |features: &[Feature]| {
+                    features.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ")
+                };
+                let environment: Vec<Feature> =
+                    Feature::ENVIRONMENT.iter().map(|it| it.0).collect();
+                format!(
+                    "there is no feature {name:?}\nworkloads: {}\nfaults: {}\nenvironment: {}",
+                    names(Feature::WORKLOADS),
+                    names(Feature::FAULTS),
+                    names(&environment)
+                )
             })
         };
         text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(parse).collect()
@@ -246,7 +255,7 @@ mod tests {
     #[test]
     fn an_unknown_name_is_rejected_with_the_list_of_features() {
         let error = "jobs,kil".parse::<Features>().unwrap_err();
-        assert!(error.contains(r#""kil""#) && error.contains("kill,overload"), "{error}");
+        assert!(error.contains(r#""kil""#) && error.contains("kill, overload"), "{error}");
     }
 
     #[test]

@@ -4,8 +4,9 @@
 //! Each entry also hides any other bug with the same invariant and features, so it is as narrow as possible.
 
 use super::features::Feature::{
-    self, Caches, Gateways, LargeMessages, LargeReads, LargeWrites, LateWrites, LongScripts,
-    ManyGateways, Messages, Permissions, SlowClientLinks, SlowNodeLinks, SmallMemory,
+    self, Caches, CutLink, CutLinkOneWay, Gateways, GroupChanges, Groups, LargeMessages,
+    LargeReads, LargeWrites, LateWrites, LongScripts, ManyGateways, Messages, Permissions,
+    SlowClientLinks, SlowNodeLinks, SmallMemory,
 };
 use super::features::Features;
 use crate::engine::invariant::Invariant;
@@ -71,6 +72,20 @@ impl KnownBug {
             words: "",
             needs: &[&[SlowNodeLinks], LARGE_VALUES],
             example: (2, "large-writes,slow-node-links"),
+        },
+        Self {
+            summary: "a change of users at a gateway fails while a link between two groups' leaders is cut",
+            invariants: &[Invariant::GatewaysHideFaults],
+            words: "in the workload users",
+            needs: &[&[Gateways], &[Groups, GroupChanges], &[CutLink, CutLinkOneWay]],
+            example: (2, "users,cut-link,gateways,groups"),
+        },
+        Self {
+            summary: "a change of settings at a gateway fails while a link between two groups' leaders is cut",
+            invariants: &[Invariant::GatewaysHideFaults],
+            words: "in the workload settings",
+            needs: &[&[Gateways], &[Groups, GroupChanges], &[CutLink, CutLinkOneWay]],
+            example: (1, "settings,cut-link,gateways,groups"),
         },
     ];
 

@@ -2,8 +2,9 @@
 //!
 //! The child is `oarlock-sim seed-of-nodes`. The last line of its standard error is its result.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{self, Command, Stdio};
+use std::sync::LazyLock;
 use std::{env, fs, panic};
 
 use log::{LevelFilter, Log, Metadata, Record};
@@ -27,6 +28,10 @@ const WITH_CPU_LIMIT: &str = r#"ulimit -t 300; exec "$0" "$@""#;
 
 /// Only one thread runs at a time, so one arena suffices. Keeping freed memory saves the page faults of large values.
 const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=1073741824";
+
+/// The name of the run's folder. It has one length in every run, because messages between nodes may contain it. It is
+/// first used before the simulation begins, so it has the real process id.
+static FOLDER_NAME: LazyLock<String> = LazyLock::new(|| format!("{PROGRAM}-{:010}", process::id()));
 
 /// What the child reports.
 #[derive(Default, Serialize, Deserialize)]
@@ -95,12 +100,27 @@ pub fn run_nodes_and_exit(seed: u64, features: Features, mutant: Option<Mutant>,
     })
 }
 
-/// In memory if possible. The name has one length in every run, because messages between nodes may have it.
+/// In memory if possible.
 fn new_folder() -> PathBuf {
-    let name = format!("{PROGRAM}-{:010}", process::id());
-    let mut folders =
-        [PathBuf::from("/dev/shm"), env::temp_dir()].into_iter().map(|it| it.join(&name));
+    let parents = [PathBuf::from("/dev/shm"), env::temp_dir()];
+    parents.iter().for_each(|parent| remove_abandoned_folders(parent));
+
+    let mut folders = parents.iter().map(|parent| parent.join(&*FOLDER_NAME));
     folders.find(|folder| fs::create_dir(folder).is_ok()).expect("a temporary folder can be made")
+}
+
+/// A run that was interrupted leaves its folder behind, which takes memory in `/dev/shm`.
+fn remove_abandoned_folders(parent: &Path) {
+    let owner_of = |name: &str| name.strip_prefix(PROGRAM)?.strip_prefix('-')?.parse::<u32>().ok();
+    let has_exited =
+        |owner| owner == process::id() || !Path::new(&format!("/proc/{owner}")).exists();
+
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().and_then(owner_of).is_some_and(has_exited) {
+            // Another run may be removing it too, or it may belong to another user.
+            drop(fs::remove_dir_all(entry.path()));
+        }
+    }
 }
 
 fn exit(world: &World, panic: Option<String>) -> ! {
@@ -150,6 +170,8 @@ impl Log for Trace {
             let seconds = oarlock_kernel::elapsed().as_secs_f64();
             let group = oarlock_sync::log_scope::group().map(|group| format!("g{group}"));
             let group = group.unwrap_or_default();
+            // Two replays of a seed must print the same text.
+            let text = text.replace(&*FOLDER_NAME, PROGRAM);
             println!(
                 "{seconds:>12.6} {:<4} {group:<3} {:<5} {text}",
                 name_of(host),
