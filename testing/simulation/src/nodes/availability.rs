@@ -12,7 +12,7 @@ use oarlock_kernel::{Host, elapsed};
 
 use super::excuse::Excuse;
 use super::features::Feature;
-use super::plan::{is_gateway, workload_at};
+use super::plan::is_gateway;
 use super::world::{Fault, World, name_of};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
@@ -61,11 +61,12 @@ pub(super) fn must_hide(world: &World, front: Host, time: Range<Duration>) -> bo
     is_gateway(front) && is_tolerable
 }
 
-/// Checks the outcome of a command at `front`. Its `failure`, if any, has a cause that came after `since`.
+/// Checks the outcome of the `command` with this name at `front`. Its `failure`, if any, has a cause that came after `since`.
 /// `own_excuse` is a reason that applies to this client alone.
 pub(super) fn check(
     world: &World,
     front: Host,
+    command: &str,
     since: Duration,
     failure: Option<Failure<'_>>,
     own_excuse: Option<Excuse>,
@@ -85,9 +86,8 @@ pub(super) fn check(
         excuse = excuse.or_else(|| late_election(world, &failure, time));
     }
     world.fail_at_end_unless(excuse, invariant, || {
-        let workload = Host::current().and_then(workload_at).map_or("none", Feature::name);
         format!(
-            "a client of {} has got {failure:?} at {:?}, in the workload {workload}",
+            "a client of {} has got {failure:?} after {command}, at {:?}",
             name_of(front),
             elapsed()
         )

@@ -69,6 +69,8 @@ pub(super) struct Client {
     pub(super) world: &'static World,
     connection: Option<Connection>,
     role: Role,
+    /// The name of the last command, if that was sent alone and its reply is read at once.
+    last_command: Option<String>,
     /// When it has last sent commands.
     sent_at: Duration,
     /// When its connection was last known to work.
@@ -88,7 +90,15 @@ enum Role {
 impl Client {
     pub(super) fn new(world: &'static World, node: Host) -> Self {
         let now = elapsed();
-        Self { node, world, connection: None, role: Role::Ordinary, sent_at: now, alive_at: now }
+        Self {
+            node,
+            world,
+            connection: None,
+            last_command: None,
+            role: Role::Ordinary,
+            sent_at: now,
+            alive_at: now,
+        }
     }
 
     /// A client that needs the [`REVOCABLE_RULES`]. At a node, it acts as the restricted user half of the time.
@@ -118,11 +128,12 @@ impl Client {
     }
 
     pub(super) fn ask_words(&mut self, words: &[&str]) -> Outcome {
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        match self.send(&[Command::new(&words)]) {
-            Ok(()) => self.receive(),
-            Err(outcome) => outcome,
+        let bytes: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        if let Err(outcome) = self.send(&[Command::new(&bytes)]) {
+            return outcome;
         }
+        self.last_command = Some(words[0].to_owned());
+        self.receive()
     }
 
     /// Sends `lines` as one pipeline, and returns the outcome of the last.
@@ -159,6 +170,7 @@ impl Client {
 
     pub(super) fn send(&mut self, commands: &[Command]) -> Result<(), Outcome> {
         self.world.record_request();
+        self.last_command = None;
         self.sent_at = elapsed();
         if self.connection.is_none() {
             self.alive_at = self.sent_at;
@@ -233,7 +245,8 @@ impl Client {
             Role::Restricted => self.world.excuse(Excuse::TakenPermission, since..elapsed()),
             Role::Victim(excuse) => Some(excuse),
         };
-        availability::check(self.world, self.node, since, failure, own_excuse);
+        let command = self.last_command.as_deref().unwrap_or("a command");
+        availability::check(self.world, self.node, command, since, failure, own_excuse);
     }
 
     fn outcome_of(&self, error: String) -> Outcome {

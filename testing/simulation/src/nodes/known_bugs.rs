@@ -5,8 +5,8 @@
 
 use super::features::Feature::{
     self, Caches, CutLink, CutLinkOneWay, Gateways, GroupChanges, Groups, LargeMessages,
-    LargeReads, LargeWrites, LateWrites, LongScripts, ManyGateways, Messages, Permissions,
-    SlowClientLinks, SlowNodeLinks, SmallMemory,
+    LargeReads, LargeWrites, LateWrites, LongReplies, LongScripts, ManyGateways, Messages,
+    Permissions, SlowClientLinks, SlowNodeLinks, SmallMemory,
 };
 use super::features::Features;
 use crate::engine::invariant::Invariant;
@@ -35,7 +35,11 @@ impl KnownBug {
             summary: "a gateway takes a busy link for a dead node",
             invariants: &[Invariant::HealthyClustersServe, Invariant::GatewaysHideFaults],
             words: "a client of G",
-            needs: &[&[Gateways], &[SlowClientLinks], LARGE_VALUES],
+            needs: &[
+                &[Gateways],
+                &[SlowClientLinks],
+                &[LargeMessages, LargeReads, LargeWrites, LongReplies],
+            ],
             example: (5, "counters,large-messages,gateways,slow-client-links"),
         },
         Self {
@@ -76,14 +80,14 @@ impl KnownBug {
         Self {
             summary: "a change of users at a gateway fails while a link between two groups' leaders is cut",
             invariants: &[Invariant::GatewaysHideFaults],
-            words: "in the workload users",
+            words: "after ACL,",
             needs: &[&[Gateways], &[Groups, GroupChanges], &[CutLink, CutLinkOneWay]],
             example: (2, "users,cut-link,gateways,groups"),
         },
         Self {
             summary: "a change of settings at a gateway fails while a link between two groups' leaders is cut",
             invariants: &[Invariant::GatewaysHideFaults],
-            words: "in the workload settings",
+            words: "after CONFIG,",
             needs: &[&[Gateways], &[Groups, GroupChanges], &[CutLink, CutLinkOneWay]],
             example: (1, "settings,cut-link,gateways,groups"),
         },

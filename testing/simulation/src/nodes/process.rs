@@ -103,7 +103,9 @@ pub fn run_nodes_and_exit(seed: u64, features: Features, mutant: Option<Mutant>,
 /// In memory if possible.
 fn new_folder() -> PathBuf {
     let parents = [PathBuf::from("/dev/shm"), env::temp_dir()];
-    parents.iter().for_each(|parent| remove_abandoned_folders(parent));
+    for parent in &parents {
+        remove_abandoned_folders(parent);
+    }
 
     let mut folders = parents.iter().map(|parent| parent.join(&*FOLDER_NAME));
     folders.find(|folder| fs::create_dir(folder).is_ok()).expect("a temporary folder can be made")
