@@ -20,6 +20,8 @@ const SPARE_STACK_BYTES: usize = 32 << 10;
 struct State {
     registers: ucontext_t,
     thread_pointer: usize,
+    /// Linux's id of the real thread that owns the context.
+    real_thread: libc::pid_t,
     /// The real thread meets the running one here twice: after it has lent its context, and to get it back.
     barrier: pthread_barrier_t,
     spare_stack: Vec<u8>,
@@ -44,6 +46,7 @@ impl Context {
             let state = Box::leak(Box::new(State {
                 registers: std::mem::zeroed(),
                 thread_pointer: 0,
+                real_thread: 0,
                 barrier: std::mem::zeroed(),
                 spare_stack: Vec::with_capacity(SPARE_STACK_BYTES),
                 finished: None,
@@ -56,20 +59,34 @@ impl Context {
     /// The context of the current thread, which is the first simulated thread of its process and runs all others.
     pub(crate) fn of_first_thread() -> Self {
         let context = Self::new();
-        // SAFETY: no other thread knows the context yet.
-        unsafe { (*context.0.as_ptr()).thread_pointer = thread_pointer() };
+        context.belong_to_current_thread();
         context
+    }
+
+    fn belong_to_current_thread(self) {
+        // SAFETY: no other thread uses the context before it is lent. The system call has no arguments.
+        unsafe {
+            (*self.0.as_ptr()).thread_pointer = thread_pointer();
+            (*self.0.as_ptr()).real_thread = libc::syscall(libc::SYS_gettid) as libc::pid_t;
+        }
+    }
+
+    /// Names the real thread that owns this context. Tests find leaked threads by their names in `/proc`.
+    pub(super) fn set_name(self, name: &[u8]) -> std::io::Result<()> {
+        // SAFETY: this is the context of the current thread.
+        let real_thread = unsafe { (*self.0.as_ptr()).real_thread };
+        std::fs::write(format!("/proc/self/task/{real_thread}/comm"), name)
     }
 
     /// Lends the current real thread's context. Returns when the simulated thread gets its first turn.
     pub(super) fn lend(self) {
+        self.belong_to_current_thread();
+
         let state = self.0.as_ptr();
         // SAFETY: the creating thread waits in `wait_until_lent`, so only this thread uses the state. On 64-bit
         // machines, glibc's `makecontext` passes a pointer as an argument. When `park` returns, `uc_link` resumes the
         // registers that the thread saved at its last switch.
         unsafe {
-            (*state).thread_pointer = thread_pointer();
-
             let mut parked: ucontext_t = std::mem::zeroed();
             libc::getcontext(&raw mut parked);
             parked.uc_stack.ss_sp = (*state).spare_stack.as_mut_ptr().cast();

@@ -1,6 +1,6 @@
 //! The start and the end of threads, and the futexes on which all of Rust's locks wait.
 
-use std::ffi::{c_int, c_long, c_void};
+use std::ffi::{CStr, c_char, c_int, c_long, c_void};
 use std::ops::Range;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -169,6 +169,18 @@ replace! {
             call.wait(Signal::Exit(thread), None);
         }
         Ok(real())
+    }
+
+    fn pthread_setname_np(pthread: pthread_t, name: *const c_char) -> c_int,
+    |call, real| {
+        // SAFETY: see the parent module.
+        let (own, name) = unsafe { (libc::pthread_self(), CStr::from_ptr(name)) };
+        if pthread != own {
+            return Ok(real());
+        }
+        // The real function would name the real thread that runs all contexts.
+        let named = call.identity.context.set_name(name.to_bytes());
+        Ok(named.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EIO), |()| 0))
     }
 
     fn sched_yield() -> c_int,
