@@ -261,6 +261,20 @@ fn with_garage_a_bucket_that_fails_is_a_finding_and_costs_no_write() {
     the_bucket_fails(Kind::Garage);
 }
 
+/// In compressed data, a flipped bit may only select another copy of the same bytes, which damages nothing. So in a gzip
+/// object this flips a bit of the checksum.
+fn with_flipped_bit(object: &[u8]) -> Vec<u8> {
+    const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+    /// The checksum and the length of the content.
+    const GZIP_TRAILER_BYTES: usize = 8;
+
+    let is_gzip = object.starts_with(&GZIP_MAGIC);
+    let position = if is_gzip { object.len() - GZIP_TRAILER_BYTES } else { object.len() / 2 };
+    let mut flipped = object.to_vec();
+    flipped[position] ^= 1;
+    flipped
+}
+
 #[test]
 #[ignore = "needs garage"]
 fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
@@ -295,8 +309,7 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
             .concat()
     {
         let whole = bucket.get(&name).unwrap();
-        let mut flipped = whole.clone();
-        flipped[whole.len() / 2] ^= 1;
+        let flipped = with_flipped_bit(&whole);
         for content in [Some(&flipped[..]), Some(&whole[..whole.len() - 1]), Some(&[]), None] {
             match content {
                 Some(content) => drop(bucket.put(&name, content).unwrap()),
