@@ -128,7 +128,8 @@ fn check_expiry_through_failovers(clock: Clock) {
         tempfile::tempdir().unwrap(),
         Start { args, clocks_ahead, ..Start::default() },
     );
-    let (watcher, times) = (clerk(&nodes, 1..=3), random.fork());
+    let watcher = clerk(&nodes, 1..=3);
+    let times = random.fork();
     let lockers = [clerk(&nodes, 1..=3), clerk(&nodes, 1..=3)];
     let mut held = thread::scope(|scope| {
         let killer = scope.spawn(|| {
@@ -160,7 +161,8 @@ fn a_lock_keeps_its_holder_through_failovers_until_it_expires() {
     const TIME_TO_LIVE: Duration = Duration::from_secs(10);
 
     let mut nodes = Nodes::start();
-    let (mut holder, mut rival) = (clerk(&nodes, 1..=3), clerk(&nodes, 1..=3));
+    let mut holder = clerk(&nodes, 1..=3);
+    let mut rival = clerk(&nodes, 1..=3);
     let try_lock = |clerk: &mut Clerk| {
         clerk.try_lock(b"lock", TIME_TO_LIVE, Instant::now() + PATIENCE).unwrap()
     };
@@ -211,7 +213,9 @@ fn check_restart_of_all_nodes(clock: Clock) {
 #[virtual_time::test]
 fn next_leader_expires_a_key_though_nothing_is_written() {
     let mut nodes = Nodes::start();
-    let (mut clerk, leader, began) = (clerk(&nodes, 1..=3), nodes.leader(), Instant::now());
+    let mut clerk = clerk(&nodes, 1..=3);
+    let leader = nodes.leader();
+    let began = Instant::now();
     clerk.put_expiring_until(b"k", b"v", Duration::from_secs(1), began + PATIENCE).unwrap();
     nodes.kill(leader);
     wait_for("it expires", || clerk.get("k").is_empty().then_some(()));

@@ -42,7 +42,9 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
 }
 
 fn first_thread_of_new_kernel(seed: u64) -> Identity {
-    let (host, process, context) = (Host::default(), ProcessId::FIRST, Context::of_first_thread());
+    let host = Host::default();
+    let process = ProcessId::FIRST;
+    let context = Context::of_first_thread();
 
     let _sharing = Sharing::begin();
     let mut kernel = Kernel::new(seed, c_library::real_pid());

@@ -22,7 +22,7 @@ pub(crate) struct Watch {
     pub(crate) token: u64,
 }
 
-/// Who has opened a descriptor. It is closed when that host is killed, or that process exits.
+/// The host and the process that have opened a descriptor. It is closed when that host is killed or that process exits.
 #[derive(Clone, Copy)]
 pub(crate) struct Owner {
     pub(crate) host: Host,
