@@ -25,7 +25,7 @@ pub(crate) struct Holding {
     pub(super) is_beside_data: bool,
     /// How many seconds ago the node has listed the bucket; `None` if it has not yet.
     pub(super) age_seconds: Option<u64>,
-    /// When the node has last looked at its directory, by its own clock.
+    /// When the node has last looked at its place, by its own clock.
     pub(super) looked_at: Option<u64>,
     /// When scheduled backups began, the oldest first. Of very many, some are left out.
     pub(super) backups: Vec<u64>,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::holding::{GOES_ON, Holding, freshest};
 use super::place::{Outlook, Place, Plan};
-use super::turn::{Activity, falls_to, is_due};
+use super::turn::{Activity, falls_to, is_clock_outvoted, is_due};
 use crate::backup::archive::gaps::GRACE;
 use crate::backup::archive::queue::Queue;
 use crate::backup::bucket::inventory::Inventory;
@@ -45,6 +45,9 @@ pub(super) struct InBucket {
     extra_backup_at: Option<Instant>,
     /// The newest backup when this node first knew that the log has forked.
     newest_at_fork: Option<u64>,
+    /// Whether the other nodes have outvoted this node's clock. Backups are named and pruned by their time, so a node
+    /// with a wrong clock must leave a shared bucket to the others.
+    has_wrong_clock: bool,
 }
 
 struct Removal {
@@ -69,7 +72,15 @@ impl InBucket {
             extra_backup_at: None,
             removal: None,
             newest_at_fork: None,
+            has_wrong_clock: false,
         }
+    }
+
+    fn compare_clocks(&mut self, outlook: &Outlook<'_>) {
+        let sharing = outlook.holdings().filter(|it| it.has_bucket_of(&self.holding));
+        let clocks: Vec<u64> = sharing.filter_map(|it| it.looked_at).collect();
+        self.has_wrong_clock = is_clock_outvoted(outlook.now, &clocks, self.plan.clock_tolerance());
+        self.holding.looked_at = Some(outlook.now);
     }
 
     /// Whether the next backup falls to this node, among those with the same bucket.
@@ -186,6 +197,7 @@ impl Place for InBucket {
     }
 
     fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
+        self.compare_clocks(outlook);
         self.inventory.latest = outlook.now + self.plan.every.as_secs();
         self.remove_if_due();
         if let Some(queue) = self.queue.as_ref().filter(|_| self.is_outdated) {
@@ -209,7 +221,7 @@ impl Place for InBucket {
     }
 
     fn is_usable(&self) -> bool {
-        self.failure.is_none()
+        self.failure.is_none() && !self.has_wrong_clock
     }
 
     fn holding(&self) -> Holding {

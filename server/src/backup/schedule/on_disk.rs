@@ -20,9 +20,6 @@ use crate::backup::source::Source;
 
 const COPIES: usize = 2;
 
-/// A report may be this many seconds old, so only a clock that differs by more counts as another one.
-const REPORT_AGE_MAX: u64 = 10;
-
 pub(super) struct OnDisk {
     directory: BackupDirectory,
     /// The node's own directory.
@@ -75,7 +72,7 @@ impl OnDisk {
 
     /// Whether the backups of another node can stand for those of this one. With another clock, they are of other periods.
     fn can_serve(&self, other: &ScheduleState, outlook: &Outlook<'_>) -> bool {
-        let tolerance = self.plan.every.as_secs().max(REPORT_AGE_MAX);
+        let tolerance = self.plan.clock_tolerance();
         let looked_at = other.archive.holding.as_ref().and_then(|it| it.looked_at);
         !has_bucket(other) && looked_at.is_none_or(|at| at.abs_diff(outlook.now) <= tolerance)
     }

@@ -11,6 +11,9 @@ use crate::backup::copy::Summary;
 use crate::backup::error::Error;
 use crate::backup::source::{Source, TIME_LIMIT};
 
+/// A report may be this many seconds old, so only a clock that differs by more counts as another one.
+const REPORT_AGE_MAX: u64 = 10;
+
 /// How often backups are made, and how many stay.
 #[derive(Clone, Copy)]
 pub(super) struct Plan {
@@ -22,6 +25,11 @@ impl Plan {
     /// How long one backup may take.
     pub(super) fn time_max(self) -> Duration {
         self.every.max(TIME_LIMIT)
+    }
+
+    /// By how many seconds the times that two nodes report may differ, if their clocks agree about the period.
+    pub(super) fn clock_tolerance(self) -> u64 {
+        self.every.as_secs().max(REPORT_AGE_MAX)
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) enum Activity {
     Ready,
     /// It makes one, or is about to.
     Working,
-    /// It leaves the next one to the others: it has failed lately, or is no voter with a leader.
+    /// It leaves the next one to the others: it has failed lately, has a wrong clock, or is no voter with a leader.
     Aside,
 }
 
@@ -57,6 +57,15 @@ pub(super) fn falls_to(me: u64, others: impl IntoIterator<Item = (u64, Activity)
     })
 }
 
+/// Whether more nodes agree on another time than on `own`. Times agree if they differ by at most `tolerance`.
+///
+/// The largest set of nodes that agree is never outvoted, so some node always remains to make the backups.
+pub(super) fn is_clock_outvoted(own: u64, others: &[u64], tolerance: u64) -> bool {
+    let agree = |one: u64, other: u64| one.abs_diff(other) <= tolerance;
+    let votes_for = |time| others.iter().chain([&own]).filter(|&&it| agree(it, time)).count();
+    others.iter().any(|&time| !agree(time, own) && votes_for(time) > votes_for(own))
+}
+
 #[cfg(test)]
 mod tests {
     use super::Activity::{Aside, Ready, Working};
@@ -69,5 +78,14 @@ mod tests {
 
         assert!(falls_to(2, [(3, Ready)]) && falls_to(2, [(1, Aside)]));
         assert!(!falls_to(2, [(1, Ready)]) && !falls_to(1, [(3, Working)]));
+    }
+
+    #[test]
+    fn a_clock_is_outvoted_only_by_a_larger_set_of_clocks_that_agree() {
+        assert!(is_clock_outvoted(1000, &[8200, 8203], 10), "behind");
+        assert!(is_clock_outvoted(9000, &[8200, 8203], 10), "ahead");
+        assert!(!is_clock_outvoted(8200, &[1000, 8203], 10), "in the majority");
+        assert!(!is_clock_outvoted(1000, &[8200], 10), "a tie");
+        assert!(!is_clock_outvoted(1000, &[5000, 8200], 10), "all differ");
     }
 }
