@@ -108,8 +108,8 @@ features! {
         Groups "groups" 300,
         /// Each additional group has replicas on only three of the nodes.
         LimitedReplicas "limited-replicas" 100,
-        /// Up to twenty gateways.
-        ManyGateways "many-gateways" 250,
+        /// Up to twenty gateways. Seeds with large values draw it more often.
+        ManyGateways "many-gateways" 100,
         /// The nodes find each other, as with `--members`.
         MemberList "member-list" 400,
         /// Four or five nodes instead of three.
@@ -134,6 +134,13 @@ features! {
 /// How many workloads and kinds of faults a seed draws. Runs without faults give the strictest check of availability.
 const WORKLOAD_COUNTS: [usize; 6] = [2, 3, 4, 6, 8, 12];
 const FAULT_COUNTS: [usize; 8] = [0, 0, 1, 2, 2, 3, 5, 8];
+
+/// The workloads that put a load on every gateway. The others use two gateways, or send only small commands.
+const WORKLOADS_AT_ALL_GATEWAYS: [Feature; 2] = [Feature::LargeReads, Feature::LargeWrites];
+
+/// How many in a thousand seeds with such a workload draw [`Feature::ManyGateways`]. In other seeds most of the gateways
+/// would be nearly idle, and would only slow the run down.
+const BUSY_GATEWAYS_PERMILLE: u64 = 650;
 
 impl Feature {
     /// The features without which this one would do nothing.
@@ -163,7 +170,12 @@ impl Features {
         let random = &mut SplitMix64::new(!seed);
         let workloads = draw_subset(Feature::WORKLOADS, random.pick(&WORKLOAD_COUNTS), random);
         let faults = draw_subset(Feature::FAULTS, random.pick(&FAULT_COUNTS), random);
-        let properties = Feature::ENVIRONMENT.iter().filter(|it| random.permille(it.1));
+        let uses_all_gateways = workloads.iter().any(|it| WORKLOADS_AT_ALL_GATEWAYS.contains(it));
+        let permille_of = |&(property, usual): &(Feature, u64)| match property {
+            Feature::ManyGateways if uses_all_gateways => BUSY_GATEWAYS_PERMILLE,
+            _ => usual,
+        };
+        let properties = Feature::ENVIRONMENT.iter().filter(|it| random.permille(permille_of(it)));
         workloads.into_iter().chain(faults).chain(properties.map(|it| it.0)).collect()
     }
 
