@@ -217,24 +217,15 @@ impl Pipeline {
     }
 
     /// Empties the pipeline. Returns the request for its commands, and the state that awaits the answers.
-    /// The store of a gateway `may_postpone_any` operation.
-    pub(super) fn take_request(
-        &mut self,
-        may_postpone_any: bool,
-    ) -> Option<(StoreRequest, SentPipeline)> {
+    pub(super) fn take_request(&mut self) -> Option<(StoreRequest, SentPipeline)> {
         let Self { ops, commands, transactions, writes, bytes, answer_bytes_max, caller } =
             mem::take(self);
         if ops.is_empty() {
             return None;
         }
 
-        let first_copied = ops
-            .iter()
-            .position(|op| may_postpone_any || op.can_be_postponed())
-            .unwrap_or(ops.len());
-        let first_joined = transactions.joined.first().map_or(ops.len(), |it| it.positions.start);
         let again = StoreRequest {
-            ops: ops[first_copied.min(first_joined)..].into(),
+            ops: ops.clone(),
             bytes,
             answer_bytes_max,
             sharing: if writes { Sharing::Writes } else { Sharing::Reads },

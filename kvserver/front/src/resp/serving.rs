@@ -246,10 +246,7 @@ impl Driver {
         if retry.sharing == Sharing::Turn && socket.input.has_ended {
             return true;
         }
-        // A gateway's requests come back whole during `CLIENT PAUSE`, which may last for minutes.
-        self.port.front.is_gateway
-            && answers.iter().all(Answer::is_postponed)
-            && socket.has_client_left()
+        answers.iter().all(Answer::is_postponed) && socket.has_client_left()
     }
 
     /// Lets a conversation advance that may have been sleeping.

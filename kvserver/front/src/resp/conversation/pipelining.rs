@@ -139,7 +139,7 @@ impl Conversation {
 
     /// Returns the request for the pipeline. A rejected pipeline is answered at once instead.
     pub(super) fn send_pipeline(&mut self, out: &mut Vec<u8>) -> Option<StoreRequest> {
-        let (request, sent) = self.pipeline.take_request(self.front.is_gateway)?;
+        let (request, sent) = self.pipeline.take_request()?;
         if let Some(tracker) = &mut self.state.tracker {
             tracker.before_pipeline();
         }
