@@ -66,6 +66,23 @@ pub trait End: Send + Sync + 'static {
         true
     }
 
+    /// Whether a long call or reply is on its way, and its bytes have moved recently. The server is then slow to
+    /// reach but alive, so a caller should neither count this time against a deadline nor send its call again.
+    ///
+    /// Default: false.
+    #[doc(hidden)]
+    fn is_transferring(&self) -> bool {
+        false
+    }
+
+    /// Whether the server owes this end an answer, and has sent no byte for about a second. It hangs, or is cut off.
+    ///
+    /// Default: false.
+    #[doc(hidden)]
+    fn is_silent(&self) -> bool {
+        false
+    }
+
     /// Tells `watcher` how the server receives this end's dials: now, and after each change. The watcher
     /// runs like a [completion](Self::start).
     ///

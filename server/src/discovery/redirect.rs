@@ -66,4 +66,12 @@ impl End for MovableEnd {
     fn is_connected(&self) -> bool {
         self.0.lock().is_connected()
     }
+
+    fn is_transferring(&self) -> bool {
+        self.0.lock().is_transferring()
+    }
+
+    fn is_silent(&self) -> bool {
+        self.0.lock().is_silent()
+    }
 }
