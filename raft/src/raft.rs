@@ -442,6 +442,11 @@ impl Service for RaftService {
         drop(self.shared.step(|rules, now| rules.on_hang_up(PeerId(peer), now)));
     }
 
+    fn on_transfer_from(&self, peer: u64) {
+        // A stopped peer has no election to postpone.
+        drop(self.shared.step(|rules, now| rules.on_transfer_from(PeerId(peer), now)));
+    }
+
     /// A handler takes one step under the lock and never waits for the disk. The log writer sends
     /// the replies that must wait.
     fn is_prompt(&self) -> bool {

@@ -7,8 +7,9 @@
 //! Each question is a call of its own, which the network sends together with the others. So the nodes of earlier
 //! releases answer it, and an upgrade needs no second way.
 //!
-//! A node is *silent* if an inquiry has failed since its last reply, or if it has left a question open for a second.
-//! Time is counted in beats, so a node does not take its own pause for the silence of the others.
+//! A node is *silent* if an inquiry has failed since its last reply, or if it has left a question open for the transport's
+//! [`SILENT_AFTER`]. That time does not run while the transport [is transferring](End::is_transferring), since the question
+//! may wait behind a long message. Time is counted in beats, so a node does not take its own pause for the silence of the others.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, at, bounded, select};
 use oarlock_raft::{PeerId, Peers, Raft};
-use oarlock_rpc::{Completion, End, Method};
+use oarlock_rpc::{Completion, End, Method, SILENT_AFTER};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
@@ -26,7 +27,7 @@ use parking_lot::Mutex;
 pub const BEAT: Duration = Duration::from_millis(100);
 
 /// A node is silent once a question has been open for this many regular beats.
-const SILENT_AFTER_BEATS: u64 = 10;
+const SILENT_AFTER_BEATS: u64 = (SILENT_AFTER.as_millis() / BEAT.as_millis()) as u64;
 
 /// One part of a node that asks the other nodes.
 pub trait Section: Send + Sync + 'static {
@@ -220,6 +221,13 @@ impl Heartbeat {
             });
 
             let beat = Beat { heartbeat: self, others: self.others(), number };
+            if let Some(number) = number {
+                for (node, _) in beat.others.iter().filter(|(_, end)| end.is_transferring()) {
+                    self.update(*node, |contact| {
+                        contact.open.values_mut().for_each(|it| *it = number)
+                    });
+                }
+            }
             for section in &*self.sections.lock() {
                 Arc::clone(section).on_beat(&beat);
             }

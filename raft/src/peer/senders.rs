@@ -72,6 +72,9 @@ impl PeerSenders {
         let mut outbound = Vec::new();
         let mut next = Due::WhenWoken;
         for (&peer, sender) in self.peers.iter_mut().filter(|(_, sender)| !sender.is_taken) {
+            if sender.end.is_transferring() {
+                rules.on_transfer_to(peer, now);
+            }
             match rules.replication_due(peer, now) {
                 Due::Now(send) => outbound.push(sender.take(peer, send)),
                 Due::At(at) => next = next.or_at(Some(at)),

@@ -11,6 +11,9 @@ use crate::mistake;
 use crate::mutation::AfterDurable;
 use crate::types::PeerId;
 
+/// A transfer from the leader's node postpones an election for at most this many of the longest time-outs.
+const TRANSFER_TIMEOUTS_MAX: u32 = 40;
+
 /// One candidacy's requests: the same arguments for every other voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VoteRound {
@@ -189,6 +192,29 @@ impl Rules {
         }
         crate::trace!(self, "VOTE", "S{peer}, which leads, has hung up");
         self.wake.election |= self.election_timer.on_hang_up(self.options.heartbeat_interval, now);
+    }
+
+    /// Handles the news that a long message is arriving from the node of `peer`. If `peer` leads, its heartbeats
+    /// wait behind that message, so this peer does not campaign.
+    ///
+    /// The message may be of another group, and `peer` may have stepped down. So this peer still grants its
+    /// vote to others, and the postponement is limited.
+    pub(crate) fn on_transfer_from(&mut self, peer: PeerId, now: Instant) {
+        let is_from_leader = self.raw_leader().map(PeerId::node) == Some(peer.node());
+        let limit = self.election_timeout_max() * TRANSFER_TIMEOUTS_MAX;
+        let is_recent = self.election_timer.heard_from_leader.is_some_and(|at| now < at + limit);
+        if is_from_leader && is_recent && !self.is_leader() {
+            self.postpone_election(now);
+        }
+    }
+
+    /// Handles the news that the node of `peer` is receiving a long message from this node.
+    pub(crate) fn on_transfer_to(&mut self, peer: PeerId, now: Instant) {
+        if let Role::Leader { progress } = &mut self.role
+            && let Some(follower) = progress.get_mut(&peer)
+        {
+            follower.on_transfer(now);
+        }
     }
 
     /// Draws and starts a new random election time-out. Every change of role or leader does so.

@@ -8,6 +8,9 @@ use crate::denial::Denial;
 use crate::promise::{Awaited, promise};
 use crate::reception::ReceptionWatcher;
 
+/// A server that owes an answer, and has sent no byte for this long, is [silent](End::is_silent).
+pub const SILENT_AFTER: Duration = Duration::from_secs(1);
+
 /// The lane of a connection that a method uses.
 ///
 /// The lanes are independent, so a bulk message (a snapshot chunk) never delays an urgent one (a
@@ -75,7 +78,7 @@ pub trait End: Send + Sync + 'static {
         false
     }
 
-    /// Whether the server owes this end an answer, and has sent no byte for about a second. It hangs, or is cut off.
+    /// Whether the server owes this end an answer, and has sent no byte for [`SILENT_AFTER`]. It hangs, or is cut off.
     ///
     /// Default: false.
     #[doc(hidden)]
@@ -268,6 +271,15 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// The default does nothing.
     fn hung_up(&self, peer: u64) {
+        let _ = peer;
+    }
+
+    /// Called about 20 times a second while bytes from `peer` arrive too slowly to complete its urgent calls. That
+    /// peer is alive, and its later calls wait behind those bytes. Must not block.
+    ///
+    /// The default does nothing.
+    #[doc(hidden)]
+    fn on_transfer_from(&self, peer: u64) {
         let _ = peer;
     }
 

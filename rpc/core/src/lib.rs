@@ -14,6 +14,8 @@ mod promise;
 mod reception;
 mod router;
 
+#[doc(hidden)]
+pub use call::SILENT_AFTER;
 pub use call::{Call, Completion, End, Lane, Method, ReplySlot, Service, UnknownMethod};
 pub use denial::Denial;
 #[doc(inline)]

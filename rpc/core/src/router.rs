@@ -49,6 +49,10 @@ impl Service for Router {
         self.services.values().for_each(|service| service.hung_up(peer));
     }
 
+    fn on_transfer_from(&self, peer: u64) {
+        self.services.values().for_each(|service| service.on_transfer_from(peer));
+    }
+
     fn is_prompt(&self) -> bool {
         self.services.values().all(|service| service.is_prompt())
     }

@@ -35,6 +35,7 @@ pub const TLS_REQUIRED: &str = "-TLSREQUIRED this address takes only TLS connect
 const KNOWS_DENIALS: u8 = 1;
 const HAS_CREDENTIALS: u8 = 2;
 const IS_GATEWAY: u8 = 4;
+const HAS_GATEWAY_DETAILS: u8 = 8;
 /// The codes of the refusals that a dialer tells apart.
 const OTHER_VERSION: u8 = 2;
 const OTHER_CLUSTER: u8 = 3;
@@ -78,6 +79,27 @@ pub(crate) struct Hello {
     /// Whether the dialer is a client that pings, and passes on the commands of Redis clients.
     pub(crate) is_gateway: bool,
     pub(crate) credentials: Option<Credentials>,
+    pub(crate) gateway_details: Option<GatewayDetails>,
+}
+
+/// What a gateway says of itself in its hello. A gateway of 0.4.0 says nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GatewayDetails {
+    /// A random number that the two connections of one end share.
+    pub id: u64,
+    /// The longest reply that the gateway's memory allows.
+    pub reply_bytes_max: u64,
+}
+
+impl GatewayDetails {
+    /// Reads the details from `bytes`, in which they follow the `credentials`.
+    fn decode(bytes: &[u8], credentials: Option<&Credentials>) -> Option<Self> {
+        let mut skipped = Vec::new();
+        credentials.iter().for_each(|it| it.encode(&mut skipped));
+        let (id, rest) = bytes.get(skipped.len()..)?.split_first_chunk()?;
+        let reply_bytes_max = u64::from_le_bytes(*rest.first_chunk()?);
+        Some(Self { id: u64::from_le_bytes(*id), reply_bytes_max })
+    }
 }
 
 /// Why one side refuses a connection.
@@ -192,9 +214,13 @@ impl Hello {
             let knows_denials = if self.knows_denials { KNOWS_DENIALS } else { 0 };
             let has_credentials = self.credentials.as_ref().map_or(0, |_| HAS_CREDENTIALS);
             let is_gateway = if self.is_gateway { IS_GATEWAY } else { 0 };
-            body.push(knows_denials | has_credentials | is_gateway);
+            let has_details = self.gateway_details.map_or(0, |_| HAS_GATEWAY_DETAILS);
+            body.push(knows_denials | has_credentials | is_gateway | has_details);
             if let Some(credentials) = &self.credentials {
                 credentials.encode(&mut body);
+            }
+            if let Some(GatewayDetails { id, reply_bytes_max }) = self.gateway_details {
+                body.extend([id, reply_bytes_max].map(u64::to_le_bytes).concat());
             }
         }
 
@@ -218,6 +244,9 @@ impl Hello {
         let damaged = Refusal::Malformed("its credentials are damaged");
         let decode = || Credentials::decode(&rest[1..]).ok_or(damaged);
         let credentials = (flags & HAS_CREDENTIALS != 0).then(decode).transpose()?;
+        let gateway_details = (flags & HAS_GATEWAY_DETAILS != 0)
+            .then(|| GatewayDetails::decode(&rest[1..], credentials.as_ref()))
+            .flatten();
 
         let dialer = Identity { cluster_id: word(0), node_id: word(8) };
         Ok(Self {
@@ -227,6 +256,7 @@ impl Hello {
             role,
             knows_denials: flags & KNOWS_DENIALS != 0,
             is_gateway: flags & IS_GATEWAY != 0,
+            gateway_details,
             credentials,
         })
     }

@@ -20,9 +20,11 @@
 //! | 26 | 8 | node id of the intended listener; 0 from a client that does not care |
 //! | 34 | 1 | lane: 0 urgent, 1 bulk |
 //! | 35 | 1 | role: 0 peer, 1 client |
-//! | 36 | 1 | from a client, flags: 1 it knows frames of kind 4, 2 credentials follow, 4 it is a gateway |
+//! | 36 | 1 | from a client, flags: 1 it knows frames of kind 4, 2 credentials follow, 4 it is a gateway, 8 its details follow |
 //! | 37 | 1 + n | credentials: length of the user's name, and the name in UTF-8 |
 //! | | 2 + n | credentials: length of the password, at most 512, and the password |
+//! | | 8 | a gateway's details: a random id, which both lanes share |
+//! | | 8 | a gateway's details: the longest reply that it can take, in bytes |
 //!
 //! | offset | bytes | the listener's answer |
 //! |---|---|---|
@@ -73,6 +75,13 @@
 //! call with "no reply" until a ping has those bytes as its arguments. So a call that a pause or a
 //! cut link has held up never reaches its service.
 //!
+//! # Probes and receipts
+//!
+//! A peer or a gateway that has open calls and receives nothing sends a probe: `Link.Ping` with the
+//! highest call id. The listener answers it with "no reply". While a long request arrives, the listener
+//! sends receipts: empty replies with the call id 0. So a listener that sends no byte for a second
+//! hangs or is cut off, however slow the link is.
+//!
 //! # Threads
 //!
 //! An accepted connection has a reader thread, which runs the handlers, and a writer thread. A
@@ -107,14 +116,16 @@ pub use address::{Address, NotAnAddress};
 #[doc(hidden)]
 pub use client::try_connect;
 pub use client::{DialError, EndOptions, TcpEnd};
+#[doc(hidden)]
+pub use connection::meter::MemoryMeter;
 pub use credentials::Credentials;
 #[doc(hidden)]
 pub use describe::describe_connection;
 pub use encryption::session::{TlsAcceptor, TlsConnector, TlsError, TlsSession};
 pub use encryption::{NotASecret, Secret};
-#[doc(hidden)]
-pub use handshake::TLS_REQUIRED;
 pub use handshake::{FIRST_BYTE, MAGIC, VERSION_MAX, VERSION_MIN};
+#[doc(hidden)]
+pub use handshake::{GatewayDetails, TLS_REQUIRED};
 #[cfg(feature = "tls")]
 pub use rustls;
 #[doc(hidden)]

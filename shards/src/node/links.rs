@@ -195,6 +195,12 @@ impl Service for MemberService {
         Ok(())
     }
 
+    fn on_transfer_from(&self, peer: u64) {
+        for server in self.groups.other_servers() {
+            server.replicated().service().on_transfer_from(peer);
+        }
+    }
+
     fn hung_up(&self, peer: u64) {
         for server in self.groups.other_servers() {
             server.replicated().service().hung_up(peer);

@@ -202,8 +202,19 @@ impl ShardedNode {
 
     /// The RPC service for one connection of a gateway to this node of the cluster `cluster_id`.
     #[doc(hidden)]
-    pub fn to_gateway(&self, link: Arc<GatewayLink>, cluster_id: u64) -> Arc<dyn Service> {
-        Arc::new(GatewayService::new(link, Arc::clone(&self.groups), self.store(), cluster_id))
+    pub fn to_gateway(
+        &self,
+        link: Arc<GatewayLink>,
+        cluster_id: u64,
+        reply_bytes_max: usize,
+    ) -> Arc<dyn Service> {
+        Arc::new(GatewayService::new(
+            link,
+            Arc::clone(&self.groups),
+            self.store(),
+            cluster_id,
+            reply_bytes_max,
+        ))
     }
 
     /// The RPC services for other nodes.

@@ -23,7 +23,7 @@ struct Impostor(Arc<TcpEnd>);
 
 impl Impostor {
     fn at(nodes: &Nodes, id: usize) -> Self {
-        let mut options = EndOptions::gateway(nodes.client_addr(id));
+        let mut options = EndOptions::gateway(nodes.client_addr(id), u64::MAX);
         options.credentials = Some(Credentials::new("app", "app-password"));
         Self(Arc::new(TcpEnd::connect(options).unwrap()))
     }

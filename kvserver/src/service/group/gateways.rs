@@ -11,7 +11,7 @@ use oarlock_front_end::listeners::interest::Interest;
 use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
 use oarlock_keyspace::{Op, SizeLimits};
 use oarlock_raft::{PeerId, Vouch};
-use oarlock_rpc::{ReplySlot, codec};
+use oarlock_rpc::{Lane, ReplySlot, codec};
 use oarlock_sessions::table::ClientId;
 use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
 
@@ -63,6 +63,16 @@ impl ServiceRequest {
     /// The longest call that a gateway makes under these `limits`.
     pub fn call_bytes_max(limits: SizeLimits) -> usize {
         ENCODING_FACTOR * limits.request_bytes.max(REQUEST_BYTES_MAX)
+    }
+
+    /// Whether executing the request again does no harm.
+    pub fn is_repeatable(&self) -> bool {
+        self.is_read()
+    }
+
+    /// Whether the reply may be long.
+    pub fn may_have_long_reply(&self) -> bool {
+        self.method().lane == Lane::Bulk
     }
 
     /// Reads the arguments of `Kv.Request` or `Kv.LongRequest`. `None` if no front end makes them under these `limits`.

@@ -391,6 +391,17 @@ impl Progress {
         self.send_after = view.now + pause;
     }
 
+    /// Handles the news that the follower's node is receiving a long message, behind which later messages wait. The
+    /// follower counts as heard, and its entries as in flight: sending them again would only fill the link further.
+    ///
+    /// After a failed call the node may be alive without this follower, so only a reply counts then.
+    pub(crate) fn on_transfer(&mut self, now: Instant) {
+        if self.losses == 0 {
+            self.last_contact = now;
+            self.unanswered_since = self.unanswered_since.map(|_| now);
+        }
+    }
+
     /// Starts over from `next_index`, in probes.
     pub(crate) fn probe_from(&mut self, next_index: Index, now: Instant) {
         self.mode = ReplicationMode::Probe;

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use crate::tcp::client::dial::Interrupt;
+use crate::tcp::client::liveness::{Liveness, TICK};
 use crate::tcp::client::options::EndOptions;
 use crate::tcp::client::reception_watch::ReceptionWatch;
 use crate::tcp::client::timer::Timer;
@@ -25,6 +26,7 @@ pub(crate) struct Link {
     pub(crate) lane: Lane,
     pub(crate) options: Arc<EndOptions>,
     pub(crate) reception: ReceptionWatch,
+    pub(crate) liveness: Arc<Liveness>,
     timer: Arc<Timer>,
     /// The length of a [silence]. Only the link of a peer or a gateway has one, and pings.
     silence_max: Option<Duration>,
@@ -130,6 +132,7 @@ impl Link {
         lane: Lane,
         options: Arc<EndOptions>,
         timer: Arc<Timer>,
+        liveness: Arc<Liveness>,
         silence_max: Option<Duration>,
     ) -> Self {
         let phase = match lane {
@@ -146,6 +149,7 @@ impl Link {
             lane,
             options,
             reception: ReceptionWatch::new(),
+            liveness,
             timer,
             silence_max,
             state: Mutex::new(state),
@@ -189,7 +193,7 @@ impl Link {
             .calls
             .insert(call_id, InFlight { deadline, done, frame_for_next_dial, is_suspected: false });
         drop(state);
-        self.timer.arm(deadline);
+        self.timer.arm(self.silence_max.map_or(deadline, |_| deadline.min(now + TICK)));
         // A connection that refuses a frame may have just broken, so an inquiry stays.
         if let Some((out, frame)) = send
             && !out.send(frame)
@@ -201,6 +205,19 @@ impl Link {
 
     pub(crate) fn is_connected(&self) -> bool {
         matches!(self.state.lock().phase, Phase::Connected(_))
+    }
+
+    pub(crate) fn has_open_calls(&self) -> bool {
+        !self.state.lock().calls.is_empty()
+    }
+
+    /// Asks the listener for a sign of life. Without a connection, the dial does that.
+    pub(crate) fn probe(&self) {
+        let state = self.state.lock();
+        let Phase::Connected(out) = &state.phase else { return };
+        let out = Arc::clone(out);
+        drop(state);
+        out.send_always(silence::probe());
     }
 
     pub(crate) fn is_dialling(&self) -> bool {
@@ -256,7 +273,17 @@ impl Link {
     }
 
     /// Fails the calls that have timed out, and returns the next deadline.
+    ///
+    /// The calls of a peer or a gateway do not time out during a transfer, up to [`Completion::PATIENCE`]. Their
+    /// callers would send them again, so a message that needs longer than the time-out would never arrive.
     pub(crate) fn expire(&self, now: Instant) -> Option<Instant> {
+        if self.silence_max.is_some() && self.liveness.is_transferring() {
+            let oldest = self.state.lock().calls.first_key_value()?.1.deadline;
+            if now < oldest + Completion::PATIENCE {
+                return Some(now + TICK);
+            }
+        }
+
         loop {
             let mut state = self.state.lock();
             let call = match state.take_expired(now) {

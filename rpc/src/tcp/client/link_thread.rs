@@ -9,7 +9,7 @@ use oarlock_sync::threads::Thread;
 use crate::Lane;
 use crate::tcp::client::dial::{DialError, dial};
 use crate::tcp::client::link::{CloseOnExit, Link};
-use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
+use crate::tcp::connection::incoming::{Observers, ReadError, Remote, read_frames};
 use crate::tcp::connection::outgoing::Outgoing;
 use crate::tcp::frame::Frame;
 use crate::tcp::silence::PING_ID;
@@ -60,12 +60,19 @@ pub(crate) fn run(link: &Link) {
 fn receive(link: &Link, Parts { socket, sealer, opener }: Parts) -> ReadError {
     let writer_name = link.options.thread_name(link.lane, "out");
     let out = Outgoing::open(socket, sealer, link.options.unsent_bytes_max, writer_name);
+    // The listener has just answered the handshake.
+    link.liveness.on_bytes();
     if !link.connected(&out) {
         return ReadError::ClosedHere;
     }
 
-    let end = read_frames(&out, opener, Remote::Server, None, |frame| {
+    let on_bytes = || link.liveness.on_bytes();
+    let on_transfer = || link.liveness.on_transfer();
+    let observers =
+        Observers { on_bytes: Some(&on_bytes), on_transfer: Some(&on_transfer), meter: None };
+    let end = read_frames(&out, opener, Remote::Server, &observers, |frame| {
         match frame {
+            Frame::Reply { call_id: PING_ID, payload: [] } => on_transfer(),
             Frame::Reply { call_id: PING_ID, payload } if payload.len() == size_of::<u64>() => {
                 link.echo(&out, payload);
             }

@@ -3,6 +3,7 @@
 mod dial;
 mod link;
 mod link_thread;
+mod liveness;
 mod options;
 mod reception_watch;
 mod timer;
@@ -24,7 +25,12 @@ use crate::tcp::frame;
 use crate::tcp::silence::SILENCE_MAX;
 use crate::{Completion, End, Lane, Method, ReceptionWatcher};
 use link::{CallKind, CloseOnExit, Link};
+use liveness::Liveness;
 use timer::Timer;
+
+/// A [patient](Completion::patient) call with longer arguments takes the bulk lane, so that it delays no short call.
+/// Other calls keep their lane, because Raft's messages must stay in order.
+const URGENT_BYTES_MAX: usize = 128 << 10;
 
 /// The client side of a TCP connection to one address.
 ///
@@ -58,8 +64,17 @@ impl TcpEnd {
         let silence_max = options.pings().then_some(silence_max);
         let options = Arc::new(options);
         let timer = Arc::new(Timer::default());
-        let link =
-            |lane| Arc::new(Link::new(lane, Arc::clone(&options), Arc::clone(&timer), silence_max));
+        let liveness = Arc::new(Liveness::default());
+        let link = |lane| {
+            let liveness = Arc::clone(&liveness);
+            Arc::new(Link::new(
+                lane,
+                Arc::clone(&options),
+                Arc::clone(&timer),
+                liveness,
+                silence_max,
+            ))
+        };
         let mut end = Self {
             next_call_id: AtomicU64::new(1),
             links: [Lane::Urgent, Lane::Bulk].map(link),
@@ -77,7 +92,12 @@ impl TcpEnd {
             Thread::checkpoint();
             timer.run(|now| {
                 start_if_used(&links[Lane::Bulk as usize], &bulk_thread);
-                links.iter().flat_map(|link| [link.ping(now), link.expire(now)]).flatten().min()
+                let next_tick = silence_max.and_then(|_| {
+                    let has_open_calls = links.iter().any(|link| link.has_open_calls());
+                    liveness.tick(now, has_open_calls, || links[Lane::Urgent as usize].probe())
+                });
+                let deadlines = links.iter().flat_map(|link| [link.ping(now), link.expire(now)]);
+                deadlines.chain([next_tick]).flatten().min()
             });
         })?);
         end.threads.push(spawn_for(&end.links[Lane::Urgent as usize])?);
@@ -91,9 +111,11 @@ impl TcpEnd {
             return done.complete(None);
         }
 
+        let is_long = len > URGENT_BYTES_MAX && done.is_patient();
+        let lane = if is_long { Lane::Bulk } else { method.lane };
         let call_id = self.next_call_id.fetch_add(1, Ordering::Relaxed);
         match frame::request(call_id, method.name, args) {
-            Ok(frame) => self.links[method.lane as usize].start(kind, call_id, frame, done),
+            Ok(frame) => self.links[lane as usize].start(kind, call_id, frame, done),
             Err(e) => {
                 log::error!(target: "NETW", "a call of {method} could not be sent: {e}");
                 done.complete(None);
@@ -140,6 +162,14 @@ impl End for TcpEnd {
     /// Reports on the urgent lane, since the bulk lane is dialled only on first use.
     fn is_connected(&self) -> bool {
         self.links[0].is_connected()
+    }
+
+    fn is_transferring(&self) -> bool {
+        self.links[0].liveness.is_transferring()
+    }
+
+    fn is_silent(&self) -> bool {
+        self.links[0].liveness.is_silent()
     }
 
     fn watch_reception(&self, watcher: ReceptionWatcher) {

@@ -9,7 +9,7 @@ use crate::tcp::Identity;
 use crate::tcp::credentials::Credentials;
 use crate::tcp::encryption::Secret;
 use crate::tcp::encryption::session::TlsConnector;
-use crate::tcp::handshake::{Hello, Role};
+use crate::tcp::handshake::{GatewayDetails, Hello, Role};
 
 /// The longest pause between two dials of a peer. It is short because a restarted node cannot serve
 /// clients until the leader has dialled it.
@@ -31,7 +31,7 @@ pub struct EndOptions {
     /// The intended listener's node id; 0 if a client accepts any node.
     listener_id: u64,
     role: Role,
-    is_gateway: bool,
+    gateway_details: Option<GatewayDetails>,
     /// The cluster's secret. If set, the listener must have the same one, and all traffic is
     /// encrypted. Default: none.
     pub secret: Option<Secret>,
@@ -74,9 +74,11 @@ impl EndOptions {
     }
 
     /// The options for a gateway. It is a client whose calls, like those of a peer, no silence may hold up.
+    /// It asks the listener for no reply longer than `reply_bytes_max`.
     #[doc(hidden)]
-    pub fn gateway(address: impl Into<String>) -> Self {
-        Self { is_gateway: true, backoff_max: GATEWAY_BACKOFF_MAX, ..Self::client(address) }
+    pub fn gateway(address: impl Into<String>, reply_bytes_max: u64) -> Self {
+        let gateway_details = Some(GatewayDetails { id: fastrand::u64(..), reply_bytes_max });
+        Self { gateway_details, backoff_max: GATEWAY_BACKOFF_MAX, ..Self::client(address) }
     }
 
     /// Makes a client accept only this node of this cluster.
@@ -94,7 +96,7 @@ impl EndOptions {
             dialer,
             listener_id,
             role,
-            is_gateway: false,
+            gateway_details: None,
             secret: None,
             credentials: None,
             tls: None,
@@ -108,13 +110,23 @@ impl EndOptions {
     }
 
     pub(crate) fn pings(&self) -> bool {
-        self.role == Role::Peer || self.is_gateway
+        self.role == Role::Peer || self.gateway_details.is_some()
     }
 
     pub(crate) fn hello(&self, lane: Lane) -> Hello {
-        let Self { dialer, listener_id, role, is_gateway, .. } = *self;
+        let Self { dialer, listener_id, role, gateway_details, .. } = *self;
+        let is_gateway = gateway_details.is_some();
         let credentials = self.credentials.clone();
-        Hello { dialer, listener_id, lane, role, knows_denials: true, is_gateway, credentials }
+        Hello {
+            dialer,
+            listener_id,
+            lane,
+            role,
+            knows_denials: true,
+            is_gateway,
+            credentials,
+            gateway_details,
+        }
     }
 
     /// Fails with a sentence if no dial with these options can succeed.

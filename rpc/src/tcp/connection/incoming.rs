@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use oarlock_sync::large_work::{TRANSFER_BYTES_MIN, Transfer};
 
+use crate::SILENT_AFTER;
+use crate::tcp::connection::meter::{Charge, MemoryMeter};
 use crate::tcp::connection::outgoing::Outgoing;
 use crate::tcp::encryption::halves::Opener;
 use crate::tcp::encryption::records::CLEAR_LEN_MAX;
 use crate::tcp::frame::{self, Frame, FrameError};
-use crate::tcp::silence::SilenceWatch;
 use crate::tcp::socket;
 
 /// The initial size of the buffer: two of the longest encrypted records.
@@ -26,6 +27,8 @@ const CORKED_MAX: usize = 32;
 const GUEST_FRAME_LEN_MAX: usize = 64 << 10;
 /// A guest that sends nothing for this long loses its connection.
 const GUEST_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// This is Raft's default heartbeat interval, because the reports stand in for heartbeats that wait behind a transfer.
+const TRANSFER_REPORT_INTERVAL: Duration = SILENT_AFTER.checked_div(20).unwrap();
 
 /// The other side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,25 +79,46 @@ impl Read for Source<'_> {
     }
 }
 
+/// What a reader reports besides the frames.
+#[derive(Default)]
+pub(crate) struct Observers<'a> {
+    /// Called after each read from the socket.
+    pub(crate) on_bytes: Option<&'a dyn Fn()>,
+    /// Called once in each [`TRANSFER_REPORT_INTERVAL`] during which bytes have arrived, and a frame was always incomplete.
+    pub(crate) on_transfer: Option<&'a dyn Fn()>,
+    /// Is told by how much the buffer has grown.
+    pub(crate) meter: Option<MemoryMeter>,
+}
+
 /// A socket that reports its bytes before they are decrypted, so that a record that arrives slowly
 /// is no silence.
 struct WatchedStream<'a> {
     socket: &'a TcpStream,
-    watch: Option<&'a SilenceWatch>,
+    observers: &'a Observers<'a>,
+    /// The last report of the present transfer, or else its first read. `None` after a read that has ended with a frame.
+    transfer_since: Option<Instant>,
 }
 
 impl Read for WatchedStream<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let len = self.socket.read(bytes)?;
-        if let Some(watch) = self.watch {
-            watch.on_progress(Instant::now());
+        if len == 0 {
+            return Ok(0);
+        }
+        self.observers.on_bytes.iter().for_each(|report| report());
+
+        let now = Instant::now();
+        let since = self.transfer_since.get_or_insert(now);
+        if *since + TRANSFER_REPORT_INTERVAL <= now {
+            *since = now;
+            self.observers.on_transfer.iter().for_each(|report| report());
         }
         Ok(len)
     }
 }
 
 /// Reads frames from `out`'s connection until it ends, and calls `on_frame` for each. `opener`
-/// decrypts an encrypted connection, and `watch` is told of each read.
+/// decrypts an encrypted connection.
 ///
 /// Replies to the frames of one read are sent together. A server pauses its reading while the remote
 /// is not reading its replies, so that they cannot pile up. Only one side of a connection may do
@@ -103,11 +127,13 @@ pub(crate) fn read_frames(
     out: &Outgoing,
     opener: Option<Opener>,
     remote: Remote,
-    watch: Option<&SilenceWatch>,
+    observers: &Observers<'_>,
     mut on_frame: impl FnMut(Frame<'_>) -> Result<(), ReadError>,
 ) -> ReadError {
     let mut incoming = Incoming::new();
-    let mut source = Source { stream: WatchedStream { socket: out.stream(), watch }, opener };
+    incoming.charge = Charge::new(observers.meter.clone());
+    let stream = WatchedStream { socket: out.stream(), observers, transfer_since: None };
+    let mut source = Source { stream, opener };
     let is_guest = remote == Remote::Guest;
     if is_guest && let Err(e) = out.stream().set_read_timeout(Some(GUEST_SILENCE_MAX)) {
         return e.into();
@@ -121,6 +147,9 @@ pub(crate) fn read_frames(
             .filter(|len| remote == Remote::Server && *len >= TRANSFER_BYTES_MIN);
         transfer = reply_len.and_then(|len| transfer.or_else(|| Transfer::of(len)));
 
+        if incoming.start == incoming.end {
+            source.stream.transfer_since = None;
+        }
         match incoming.fill(&mut source) {
             Ok(0) => return ReadError::Closed,
             Ok(_) => {}
@@ -181,11 +210,13 @@ pub(crate) struct Incoming {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
+    /// Only a buffer beyond [`BUFFER_LEN_KEPT`] is charged, since a smaller one is never freed.
+    charge: Charge,
 }
 
 impl Incoming {
     pub(crate) fn new() -> Self {
-        Self { buffer: vec![0; BUFFER_LEN], start: 0, end: 0 }
+        Self { buffer: vec![0; BUFFER_LEN], start: 0, end: 0, charge: Charge::default() }
     }
 
     /// Reads more bytes, after [`Incoming::next`] has found no complete frame. Returns 0 at the end
@@ -241,6 +272,7 @@ impl Incoming {
     fn make_room(&mut self) {
         if self.start == self.end && self.buffer.len() > BUFFER_LEN_KEPT {
             self.buffer = vec![0; BUFFER_LEN];
+            self.charge.set(0);
         }
 
         if self.start == self.end {
@@ -259,6 +291,7 @@ impl Incoming {
             let claimed = self.next_len();
             let needed = claimed.map_or(usize::MAX, |len| len.max(self.end) + CLEAR_LEN_MAX);
             let len = needed.min(2 * self.buffer.len());
+            self.charge.set(if len > BUFFER_LEN_KEPT { len } else { 0 });
             self.buffer.reserve_exact(len - self.buffer.len());
             self.buffer.resize(len, 0);
         }

@@ -17,6 +17,7 @@ use oarlock_sync::log_scope;
 use oarlock_sync::threads::Thread;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::meter::{Charge, MemoryMeter};
 use super::write_buffer::WriteBuffer;
 use crate::codec::MAX_BYTES;
 use crate::tcp::encryption::halves::Sealer;
@@ -56,6 +57,9 @@ struct State {
     buffer: Option<WriteBuffer>,
     /// How many bytes of frames are in the queue and in the buffer.
     unsent: usize,
+    /// The same with the sent part of the buffer, which is freed only as a whole.
+    held: usize,
+    charge: Charge,
     /// The length of one frame that alone exceeds the limit of unsent bytes, and so does not count for it.
     exempt: usize,
     /// Present while a long frame is unsent.
@@ -65,6 +69,13 @@ struct State {
     /// Whether that thread will look for work again.
     has_writer: bool,
     closed: bool,
+}
+
+impl State {
+    fn set_held(&mut self, bytes: usize) {
+        self.held = bytes;
+        self.charge.set(bytes);
+    }
 }
 
 impl Outgoing {
@@ -80,6 +91,8 @@ impl Outgoing {
             queue: Vec::new(),
             buffer: Some(WriteBuffer::new(sealer)),
             unsent: 0,
+            held: 0,
+            charge: Charge::default(),
             exempt: 0,
             transfer: None,
             writer: None,
@@ -95,6 +108,11 @@ impl Outgoing {
             work: Condvar::new(),
             room: Condvar::new(),
         }))
+    }
+
+    /// Reports the memory of the frames to `meter`. Nothing may have been sent yet.
+    pub(crate) fn set_meter(&self, meter: Option<MemoryMeter>) {
+        self.state.lock().charge = Charge::new(meter);
     }
 
     /// The socket, to read from.
@@ -125,6 +143,8 @@ impl Outgoing {
         let is_idle =
             state.queue.is_empty() && state.buffer.as_ref().is_some_and(WriteBuffer::is_empty);
         state.unsent += frame.len();
+        let held = state.held + frame.len();
+        state.set_held(held);
         if let Some(transfer) = Transfer::of(frame.len()) {
             state.transfer = Some(transfer);
         }
@@ -233,6 +253,10 @@ impl Outgoing {
         write: impl FnOnce(&[u8]) -> io::Result<usize>,
     ) -> io::Result<()> {
         state.unsent -= MutexGuard::unlocked(state, || buffer.write_once(write))?;
+        if buffer.is_empty() {
+            let unsent = state.unsent;
+            state.set_held(unsent);
+        }
         if state.unsent <= BACKLOG_LEN_MAX {
             self.room.notify_all();
         }
@@ -329,7 +353,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
+    use crate::tcp::connection::incoming::{Observers, ReadError, Remote, read_frames};
     use crate::tcp::encryption::Keys;
     use crate::tcp::encryption::halves::Opener;
     use crate::tcp::frame::{self, Frame};
@@ -378,7 +402,7 @@ mod tests {
                 });
             }
             let mut next = [0; SENDERS as usize];
-            let end = read_frames(&far, opener, Remote::Server, None, |frame| {
+            let end = read_frames(&far, opener, Remote::Server, &Observers::default(), |frame| {
                 let Frame::Reply { call_id, payload } = frame else { panic!("{frame:?}") };
                 let sender = (call_id / FRAMES) as usize;
                 assert_eq!(call_id % FRAMES, next[sender], "sender {sender}");

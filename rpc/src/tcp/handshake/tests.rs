@@ -13,6 +13,7 @@ fn hello(role: Role, cluster_id: u64, listener_id: u64) -> Hello {
         role,
         knows_denials: false,
         is_gateway: false,
+        gateway_details: None,
         credentials: None,
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
+use crate::tcp::connection::incoming::{Observers, ReadError, Remote, read_frames};
 use crate::tcp::connection::outgoing::Outgoing;
 use crate::tcp::frame::{self, Frame};
 use crate::tcp::handshake::{self, HandshakeError, Hello, Refusal, Role};
@@ -38,7 +38,12 @@ impl Shared {
         let service = match (hello.role, &self.gate) {
             (Role::Client, Some(gate)) => {
                 let credentials = hello.credentials.clone();
-                let caller = Caller { credentials, is_gateway: hello.is_gateway, ..caller };
+                let caller = Caller {
+                    credentials,
+                    is_gateway: hello.is_gateway,
+                    gateway_details: hello.gateway_details,
+                    ..caller
+                };
                 return gate(&caller).map_err(|denial| Refusal::Denied(denial.to_string()));
             }
             (Role::Client, None) => &self.options.client_service,
@@ -127,20 +132,38 @@ fn shake_hands(
 fn serve_requests(
     shared: &Shared,
     Parts { socket, sealer, opener }: Parts,
-    Admission { service, is_guest, call_bytes_max }: &Admission,
+    Admission { service, is_guest, call_bytes_max, meter }: &Admission,
     remote: SocketAddr,
     hello: &Hello,
     watch: Option<&SilenceWatch>,
 ) -> ReadError {
     let out =
         Outgoing::open(socket, sealer, shared.options.unsent_bytes_max, shared.thread_name("out"));
+    out.set_meter(meter.clone());
     let mut unknown_logged = false;
     let caller = match hello.role {
         _ if *is_guest => Remote::Guest,
         Role::Peer => Remote::Peer,
         Role::Client => Remote::Caller { frame_len_max: frame::request_len_max(*call_bytes_max) },
     };
-    read_frames(&out, opener, caller, watch, |frame| {
+
+    let on_bytes = || watch.iter().for_each(|watch| watch.on_progress(Instant::now()));
+    let on_transfer = || {
+        if watch.is_some() {
+            // A connection that is too full for a receipt has other bytes to send.
+            out.send(silence::receipt());
+        }
+        if hello.role == Role::Peer && hello.lane == Lane::Urgent {
+            service.on_transfer_from(hello.dialer.node_id);
+        }
+    };
+    let observers = Observers {
+        on_bytes: Some(&on_bytes),
+        on_transfer: Some(&on_transfer),
+        meter: meter.clone(),
+    };
+
+    read_frames(&out, opener, caller, &observers, |frame| {
         let Frame::Request { call_id, method, args } = frame else {
             return Err(ReadError::Direction);
         };
@@ -161,7 +184,7 @@ fn serve_requests(
             if is_ping {
                 return Ok(());
             }
-            if watch.suspects_calls() {
+            if call_id == silence::PROBE_ID || watch.suspects_calls() {
                 out.send_always(frame::no_reply(call_id));
                 return Ok(());
             }

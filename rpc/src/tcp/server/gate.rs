@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::codec::MAX_BYTES;
+use crate::tcp::connection::meter::MemoryMeter;
 use crate::tcp::credentials::Credentials;
+use crate::tcp::handshake::GatewayDetails;
 use crate::tcp::stream::Stream;
 use crate::{Denial, Service};
 
@@ -29,6 +31,9 @@ pub struct Caller {
     /// Whether the client says that it is a gateway.
     #[doc(hidden)]
     pub is_gateway: bool,
+    /// What a gateway says of itself.
+    #[doc(hidden)]
+    pub gateway_details: Option<GatewayDetails>,
 }
 
 impl Caller {
@@ -38,7 +43,14 @@ impl Caller {
         let is_local = address.ip().to_canonical().is_loopback()
             || stream.socket().local_addr().is_ok_and(|local| local.ip() == address.ip());
         let certificate_name = stream.certificate_name();
-        Self { credentials: None, certificate_name, is_local, address, is_gateway: false }
+        Self {
+            credentials: None,
+            certificate_name,
+            is_local,
+            address,
+            is_gateway: false,
+            gateway_details: None,
+        }
     }
 }
 
@@ -49,12 +61,13 @@ pub struct Admission {
     pub(crate) is_guest: bool,
     /// The longest arguments of a call.
     pub(crate) call_bytes_max: usize,
+    pub(crate) meter: Option<MemoryMeter>,
 }
 
 impl Admission {
     /// The connection is served by `service`.
     pub fn to(service: Arc<dyn Service>) -> Self {
-        Self { service, is_guest: false, call_bytes_max: MAX_BYTES }
+        Self { service, is_guest: false, call_bytes_max: MAX_BYTES, meter: None }
     }
 
     /// The same for a *guest*, a client that has not authenticated although it should. A guest's
@@ -69,5 +82,12 @@ impl Admission {
     #[must_use]
     pub fn with_calls_of(self, bytes: usize) -> Self {
         Self { call_bytes_max: self.call_bytes_max.max(bytes), ..self }
+    }
+
+    /// Reports the connection's unsent replies and incomplete calls to `meter`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_meter(self, meter: MemoryMeter) -> Self {
+        Self { meter: Some(meter), ..self }
     }
 }

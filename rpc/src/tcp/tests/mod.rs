@@ -5,6 +5,7 @@ mod calls;
 mod faults;
 mod handshakes;
 mod lanes;
+mod liveness;
 mod secrets;
 mod silences;
 mod threads;

@@ -9,7 +9,7 @@ use super::*;
 use crate::Lane;
 use crate::tcp::frame;
 use crate::tcp::handshake;
-use crate::tcp::silence::{PING_ID, SILENCE_MAX, SilenceWatch, ping};
+use crate::tcp::silence::{PING_ID, SILENCE_MAX, SilenceWatch, ping, receipt};
 use crate::tcp::stream::Stream;
 
 const SHORT_SILENCE: Duration = Duration::from_millis(600);
@@ -173,7 +173,7 @@ fn a_peer_that_never_pings_may_be_silent() {
 }
 
 #[virtual_time::test]
-fn a_frame_that_arrives_slowly_is_handled() {
+fn a_frame_that_arrives_slowly_gets_receipts_and_is_handled() {
     let watchful = Watchful::new();
     let mut peer = watchful.raw_peer();
     peer.set_nodelay(true).unwrap();
@@ -183,7 +183,12 @@ fn a_frame_that_arrives_slowly_is_handled() {
         peer.write_all(&[byte]).unwrap();
     }
 
-    expect(&mut peer, &[reply(1)]);
+    expect(&mut peer, &[receipt()]);
+    let mut next = receipt();
+    while next == receipt() {
+        peer.read_exact(&mut next).unwrap();
+    }
+    assert_eq!(next, reply(1));
 }
 
 /// The listener answers as an earlier release does.

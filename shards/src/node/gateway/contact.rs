@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 
 use super::messages::{BEAT, Report};
 
-/// A node that leaves a beat open for this many regular beats hangs, or is cut off.
-const SILENT_AFTER_BEATS: u64 = 9;
+/// One reply may take this fraction of the gateway's memory. It is held three times: as received, as decoded, and as
+/// the output for its client.
+const REPLY_MEMORY_DIVISOR: u64 = 6;
 
 /// As whom and how a gateway connects to the nodes.
 #[derive(Clone, Debug, Default)]
@@ -46,8 +47,7 @@ pub(super) struct Contact {
 struct State {
     standing: Standing,
     has_been_asked: bool,
-    /// While a beat is open: for how many regular beats it has been so on a connection.
-    open_for: Option<u64>,
+    has_open_beat: bool,
     /// Whether a report has told of a kill that the keeper has not taken.
     is_killed: bool,
 }
@@ -59,7 +59,8 @@ impl Contact {
         wanted: Option<Identity>,
         access: &NodeAccess,
     ) -> io::Result<Self> {
-        let mut options = EndOptions::gateway(&addresses[0]);
+        let reply_bytes_max = oarlock_raft::memory::limit().bytes / REPLY_MEMORY_DIVISOR;
+        let mut options = EndOptions::gateway(&addresses[0], reply_bytes_max);
         options.other_addresses = addresses[1..].to_vec();
         options.credentials.clone_from(&access.credentials);
         options.tls.clone_from(&access.tls);
@@ -84,17 +85,14 @@ impl Contact {
         std::mem::take(&mut self.state.lock().is_killed)
     }
 
-    /// Counts a regular beat, and returns for how many the open one has waited. Time is counted in beats, so that a
-    /// gateway does not take its own pause for the silence of a node.
-    pub(super) fn count_beat(&self) -> u64 {
-        let is_connected = self.end.is_connected();
-        let mut state = self.state.lock();
-        state.open_for = state.open_for.map(|beats| if is_connected { beats + 1 } else { 0 });
-        state.open_for.unwrap_or(0)
+    pub(super) fn has_open_beat(&self) -> bool {
+        self.state.lock().has_open_beat
     }
 
+    /// Whether the transport has found the node silent on an established connection.
     pub(super) fn is_silent(&self) -> bool {
-        self.state.lock().open_for > Some(SILENT_AFTER_BEATS)
+        self.end.is_connected()
+            && self.end.is_silent()
             && !NodeMistake::WaitsForSilentNode.is_made()
     }
 
@@ -105,10 +103,10 @@ impl Contact {
     /// Sends a beat with `args`, unless one is open. Its outcome hurries the `heartbeat`.
     pub(super) fn ask(&self, args: &[u8], heartbeat: &Arc<Heartbeat>) {
         let mut state = self.state.lock();
-        if state.open_for.is_some() {
+        if state.has_open_beat {
             return;
         }
-        state.open_for = Some(0);
+        state.has_open_beat = true;
         state.has_been_asked = true;
         drop(state);
 
@@ -123,7 +121,7 @@ impl Contact {
             let mut state = shared.lock();
             state.is_killed |= matches!(&standing, Standing::Serves(report) if report.is_killed);
             state.standing = standing;
-            state.open_for = None;
+            state.has_open_beat = false;
             drop(state);
             heartbeat.upgrade().iter().for_each(|it| it.hurry());
         });

@@ -184,4 +184,8 @@ impl End for GroupEnd {
     fn is_connected(&self) -> bool {
         self.ends.upgrade().is_some_and(|ends| ends.nodes.is_connected(self.node))
     }
+
+    fn is_transferring(&self) -> bool {
+        self.ends.upgrade().is_some_and(|ends| ends.nodes.is_transferring(self.node))
+    }
 }

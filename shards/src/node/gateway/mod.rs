@@ -9,7 +9,7 @@
 //! | file | where it runs | job |
 //! |---|---|---|
 //! | `messages` | | the five calls, which are a released protocol |
-//! | `service`, `requests` | at a node | answer them, and check each request |
+//! | `service`, `requests`, `replies` | at a node | answer them, check each request, and limit its reply |
 //! | `nodes`, `contact` | at the gateway | find the nodes, and know which of them serve |
 //! | `ends` | at the gateway | carry the calls of a group's client to a node |
 //! | `home` | at the gateway | repeats the calls to its home |
@@ -22,6 +22,7 @@ mod home;
 mod keeper;
 mod messages;
 mod nodes;
+mod replies;
 mod requests;
 mod service;
 mod store;

@@ -3,7 +3,7 @@
 //! The gateway asks each address of `--join` which node is there, and learns the other nodes from the reports. It then keeps
 //! a connection to every node, and prefers the address that it was given to the one that the node announces.
 //!
-//! A node that leaves a beat open for a second loses its connection. That ends all calls to it, which their callers then
+//! A node that the transport finds [silent](End::is_silent) loses its connection. That ends all calls to it, which their callers then
 //! repeat elsewhere, and a node that wakes from a pause finds the connection closed.
 
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use oarlock_kvserver::MemberStatus;
 use oarlock_kvserver::heartbeat::Heartbeat;
 use oarlock_raft::PeerId;
+use oarlock_rpc::End;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 use parking_lot::{Mutex, RwLock};
 
@@ -126,11 +127,11 @@ impl Nodes {
     }
 
     pub(super) fn is_connected(&self, node: PeerId) -> bool {
-        self.serving
-            .read()
-            .ends
-            .get(&node)
-            .is_some_and(|end| oarlock_rpc::End::is_connected(&**end))
+        self.serving.read().ends.get(&node).is_some_and(|end| end.is_connected())
+    }
+
+    pub(super) fn is_transferring(&self, node: PeerId) -> bool {
+        self.serving.read().ends.get(&node).is_some_and(|end| end.is_transferring())
     }
 
     /// The end to the node that executes the gateway's commands about the cluster. Any other than the leader of group 1 may
@@ -238,9 +239,6 @@ impl Search {
             }
 
             let Some(probe) = &seed.probe else { continue };
-            if round.is_regular {
-                probe.count_beat();
-            }
             if round.is_regular || !probe.has_been_asked() {
                 probe.ask(round.args, round.heartbeat);
             }
@@ -294,7 +292,8 @@ impl Search {
             if report.is_some() { member.served_for + u64::from(round.is_regular) } else { 0 };
         let Some(contact) = &member.contact else { return };
         findings.is_killed |= contact.take_kill();
-        findings.is_any_late |= round.is_regular && contact.count_beat() > 0;
+        findings.is_any_late |=
+            round.is_regular && contact.has_open_beat() && contact.end.is_connected();
 
         // A kill that the gateway has yet to begin must not look finished.
         let is_due =

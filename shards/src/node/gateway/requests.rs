@@ -26,13 +26,13 @@ pub(super) struct Forbidden;
 /// What the answers to a request need before a gateway gets them.
 pub(super) struct Admitted {
     pub(super) checked: Checked,
-    form: AnswerForm,
+    pub(super) form: AnswerForm,
     /// The number of operations, if they are of a batch, whose sender knows what to do with postponed ones.
     batched_ops: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum AnswerForm {
+pub(super) enum AnswerForm {
     Plain,
     /// One encoded [`ShardOutput`].
     OfShard,

@@ -12,6 +12,7 @@ use super::messages::{
     ANNOUNCE, BEAT, Beat, COMMAND, CallKind, ClusterKey, GROUP_CALL, GroupReport, NEWS,
     NewsQuestion, Report, VERSION, split_trailer,
 };
+use super::replies::ReplyLimit;
 use super::requests::{self, Admitted};
 use crate::config::GroupId;
 use crate::node::local_groups::LocalGroups;
@@ -31,6 +32,8 @@ pub(in crate::node) struct GatewayService {
     open_calls: Arc<()>,
     /// Names this connection in the journals.
     reader: u64,
+    /// The longest reply that the gateway can take.
+    reply_bytes_max: usize,
 }
 
 /// What a beat needs, also after it has waited.
@@ -47,9 +50,10 @@ impl GatewayService {
         groups: Arc<LocalGroups>,
         store: Arc<dyn Store>,
         cluster_id: u64,
+        reply_bytes_max: usize,
     ) -> Self {
         let node = Arc::new(ServingNode { link, groups, store, cluster_id });
-        Self { node, open_calls: Arc::default(), reader: new_identity() }
+        Self { node, open_calls: Arc::default(), reader: new_identity(), reply_bytes_max }
     }
 
     /// A slot that counts as an open call until it passes its outcome on to `reply`.
@@ -108,7 +112,10 @@ impl GatewayService {
                 self.take_request(args, group, user, &client, reply);
             }
             (Some((user, client)), CallKind::Workload) => {
-                client.tell_workload(user.is_paused(), reply);
+                client.tell_workload(
+                    user.is_paused() || link.front().are_gateways_backlogged(),
+                    reply,
+                );
             }
             (None, CallKind::Request) => answer(reply, &KvReply::NotLeader { leader: None }),
             (None, CallKind::Workload) => {}
@@ -134,16 +141,24 @@ impl GatewayService {
         if admitted.checked.is_paused {
             return answer(reply, &admitted.paused_reply());
         }
-        if !self.can_check(group, &admitted) {
+        let front = Arc::clone(self.node.link.front());
+        let must_wait = front.are_gateways_backlogged() && request.may_have_long_reply();
+        if must_wait || !self.can_check(group, &admitted) {
             return answer(reply, &KvReply::Superseded);
         }
 
+        let limit = ReplyLimit {
+            front,
+            bytes_max: self.reply_bytes_max,
+            is_repeatable: request.is_repeatable(),
+            form: admitted.form,
+        };
         let clients = Arc::downgrade(&self.node.groups.clients);
         client.attempt_once(request, move |result| match (result, clients.upgrade()) {
             (Some(KvReply::Answers(answers)), Some(clients)) => {
                 user.on_executed(&admitted.checked);
-                admitted.finish(answers, &clients, |answers| {
-                    answer(reply, &KvReply::Answers(answers));
+                admitted.finish(answers, &clients, move |answers| {
+                    reply.complete(limit.encode(answers));
                 });
             }
             (Some(KvReply::Answers(_)) | None, _) => {}

@@ -81,6 +81,11 @@ impl GatewayLink {
         Some(settings.for_gateway_of(&self.login().ok()?.user))
     }
 
+    /// The front end of this node.
+    pub fn front(&self) -> &Arc<FrontEnd> {
+        &self.front
+    }
+
     /// This node's status, from which the gateway learns the other nodes.
     pub fn status(&self) -> NodeStatus {
         self.front.status_with_all_addresses()

@@ -6,10 +6,12 @@
 //! | module | where it runs | job |
 //! |---|---|---|
 //! | `link` | at a node | one connection of a gateway: its login, its entry in the client list, and its commands |
+//! | `memory` | at a node | keeps the calls and replies of gateways within the clients' memory |
 //! | `rights` | at a node | what the gateway's user may send and hear |
 //! | `own_clients` | at the gateway | announces, wakes and kills its clients |
 
 mod link;
+mod memory;
 mod own_clients;
 mod rights;
 

@@ -45,6 +45,8 @@ pub(in crate::resp) struct MemoryAccount {
     pub(in crate::resp) connections: SharedBytes,
     /// The commands that wait for a request to the store, or are in one.
     pub(in crate::resp) requests: SharedBytes,
+    /// The unsent replies to gateways, and their incomplete calls.
+    pub(in crate::resp) gateways: SharedBytes,
     /// The room that is set aside for connections that have a permit.
     pub(in crate::resp) reserved: SharedBytes,
 }
@@ -63,9 +65,10 @@ impl MemoryAccount {
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// The bytes that are in use.
+    /// The bytes that are in use. One reply to a gateway may exceed the gateways' half of the share, and the
+    /// excess does not count, because it must not get other clients evicted.
     pub(in crate::resp) fn held_bytes(&self) -> usize {
-        self.connections.get() + self.requests.get()
+        self.connections.get() + self.requests.get() + self.gateways.get().min(self.bytes_max() / 2)
     }
 
     /// The bytes that are not in use. The answers to requests in flight may take them.
@@ -81,6 +84,14 @@ impl MemoryAccount {
     /// Whether `bytes` more may be reserved.
     pub(in crate::resp) fn has_room_for(&self, bytes: usize) -> bool {
         self.held_bytes() + self.reserved.get() + bytes <= self.bytes_max()
+    }
+
+    /// Whether a reply of `bytes` may be queued for a gateway. Gateways get at most half of the share. While they
+    /// hold little, a reply of any size is admitted, so that a long one does not starve behind shorter ones.
+    pub(in crate::resp) fn has_room_for_gateways(&self, bytes: usize) -> bool {
+        let held = self.gateways.get();
+        held <= self.bytes_max() / 8
+            || (held + bytes <= self.bytes_max() / 2 && self.has_room_for(bytes))
     }
 
     /// Whether a request of `bytes` may be queued for the store. No eviction frees a request, so

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -67,6 +67,8 @@ pub(in crate::resp) struct Gateways {
     subscribed_bytes: Arc<SharedBytes>,
     /// How many requests with a write they have sent.
     pub(in crate::resp) writes: AtomicU64,
+    /// The longest reply that was discarded for lack of memory and would still not fit, or 0.
+    pub(in crate::resp) refused_reply_bytes: AtomicUsize,
 }
 
 /// One gateway that this node has heard lately. Dropping it ends its subscriptions.
