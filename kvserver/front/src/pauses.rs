@@ -9,8 +9,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A shorter pause delays a write no more than an election may.
-pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// A write is *late* once this time has passed since its front end last knew its client to be connected. A shorter
+/// delay is no more than an election may cause. It is also the shortest pause of the process that counts as one.
+#[doc(hidden)]
+pub const LATE_AFTER: Duration = Duration::from_secs(2);
+
+pub(crate) const PAUSE_MIN: Duration = LATE_AFTER;
 
 /// After a pause, the reading of all that has arrived meanwhile begins within this time.
 pub const BACKLOG_READ_WITHIN: Duration = Duration::from_millis(250);
@@ -51,7 +55,7 @@ impl Pauses {
             let _alone = self.recording.lock();
             let micros = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
             // The end is stored first, so that a thread which sees the new look sees the pause too.
-            if since_look() >= PAUSE_MIN {
+            if since_look() >= LATE_AFTER {
                 self.ended_at.store(micros, Ordering::Release);
             }
             self.looked_at.fetch_max(micros, Ordering::AcqRel);
@@ -65,11 +69,6 @@ impl Pauses {
     pub fn has_just_woken(&self) -> bool {
         let now = Instant::now();
         self.last_end(now).is_some_and(|end| now < end + BACKLOG_READ_WITHIN)
-    }
-
-    /// Whether a pause has ended after this `time`.
-    pub fn has_any_after(&self, time: Instant) -> bool {
-        self.last_end(Instant::now()).is_some_and(|end| time < end)
     }
 }
 

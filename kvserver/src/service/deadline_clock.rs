@@ -1,7 +1,8 @@
 //! The one clock on which requests time out.
 //!
 //! A time-out shall tell that the store does not answer. So the clock stands while the leader works on a long command,
-//! and while this node cannot listen: because its process is paused, or because it encodes a long request.
+//! while a long request or reply is being transferred, and while this node cannot listen: because its process is paused,
+//! or because it encodes a long request.
 
 use std::time::{Duration, Instant};
 
@@ -33,10 +34,14 @@ impl DeadlineClock {
         self.time
     }
 
-    /// Lets the clock stand for this `duration`.
+    /// Lets the clock stand for at least this `duration`.
     pub(super) fn stop_for(&mut self, duration: Duration, now: Instant) {
         self.read(now);
-        self.stands_until = now + duration;
+        self.stands_until = self.stands_until.max(now + duration);
+    }
+
+    pub(super) fn is_stopped(&self, now: Instant) -> bool {
+        now < self.stands_until
     }
 
     /// The earliest moment at which the clock may show `time`.

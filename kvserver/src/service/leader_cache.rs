@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_raft::{Index, PeerId, Term};
@@ -17,6 +17,18 @@ use crate::service::pending::Leader;
 /// An error message calls a member silent if it has not answered the leader for this long, or for
 /// half of the request time-out.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
+
+/// One cut link leaves at least one of two other nodes in touch with both its ends.
+const DETOURS_MAX: usize = 2;
+
+/// What the peer behind an end does with a request if it does not lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Followers {
+    /// It names the leader, as a replica does for another node.
+    Redirect,
+    /// It passes the request on to the leader, as a node does for a gateway.
+    Forward,
+}
 
 /// Whether a node can rely on its own member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +57,7 @@ pub(super) struct LeaderCache {
     /// The number by which errors name the group, unless the cache belongs to one member.
     group: Option<u64>,
     end_to: EndTo,
+    followers: Followers,
     /// No lock of Raft is taken under this one.
     state: Mutex<State>,
 }
@@ -57,17 +70,24 @@ struct State {
     presumed_leader: Option<PeerId>,
     /// How many replicas were tried without a hint.
     guesses: usize,
+    /// The index that the member had applied, and when that was read.
+    applied_by_member: Option<(Index, Instant)>,
 }
 
 impl LeaderCache {
-    pub(super) fn new(group: u64, end_to: EndTo) -> Self {
-        Self { group: Some(group), end_to, state: Mutex::default() }
+    pub(super) fn new(group: u64, end_to: EndTo, followers: Followers) -> Self {
+        Self { group: Some(group), end_to, followers, state: Mutex::default() }
     }
 
     /// A cache that always goes by `member`.
     pub(super) fn of_member(member: Arc<Node>) -> Self {
         let state = State { member: Some((member, Soundness::Sound)), ..State::default() };
-        Self { group: None, end_to: Box::new(|_| None), state: Mutex::new(state) }
+        Self {
+            group: None,
+            end_to: Box::new(|_| None),
+            followers: Followers::Redirect,
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) fn set_member(&self, member: Option<(Arc<Node>, Soundness)>) {
@@ -76,23 +96,30 @@ impl LeaderCache {
         drop(former);
     }
 
-    /// Takes the latest `leader_hint`. Returns whether it names a new leader.
+    /// Takes the latest `leader_hint`. Returns whether the pending requests should be sent to the leader that it names.
     pub(super) fn hear(&self, leader_hint: LeaderHint) -> bool {
         let mut state = self.state.lock();
-        let new_leader =
-            leader_hint.leader.filter(|_| leader_hint.leader != state.leader_hint.leader);
-        if let Some((_, leader)) = new_leader {
+        let named = leader_hint.leader;
+        let is_new = named != state.leader_hint.leader;
+        state.leader_hint = leader_hint;
+        let Some((_, leader)) = named else { return false };
+
+        // A follower that forwards requests never replies with a redirection, so only the hint leads back to the leader.
+        let has_strayed =
+            self.followers == Followers::Forward && state.presumed_leader != Some(leader);
+        if is_new || has_strayed {
             state.presumed_leader = Some(leader);
         }
-        state.leader_hint = leader_hint;
-        new_leader.is_some()
+        is_new || has_strayed
     }
 
-    /// Goes back to the leader that the hint names. Returns whether the calls went elsewhere.
-    pub(super) fn return_to_leader(&self) -> bool {
-        let mut state = self.state.lock();
-        let leader = state.leader_hint.leader.map(|(_, leader)| leader);
-        leader.is_some_and(|leader| state.presumed_leader.replace(leader) != Some(leader))
+    /// Some nodes other than `asked` that would forward a request to the leader, and the way to each.
+    pub(super) fn detours(&self, asked: Option<PeerId>) -> Vec<(PeerId, Route)> {
+        if self.followers == Followers::Redirect {
+            return Vec::new();
+        }
+        let others = self.replicas().into_iter().filter(|(node, _)| Some(*node) != asked);
+        others.take(DETOURS_MAX).collect()
     }
 
     /// The way to `replica`, unless a call would be lost. The caller of a lost call cannot know that it
@@ -167,11 +194,20 @@ impl LeaderCache {
         known.into_iter().filter_map(|&id| Some((id, self.route_to(&state, id)?))).collect()
     }
 
-    /// An index that the group has applied, as high as is known.
-    pub(super) fn applied(&self) -> Index {
-        let of_member =
+    /// An index that the group has applied. Asking the member takes Raft's lock, so its answer is reused for `age_max`.
+    pub(super) fn applied(&self, age_max: Duration) -> Index {
+        let state = self.state.lock();
+        let hinted = state.leader_hint.applied;
+        let recent = state.applied_by_member.filter(|(_, read_at)| read_at.elapsed() < age_max);
+        drop(state);
+        if let Some((applied, _)) = recent {
+            return hinted.max(applied);
+        }
+
+        let applied =
             self.sound_member().map_or(0, |member| member.replicated.status().last_applied);
-        self.state.lock().leader_hint.applied.max(of_member)
+        self.state.lock().applied_by_member = Some((applied, Instant::now()));
+        hinted.max(applied)
     }
 
     /// The error for a request that has timed out. `asked` is the leader that still has it.

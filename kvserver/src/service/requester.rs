@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oarlock_front_end::ExecuteError;
-use oarlock_front_end::pauses::Pauses;
 use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_raft::EntryId;
 use oarlock_rpc::Completion;
@@ -22,10 +21,11 @@ use crate::service::level::known::KnownLevel;
 use crate::service::messages::KvReply;
 use crate::service::node::{Node, Route, decode};
 use crate::service::pending::{
-    Attempt, DueRequest, Leader, OnOutcome, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
+    Attempt, DueRequest, Hedge, Leader, NextStep, OnOutcome, PendingId, PendingRequest,
+    PendingRequests, RETRY_PAUSE,
 };
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
-use crate::service::workload::{KV_WORKLOAD, LongWork};
+use crate::service::workload::{KV_WORKLOAD, LongWork, Workload};
 
 /// The handle of the retry thread. Dropping it fails all pending requests.
 pub(super) struct Requester {
@@ -41,7 +41,6 @@ pub(super) struct Attempts {
     /// The level of the first group, to which every other group rises by itself.
     pub(super) level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
-    pauses: Arc<Pauses>,
 }
 
 impl Requester {
@@ -51,12 +50,11 @@ impl Requester {
         leader_cache: Arc<LeaderCache>,
         level: Arc<KnownLevel>,
         long_work: Arc<LongWork>,
-        pauses: Arc<Pauses>,
         request_timeout: Duration,
     ) -> io::Result<Self> {
         let requests = PendingRequests::new(request_timeout);
         let ids = Arc::new(RequestIds::default());
-        let attempts = Arc::new(Attempts { leader_cache, requests, ids, level, long_work, pauses });
+        let attempts = Arc::new(Attempts { leader_cache, requests, ids, level, long_work });
         if let Some(supervisor) = ThreadSupervisor::current() {
             supervisor.stop_on_loss(&attempts);
         }
@@ -104,9 +102,14 @@ impl Attempts {
 
     /// Executes `request` at most once, and passes the result to `done`.
     pub(super) fn submit(self: &Arc<Self>, request: ServiceRequest, done: OnOutcome) {
-        let request = PendingRequest::new(request, done);
+        self.add(PendingRequest::new(request, done));
+    }
+
+    /// Makes `request` pending, and sends its first attempt.
+    pub(super) fn add(self: &Arc<Self>, mut request: PendingRequest) {
         if !request.is_read_only {
-            self.ids.begin(|| self.leader_cache.applied());
+            request.applied_before = self.leader_cache.applied(self.requests.probe_interval);
+            self.ids.begin(|| request.applied_before);
         }
         if let Some(id) = self.requests.add(request) {
             self.attempt(id);
@@ -138,35 +141,38 @@ impl Attempts {
             return self.requests.retry(id, RETRY_PAUSE);
         }
 
-        match self.requests.begin_attempt(id, leader, &self.ids, &self.pauses) {
-            Some(Attempt::Send(request, attempt)) => {
-                // A reply that never comes must not keep the peer alive, which the leader cache owns.
-                let attempts = Arc::downgrade(self);
-                let on_reply = move |reply| {
-                    if let Some(attempts) = attempts.upgrade() {
-                        attempts.on_reply(id, attempt, leader, reply);
-                    }
-                };
-                match route {
-                    Route::Peer(end) => {
-                        Node::execute_there(&*end, &request, self.level.get(), on_reply);
-                    }
-                    Route::Here(node) => node.execute_here(request, move |it| on_reply(Some(it))),
-                    Route::Nowhere => unreachable!("no attempt begins without a route"),
-                }
+        match self.requests.begin_attempt(id, leader, &self.ids) {
+            Some(NextStep::Send(request, attempt)) => {
+                self.send(id, attempt, request, leader, &route)
             }
-            Some(Attempt::NoRequestId) => self.requests.retry(id, RETRY_PAUSE),
-            Some(Attempt::Outdated) => {
-                let reason = "this node was paused, and sends no earlier write".to_owned();
-                if let Some(request) = self.requests.take(id) {
-                    request.give_up(|| ExecuteError::NoLeader { reason });
-                }
-            }
-            Some(Attempt::InFlight) | None => {}
+            Some(NextStep::NoRequestId) => self.requests.retry(id, RETRY_PAUSE),
+            Some(NextStep::InFlight | NextStep::GoBack) | None => {}
         }
     }
 
-    fn on_reply(&self, id: PendingId, attempt: u32, asked: Leader, reply: Option<KvReply>) {
+    fn send(
+        self: &Arc<Self>,
+        id: PendingId,
+        attempt: Attempt,
+        request: Arc<ServiceRequest>,
+        asked: Leader,
+        route: &Route,
+    ) {
+        // A reply that never comes must not keep the peer alive, which the leader cache owns.
+        let attempts = Arc::downgrade(self);
+        let on_reply = move |reply| {
+            if let Some(attempts) = attempts.upgrade() {
+                attempts.on_reply(id, attempt, asked, reply);
+            }
+        };
+        match route {
+            Route::Peer(end) => Node::execute_there(&**end, &request, self.level.get(), on_reply),
+            Route::Here(node) => node.execute_here(request, move |it| on_reply(Some(it))),
+            Route::Nowhere => unreachable!("no attempt begins without a route"),
+        }
+    }
+
+    fn on_reply(&self, id: PendingId, attempt: Attempt, asked: Leader, reply: Option<KvReply>) {
         if let Some(level) = reply.as_ref().and_then(KvReply::higher_level) {
             self.level.hear(level);
             self.requests.on_reply(id, attempt, Some(KvReply::Superseded));
@@ -184,15 +190,24 @@ impl Attempts {
         }
     }
 
-    /// Asks the leader whether a long command is why it has not answered.
-    fn ask_leader(self: &Arc<Self>) {
-        let (leader, route) = self.leader_cache.route();
+    /// Asks the leader why it has not answered, and hedges the requests that the last probe has not accounted for.
+    fn probe(self: &Arc<Self>) {
+        let (leader @ (term, asked), route) = self.leader_cache.route();
+        let is_transferring = matches!(&route, Route::Peer(end) if end.is_transferring());
+        let detours = self.leader_cache.detours(asked);
+        for hedge in self.requests.begin_probe(leader, is_transferring, detours.len()) {
+            let Hedge { id, detour, request, attempt } = hedge;
+            let (node, route) = &detours[detour];
+            self.send(id, attempt, request, (term, Some(*node)), route);
+        }
+
         let attempts = Arc::downgrade(self);
-        let hear = move |workload| {
-            if let Some((attempts, workload)) = attempts.upgrade().zip(workload)
-                && attempts.requests.on_workload(leader, workload)
-            {
-                attempts.long_work.note_working_leader();
+        let hear = move |workload: Option<Workload>| {
+            if let Some((attempts, workload)) = attempts.upgrade().zip(workload) {
+                attempts.requests.on_workload(workload);
+                if workload == Workload::Working {
+                    attempts.long_work.note_working_leader();
+                }
             }
         };
         match route {
@@ -212,7 +227,7 @@ impl Attempts {
         while let Some(due) = self.requests.wait_for_due() {
             match due {
                 DueRequest::Retry(id) => self.attempt(id),
-                DueRequest::AskLeader => self.ask_leader(),
+                DueRequest::Probe => self.probe(),
                 DueRequest::GiveUp(request) if request.lacks_request_id() && self.ids.is_full() => {
                     request.give_up(|| ExecuteError::Busy);
                 }

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use oarlock_kvserver::resp::CaughtUp;
 use oarlock_kvserver::sharding::{
-    Callers, ClientContext, EndTo, GroupClient, RequestOutcome, ServiceRequest, Soundness,
+    Callers, ClientContext, EndTo, GroupClient, RequestOutcome, Scope, ServiceRequest, Soundness,
+    scope_of,
 };
-use oarlock_kvserver::{Answer, Batch, ExecuteError, NodeMistake};
+use oarlock_kvserver::{Answer, Batch, ExecuteError, NodeMistake, OpError};
 use oarlock_rpc::codec;
 use parking_lot::{Mutex, RwLock};
 
@@ -247,7 +248,8 @@ impl GroupClients {
     }
 
     /// Like [`call`](Self::call). A `batch` tells apart the clients whose operations are in `command`,
-    /// and `callers` names their users.
+    /// and `callers` names their users. If the request is late by `admitted_at` and goes back unexecuted, the output is
+    /// an empty list of answers.
     pub(super) fn call_shared(
         &self,
         group: GroupId,
@@ -262,7 +264,9 @@ impl GroupClients {
         let mut request = ServiceRequest::new(action, batch).on_behalf_of(callers);
         request.admitted_at = admitted_at;
 
+        let changes_settings = matches!(command, ShardCommand::Broadcast(op) if !op.is_read() && scope_of(op) == Ok(Scope::Settings));
         match self.client(group) {
+            Some(client) if changes_settings => client.submit_for_all_groups(request, done),
             Some(client) => client.submit(request, done),
             None => done(Err(ExecuteError::Stopped)),
         }
@@ -297,6 +301,7 @@ fn decode_output(outcome: RequestOutcome) -> Result<ShardOutput, ExecuteError> {
     let RequestOutcome::Answered(answers) = outcome else { return Err(UNKNOWN_RESULT) };
     match &*answers {
         [Answer::Bytes(bytes)] => codec::decode(bytes).map_err(|_| UNKNOWN_RESULT),
+        [Answer::Error(OpError::Deferred)] => Ok(ShardOutput::Answers(Vec::new().into())),
         _ => Err(UNKNOWN_RESULT),
     }
 }

@@ -10,6 +10,9 @@
 //!
 //! A *broadcast*, such as `DBSIZE`, goes to all groups. It gets a round of its own, after the
 //! operations before it have been answered.
+//!
+//! The client of a group returns a late call unexecuted, and its operations are then postponed. A flush that some
+//! group has already executed is completed at the other groups instead: sending it again would flush that group twice.
 
 pub(super) mod clerk_service;
 pub(super) mod origin;
@@ -137,7 +140,7 @@ impl Router {
             return self.route(ops, Atomicity::Batch(batch), origin);
         }
         let mut request = ServiceRequest::new(Action::Execute(ops), Some(batch));
-        request.admitted_at = Some(origin.admitted_at);
+        request.admitted_at = origin.remote_admission();
         let done = self.route_if_handed_back(Vec::new(), origin.done);
         self.clients.first.submit(request.on_behalf_of(origin.callers), done);
     }
@@ -181,7 +184,7 @@ impl Router {
             request.sought.extend(&missing);
             return self.supply(missing, request);
         }
-        let admitted_at = Some(request.admitted_at);
+        let admitted_at = request.admitted_at();
         let last = calls.iter().filter_map(|call| call.positions.last().copied()).max();
 
         let round = Arc::new(Round {

@@ -16,9 +16,10 @@ use oarlock_front_end::resp::{CaughtUp, Done};
 use oarlock_keyspace::{Batch, Level, Op};
 use oarlock_raft::{PeerId, Term};
 
-use super::leader_cache::{LeaderCache, LeaderHint, Soundness};
+use super::leader_cache::{Followers, LeaderCache, LeaderHint, Soundness};
 use super::level::known::KnownLevel;
 use super::node::{EndTo, Node};
+use super::pending::PendingRequest;
 use super::relay::Relay;
 use super::request::{RequestOutcome, ServiceRequest};
 use super::requester::Requester;
@@ -28,7 +29,9 @@ use super::workload::LongWork;
 #[derive(Clone)]
 pub struct ClientContext {
     request_timeout: Duration,
-    is_of_gateway: bool,
+    /// See [`Relay::new`].
+    relay_timeout: Option<Duration>,
+    followers: Followers,
     level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
     pauses: Arc<Pauses>,
@@ -41,7 +44,8 @@ impl ClientContext {
         let (long_work, pauses, listeners) = Default::default();
         Self {
             request_timeout,
-            is_of_gateway: true,
+            relay_timeout: None,
+            followers: Followers::Forward,
             level: KnownLevel::new(Arc::default()),
             long_work,
             pauses,
@@ -91,7 +95,7 @@ impl GroupClient {
     pub fn start(group: u64, context: &ClientContext, end_to: EndTo) -> io::Result<Self> {
         Self::with(
             format!("group{group}-requests"),
-            LeaderCache::new(group, end_to),
+            LeaderCache::new(group, end_to, context.followers),
             context.clone(),
         )
     }
@@ -100,7 +104,8 @@ impl GroupClient {
     pub(super) fn of_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let context = ClientContext {
             request_timeout,
-            is_of_gateway: false,
+            relay_timeout: Some(request_timeout),
+            followers: Followers::Redirect,
             level: Arc::clone(&member.level_keeper.known),
             long_work: Arc::clone(&member.workload.long_work),
             pauses: Arc::clone(&member.pauses),
@@ -114,13 +119,12 @@ impl GroupClient {
         leader_cache: LeaderCache,
         context: ClientContext,
     ) -> io::Result<Self> {
-        let ClientContext { request_timeout, is_of_gateway, level, long_work, pauses, listeners } =
+        let ClientContext { request_timeout, relay_timeout, level, long_work, listeners, .. } =
             context.clone();
         let leader_cache = Arc::new(leader_cache);
         let cache = || Arc::clone(&leader_cache);
-        let requester =
-            Requester::start(thread_name, cache(), level, long_work, pauses, request_timeout)?;
-        let relay = Relay::new(cache(), listeners, (!is_of_gateway).then_some(request_timeout));
+        let requester = Requester::start(thread_name, cache(), level, long_work, request_timeout)?;
+        let relay = Relay::new(cache(), listeners, relay_timeout);
         Ok(Self { context, leader_cache, requester, relay })
     }
 
@@ -143,9 +147,7 @@ impl GroupClient {
 
     /// Tells the client what the other nodes say of the group.
     pub fn hear(&self, leader_hint: LeaderHint) {
-        let is_new = self.leader_cache.hear(leader_hint);
-        // Every node passes a gateway's call on, so no reply corrects a gateway that has turned to a follower.
-        if is_new || (self.context.is_of_gateway && self.leader_cache.return_to_leader()) {
+        if self.leader_cache.hear(leader_hint) {
             self.requester.attempts.requests.retry_all();
         }
     }
@@ -178,6 +180,18 @@ impl GroupClient {
         done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
     ) {
         self.requester.attempts.submit(request, Box::new(done));
+    }
+
+    /// Like [`submit`](Self::submit), for a request that the node of a gateway answers only after it has reached all
+    /// other groups. That node may be cut off from one of them, so a slow request is also sent through other nodes.
+    pub fn submit_for_all_groups(
+        &self,
+        request: ServiceRequest,
+        done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
+    ) {
+        let mut request = PendingRequest::new(request, Box::new(done));
+        request.involves_other_groups = true;
+        self.requester.attempts.add(request);
     }
 
     /// Calls `done` once this node's listeners have the news of every write that the group has answered

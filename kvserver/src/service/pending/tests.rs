@@ -1,106 +1,193 @@
 //! Whether a request waits, is retried or ends after each kind of reply.
 
-use oarlock_keyspace::{Bytes, Op};
+use oarlock_keyspace::{Answer, Answers, Bytes, Op, OpError};
+use oarlock_sessions::table::Refused;
 
 use super::*;
 use crate::service::request::Action;
 
 const LEADER: Option<PeerId> = Some(PeerId(1));
 
-/// A write with this many attempts in flight, each to the leader of another term.
-fn sent(attempts: u32) -> PendingRequest {
-    let key = Bytes::from(b"k");
-    let write = ServiceRequest::new(Action::Execute(vec![Op::GetDel { key }]), None);
-    let mut request = PendingRequest::new(write, Box::new(drop));
-    (1..=attempts).for_each(|attempt| send(&mut request, attempt));
-    request
+/// A front end's write, which is sent to the leader of another term each time.
+struct Write {
+    request: PendingRequest,
+    ids: Arc<RequestIds>,
+    term: Term,
 }
 
-fn send(request: &mut PendingRequest, attempt: u32) {
-    let leader = (Term::from(attempt), LEADER);
-    let sent = request.begin_attempt(leader, &Arc::new(RequestIds::default()), &Pauses::default());
-    assert!(matches!(sent, Attempt::Send(_, number) if number == attempt));
+impl Write {
+    fn new() -> Self {
+        let key = Bytes::from(b"k");
+        let mut write = ServiceRequest::new(Action::Execute(vec![Op::GetDel { key }]), None);
+        write.admitted_at = Some(Instant::now());
+        Self { request: PendingRequest::new(write, Box::new(drop)), ids: Arc::default(), term: 0 }
+    }
+
+    fn begin(&mut self, is_leader_working: bool) -> NextStep {
+        let leader = (self.term, LEADER);
+        self.request.begin_attempt(leader, is_leader_working, &self.ids, Instant::now())
+    }
+
+    fn send(&mut self) -> (Arc<ServiceRequest>, Attempt) {
+        self.term += 1;
+        let NextStep::Send(sent, attempt) = self.begin(false) else { panic!("nothing is sent") };
+        (sent, attempt)
+    }
+
+    fn exchange(&mut self, reply: Option<KvReply>) -> AfterReply {
+        let (_, attempt) = self.send();
+        self.request.on_reply(attempt, reply)
+    }
+}
+
+fn deferred() -> Answers {
+    vec![Answer::Error(OpError::Deferred)].into()
+}
+
+fn goes_back() -> AfterReply {
+    AfterReply::End(Ok(RequestOutcome::Answered(deferred())))
+}
+
+fn no_session(renew_at: u64) -> KvReply {
+    KvReply::Refused(Refused::NoSession { renew_at })
 }
 
 #[virtual_time::test]
 fn busy_or_full_leader_ends_a_request_only_if_no_other_attempt_may_execute() {
     for rejection in [KvReply::Busy, KvReply::NoSpace] {
         let rejection = || Some(rejection.clone());
-        assert!(matches!(sent(1).on_reply(1, rejection()), AfterReply::End(Err(_))));
+        assert!(matches!(Write::new().exchange(rejection()), AfterReply::End(Err(_))));
 
-        let mut lost = sent(1);
-        assert_eq!(lost.on_reply(1, None), AfterReply::Retry(RETRY_PAUSE));
-        send(&mut lost, 2);
-        assert_eq!(lost.on_reply(2, rejection()), AfterReply::Retry(RETRY_PAUSE));
+        let mut lost = Write::new();
+        assert_eq!(lost.exchange(None), AfterReply::Retry(RETRY_PAUSE));
+        assert_eq!(lost.exchange(rejection()), AfterReply::Retry(RETRY_PAUSE));
 
-        // The first attempt is still in flight, perhaps to a leader that never answers.
-        assert_eq!(sent(2).on_reply(2, rejection()), AfterReply::Retry(RETRY_PAUSE));
+        let mut unanswered = Write::new();
+        unanswered.send();
+        assert_eq!(unanswered.exchange(rejection()), AfterReply::Retry(RETRY_PAUSE));
     }
 }
 
 #[virtual_time::test]
-fn a_paused_request_is_postponed_after_a_while_and_only_if_no_other_attempt_may_execute() {
-    let postponing = || vec![crate::Answer::Error(crate::OpError::Deferred)].into();
-    let paused = || Some(KvReply::Answers(RequestOutcome::Paused(postponing()).into()));
-    let old = |attempts| {
-        let mut request = sent(attempts);
-        request.added_at -= PAUSED_MAX;
-        request
-    };
-    assert_eq!(
-        old(1).on_reply(1, paused()),
-        AfterReply::End(Ok(RequestOutcome::Answered(postponing())))
-    );
-    assert_eq!(old(2).on_reply(2, paused()), AfterReply::Retry(RETRY_PAUSE));
+fn a_paused_request_goes_back_once_it_is_late() {
+    let paused = || Some(KvReply::Answers(RequestOutcome::Paused(deferred()).into()));
+    let mut write = Write::new();
+    assert_eq!(write.exchange(paused()), AfterReply::Retry(RETRY_PAUSE));
 
-    let mut young = sent(1);
-    young.added_at += Duration::from_secs(600);
-    assert_eq!(young.on_reply(1, paused()), AfterReply::Retry(RETRY_PAUSE));
+    let (_, first) = write.send();
+    let (_, second) = write.send();
+    std::thread::sleep(LATE_AFTER);
+    assert_eq!(write.request.on_reply(first, paused()), AfterReply::Retry(RETRY_PAUSE));
+    assert_eq!(write.request.on_reply(second, paused()), goes_back());
 }
 
 #[virtual_time::test]
 fn no_second_attempt_goes_to_a_leader_that_has_not_replied() {
-    let ids = Arc::new(RequestIds::default());
     let not_leader = || Some(KvReply::NotLeader { leader: None });
-    let mut request = sent(2);
-    request.on_reply(1, not_leader());
-    let last = (2, LEADER);
-    assert!(matches!(request.begin_attempt(last, &ids, &Pauses::default()), Attempt::InFlight));
-    request.on_reply(2, not_leader());
-    assert!(matches!(request.begin_attempt(last, &ids, &Pauses::default()), Attempt::Send(_, 3)));
+    let mut write = Write::new();
+    let (_, first) = write.send();
+    let (_, second) = write.send();
+    write.request.on_reply(first, not_leader());
+    assert!(matches!(write.begin(false), NextStep::InFlight));
+    write.request.on_reply(second, not_leader());
+    assert!(matches!(write.begin(false), NextStep::Send(..)));
 }
 
 #[virtual_time::test]
-fn a_write_is_not_sent_after_a_pause_of_its_node() {
-    let pauses = Pauses::default();
-    let ids = Arc::new(RequestIds::default());
-    let get = ServiceRequest::new(Action::Execute(vec![Op::Get { key: "k".into() }]), None);
-    let mut read = PendingRequest::new(get, Box::new(drop));
-    let mut write = sent(1);
+fn a_late_write_in_doubt_is_cancelled_under_its_request_id() {
+    let mut write = Write::new();
+    let (original, _) = write.send();
+    std::thread::sleep(LATE_AFTER);
 
-    pauses.last_end(Instant::now() + Duration::from_secs(20)).unwrap();
-    assert!(matches!(write.begin_attempt((2, LEADER), &ids, &pauses), Attempt::Outdated));
-    assert!(matches!(read.begin_attempt((2, LEADER), &ids, &pauses), Attempt::Send(..)));
+    write.term += 1;
+    let NextStep::Send(cancellation, attempt) = write.begin(true) else { panic!("it went back") };
+    assert!(cancellation.ops().is_empty());
+    assert_eq!((cancellation.client, cancellation.number), (original.client, original.number));
+    let cancelled = Some(KvReply::Answers(Vec::new().into()));
+    assert_eq!(write.request.on_reply(attempt, cancelled), goes_back());
+}
+
+#[virtual_time::test]
+fn a_late_write_that_was_executed_gets_its_answers() {
+    let answers = || Answers::from(vec![Answer::Nil]);
+    let mut write = Write::new();
+    write.exchange(None);
+    std::thread::sleep(LATE_AFTER);
+
+    let remembered = || Some(KvReply::Answers(answers()));
+    assert_eq!(write.exchange(remembered()), AfterReply::Retry(Duration::ZERO));
+    let answered = AfterReply::End(Ok(RequestOutcome::Answered(answers())));
+    assert_eq!(write.exchange(remembered()), answered);
+}
+
+#[virtual_time::test]
+fn a_late_write_goes_back_at_once_only_from_a_working_leader() {
+    let mut write = Write::new();
+    std::thread::sleep(LATE_AFTER);
+
+    // A lost cancellation does not put the write in doubt.
+    assert_eq!(write.exchange(None), AfterReply::Retry(RETRY_PAUSE));
+    assert!(matches!(write.begin(true), NextStep::GoBack));
+}
+
+#[virtual_time::test]
+fn a_write_of_this_process_is_never_late() {
+    let ops = vec![Op::GetDel { key: "k".into() }];
+    let request = ServiceRequest::new(Action::Execute(ops), None);
+    let mut write = Write { request: PendingRequest::new(request, Box::new(drop)), ..Write::new() };
+    std::thread::sleep(LATE_AFTER);
+    assert!(matches!(write.begin(true), NextStep::Send(sent, _) if sent.ops().len() == 1));
 }
 
 #[virtual_time::test]
 fn forgotten_request_waits_for_its_other_attempts() {
-    let mut request = sent(2);
     let forgotten = || Some(KvReply::Refused(Refused::Forgotten));
-    assert_eq!(request.on_reply(2, forgotten()), AfterReply::Wait);
+    let mut write = Write::new();
+    let (_, first) = write.send();
+    assert_eq!(write.exchange(forgotten()), AfterReply::Wait);
     let unknown = ExecuteError::UnknownResult { id: None, term: 2 };
-    assert_eq!(request.on_reply(1, forgotten()), AfterReply::End(Err(unknown)));
+    assert_eq!(write.request.on_reply(first, forgotten()), AfterReply::End(Err(unknown)));
 }
 
 #[virtual_time::test]
-fn request_gets_a_new_session_only_if_no_attempt_may_have_executed() {
-    let no_session = || Some(KvReply::Refused(Refused::NoSession { renew_at: 7 }));
-    let mut request = sent(2);
-    assert_eq!(request.on_reply(1, no_session()), AfterReply::Wait);
-    assert_eq!(request.on_reply(2, no_session()), AfterReply::Retry(Duration::ZERO));
-    assert!(request.request_id.is_none());
+fn a_write_that_is_not_in_doubt_continues_in_a_new_session() {
+    let mut write = Write::new();
+    let (_, first) = write.send();
+    assert_eq!(write.exchange(Some(no_session(7))), AfterReply::Wait);
+    let after_reply = write.request.on_reply(first, Some(no_session(7)));
+    assert_eq!(after_reply, AfterReply::Retry(Duration::ZERO));
+    assert_eq!(write.send().0.client.born, 7);
+}
 
-    let mut request = sent(2);
-    assert_eq!(request.on_reply(1, None), AfterReply::Retry(RETRY_PAUSE));
-    assert!(matches!(request.on_reply(2, no_session()), AfterReply::End(Err(_))));
+#[virtual_time::test]
+fn a_write_in_doubt_continues_only_in_a_session_born_before_its_first_attempt() {
+    let mut write = Write::new();
+    write.request.applied_before = 5;
+    write.exchange(None);
+    assert_eq!(write.exchange(Some(no_session(7))), AfterReply::Retry(Duration::ZERO));
+
+    let (sent, attempt) = write.send();
+    assert_eq!(sent.client.born, 5);
+    let unknown = ExecuteError::UnknownResult { id: None, term: 3 };
+    assert_eq!(write.request.on_reply(attempt, Some(no_session(8))), AfterReply::End(Err(unknown)));
+}
+
+#[virtual_time::test]
+fn a_request_is_hedged_only_if_the_leader_answers_no_probe_and_no_bytes_move() {
+    let requests = PendingRequests::new(LATE_AFTER);
+    let Write { request, ids, .. } = Write::new();
+    let leader = (1, LEADER);
+    let id = requests.add(request).unwrap();
+    requests.begin_attempt(id, leader, &ids);
+    let hedges = |is_transferring| -> Vec<_> {
+        std::thread::sleep(requests.probe_interval * HEDGE_AFTER_PROBES);
+        requests.begin_probe(leader, is_transferring, 2).iter().map(|it| it.detour).collect()
+    };
+
+    assert!(hedges(true).is_empty());
+    for workload in [Workload::Usual, Workload::Working] {
+        requests.on_workload(workload);
+        assert!(hedges(false).is_empty());
+    }
+    assert_eq!([(); 3].map(|()| hedges(false)), [vec![0], vec![1], vec![]]);
 }

@@ -20,7 +20,6 @@ fn a_node_that_has_applied_no_entry_learns_the_level_from_the_leader_before_it_p
         leader_cache,
         Arc::clone(&level),
         Arc::default(),
-        Arc::default(),
         timeout,
     )
     .unwrap();

@@ -28,6 +28,12 @@ impl Origin {
     pub(in crate::node) fn of_program(done: Done) -> Self {
         Self { id: None, callers: None, admitted_at: Instant::now(), done: OnResult::Whole(done) }
     }
+
+    /// When a client or a clerk was last known to wait. `None` for a thread of this process, which cannot have left.
+    pub(super) fn remote_admission(&self) -> Option<Instant> {
+        let is_remote = self.id.is_some() || matches!(self.done, OnResult::ByClient(_));
+        is_remote.then_some(self.admitted_at)
+    }
 }
 
 /// The callback that gets the result of a request.

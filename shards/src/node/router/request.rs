@@ -49,11 +49,13 @@ pub(super) struct PendingRequest {
     /// Set for the commands of the front end.
     batch: Option<Batch>,
     callers: Option<Callers>,
-    pub(super) admitted_at: Instant,
+    admitted_at: Option<Instant>,
     /// Set for the request of a clerk.
     id: Option<RequestId>,
     /// The groups' answers to the broadcast of the current round, with the slots that each covers.
     broadcast_answers: Vec<(SlotSet, Answer)>,
+    /// The groups whose clients have returned that broadcast as late.
+    returned_by: BTreeSet<GroupId>,
     /// The error after which no further round begins.
     error: Option<ExecuteError>,
     misses: Misses,
@@ -139,12 +141,9 @@ pub(super) fn slot_of(scope: Scope) -> Option<u16> {
 
 impl PendingRequest {
     /// A request for `ops`. A flush is refused while any slot `is_moving`.
-    pub(super) fn new(
-        ops: Vec<Op>,
-        atomicity: Atomicity,
-        Origin { id, callers, admitted_at, done }: Origin,
-        is_moving: bool,
-    ) -> Self {
+    pub(super) fn new(ops: Vec<Op>, atomicity: Atomicity, origin: Origin, is_moving: bool) -> Self {
+        let admitted_at = origin.remote_admission();
+        let Origin { id, callers, done, .. } = origin;
         let (transactions, batch) = match atomicity {
             Atomicity::Transactions(transactions) => (transactions, None),
             Atomicity::Batch(batch) => (batch.transactions().collect(), Some(batch)),
@@ -158,11 +157,17 @@ impl PendingRequest {
             admitted_at,
             id,
             broadcast_answers: Vec::new(),
+            returned_by: BTreeSet::new(),
             error: None,
             misses: Misses::default(),
             sought: BTreeSet::new(),
             done: Some(done),
         }
+    }
+
+    /// The time by which the calls of the next round count as late. Those that complete a broadcast never do.
+    pub(super) fn admitted_at(&self) -> Option<Instant> {
+        self.admitted_at.filter(|_| self.returned_by.is_empty())
     }
 
     pub(super) fn first_unanswered(&self) -> Option<usize> {
@@ -209,6 +214,7 @@ impl PendingRequest {
             self.call(group, command, vec![position])
         };
         let groups = match &self.ops[position] {
+            _ if !self.returned_by.is_empty() => self.returned_by.iter().copied().collect(),
             PendingOp { scope: Scope::Settings, op, .. } if op.is_read() => {
                 // After a miss, that group and the first are asked in turn.
                 vec![[view.source_of_settings(), FIRST][self.misses.count % 2]]
@@ -243,7 +249,11 @@ impl PendingRequest {
         positions: &[usize],
         result: Result<ShardOutput, ExecuteError>,
     ) {
+        self.returned_by.remove(&group);
         match result {
+            Ok(ShardOutput::Answers(answers)) if answers.is_empty() => {
+                self.take_back(group, positions)
+            }
             Ok(ShardOutput::Answers(answers)) => {
                 for (&position, answer) in positions.iter().zip(answers.iter()) {
                     if *answer != Answer::Error(OpError::NotRouted) {
@@ -261,13 +271,29 @@ impl PendingRequest {
                     && owned == SlotSet::default() => {}
             Ok(ShardOutput::Broadcast { owned, answer }) => {
                 let pending = &mut self.ops[positions[0]];
-                pending.progress.may_have_written |= pending.must_not_repeat();
+                pending.progress.may_have_written |=
+                    pending.must_not_repeat() && !answer.is_postponed();
                 self.broadcast_answers.push((owned, answer));
             }
             Ok(_) => self.fail(positions, UNKNOWN_RESULT),
             // This node has no client of the group yet, or none any more. The next round tries again.
             Err(ExecuteError::Stopped) => {}
             Err(error) => self.fail(positions, error),
+        }
+    }
+
+    /// Records that the client of `group` has returned the operations at `positions` as late.
+    fn take_back(&mut self, group: GroupId, positions: &[usize]) {
+        if self.id.is_some() {
+            // Another node may have executed a clerk's request, so the clerk must repeat it with the same id.
+            let reason = "the request has waited too long at this node".to_owned();
+            self.fail(positions, ExecuteError::NoLeader { reason });
+        } else if self.ops[positions[0]].slot().is_none() {
+            self.returned_by.insert(group);
+        } else {
+            for &position in positions {
+                self.ops[position].progress.answer = Some(Answer::Error(OpError::Deferred));
+            }
         }
     }
 
@@ -285,6 +311,15 @@ impl PendingRequest {
     pub(super) fn end_round(&mut self, positions: Range<usize>) -> Option<Instant> {
         if self.error.is_some() {
             return None;
+        }
+        if !self.returned_by.is_empty() {
+            let broadcast = &mut self.ops[positions.start].progress;
+            if broadcast.may_have_written {
+                return Some(Instant::now());
+            }
+            broadcast.answer = Some(Answer::Error(OpError::Deferred));
+            self.returned_by.clear();
+            self.broadcast_answers.clear();
         }
         if !self.broadcast_answers.is_empty() {
             let broadcast = &mut self.ops[positions.start];

@@ -1,0 +1,356 @@
+//! One pending request: what its next attempt carries, and what each reply means for it.
+//!
+//! All attempts of a write carry the same request id, so the write takes effect once, whichever attempt is
+//! executed. A write is *in doubt* while an attempt with its operations is in flight, or has ended with an unknown
+//! result.
+//!
+//! # Late writes
+//!
+//! A write is *late* once [`LATE_AFTER`] has passed since its front end last knew its clients to be connected. They
+//! may have given up and written elsewhere, so the operations must not be executed any more. The request *goes back*
+//! instead: each operation is answered with [`OpError::Deferred`], and the front end sends those of connected clients
+//! again.
+//!
+//! The next attempt of a late write is therefore a *cancellation*: the request id without any operation. If an earlier
+//! attempt was executed, the session returns its answers. Otherwise the cancellation uses up the id, so that no earlier
+//! attempt can be executed later, and the request goes back.
+//!
+//! A write that is not in doubt sends a cancellation too. Going back starts a new deadline, so without proof that the
+//! group commits entries, a client would never get an error during an outage. The exception is a leader that is known
+//! to be working: the deadline does not run then, and the cancellation would wait for the end of a long command.
+//!
+//! # Evicted sessions
+//!
+//! If the store has evicted the session, a write that is not in doubt simply takes an id of a new session. A write in
+//! doubt gets a session of its own, which is born at an index that was applied before the first attempt. Had an attempt
+//! been executed, the evicted session would have been used after that index, and the [table](oarlock_sessions::table)
+//! would refuse such a birth. So the new session is admitted only if the write has not been executed.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_front_end::ExecuteError;
+use oarlock_front_end::mistake::NodeMistake;
+use oarlock_front_end::pauses::LATE_AFTER;
+use oarlock_keyspace::{Answer, Answers, OpError};
+use oarlock_raft::{EntryId, Index, PeerId};
+use oarlock_sessions::request_ids::{RequestId, RequestIds};
+use oarlock_sessions::table::{ClientId, Refused};
+
+use super::{Leader, OnOutcome, RETRY_PAUSE};
+use crate::service::messages::KvReply;
+use crate::service::request::{Action, RequestOutcome, ServiceRequest};
+
+/// What happens to a request after one of its attempts has ended.
+#[derive(Debug, PartialEq)]
+pub(super) enum AfterReply {
+    /// Wait for another attempt, which is in flight.
+    Wait,
+    /// Make another attempt after this pause.
+    Retry(Duration),
+    /// Deliver this result to the caller.
+    End(Result<RequestOutcome, ExecuteError>),
+}
+
+/// The result of trying to begin an attempt.
+pub(in crate::service) enum NextStep {
+    Send(Arc<ServiceRequest>, Attempt),
+    /// Send nothing: the same leader has not yet answered the last attempt.
+    InFlight,
+    /// Send nothing for now: the window of request ids is full.
+    NoRequestId,
+    /// Send nothing any more: the request is late, and [goes back](PendingRequest::go_back).
+    GoBack,
+}
+
+/// Identifies an attempt when its reply arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::service) struct Attempt {
+    /// Counted from 1.
+    number: u32,
+    session: ClientId,
+    is_cancellation: bool,
+}
+
+/// The latest attempt that went to the leader, while it has no reply.
+struct Awaited {
+    number: u32,
+    /// How often it has been hedged.
+    hedges: usize,
+    /// When it, or its latest hedge, was sent.
+    sent_at: Instant,
+}
+
+/// What has been sent for a request, and what may have come of it.
+#[derive(Default)]
+struct History {
+    attempts: u32,
+    /// The attempts in flight, except cancellations.
+    in_flight: u32,
+    last_leader: Leader,
+    awaited: Option<Awaited>,
+    /// Whether an attempt has ended with an unknown result: it was executed, or may still be.
+    may_be_executed: bool,
+    /// The log entry of such an attempt, if it is known.
+    entry: Option<EntryId>,
+}
+
+/// A request whose caller has not got a result yet.
+pub(in crate::service) struct PendingRequest {
+    request: Arc<ServiceRequest>,
+    done: OnOutcome,
+    pub(super) added_at: Instant,
+    /// On the [`DeadlineClock`](crate::service::deadline_clock::DeadlineClock).
+    pub(super) deadline: Duration,
+    /// `None` if the caller waits in this process, so that the request is never late.
+    late_at: Option<Instant>,
+    /// A read needs no request id, since executing it twice does no harm.
+    pub(in crate::service) is_read_only: bool,
+    /// See [`GroupClient::submit_for_all_groups`](crate::service::group::GroupClient::submit_for_all_groups).
+    pub(in crate::service) involves_other_groups: bool,
+    /// An index that the group had applied before the first attempt.
+    pub(in crate::service) applied_before: Index,
+    request_id: Option<RequestId>,
+    history: History,
+}
+
+impl PendingRequest {
+    /// A request that has not been sent. [`PendingRequests::add`](super::PendingRequests::add) sets its deadline.
+    pub(in crate::service) fn new(request: ServiceRequest, done: OnOutcome) -> Self {
+        Self {
+            is_read_only: request.is_read(),
+            late_at: request.admitted_at.map(|at| at + LATE_AFTER),
+            request: Arc::new(request),
+            done,
+            added_at: Instant::now(),
+            deadline: Duration::ZERO,
+            involves_other_groups: false,
+            applied_before: 0,
+            request_id: None,
+            history: History::default(),
+        }
+    }
+
+    fn is_late(&self, now: Instant) -> bool {
+        self.late_at.is_some_and(|at| at <= now)
+    }
+
+    fn is_late_write(&self, now: Instant) -> bool {
+        !self.is_read_only
+            && self.is_late(now)
+            && !NodeMistake::SendsWritesFromBeforePause.is_made()
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        !self.is_read_only && (self.history.in_flight > 0 || self.history.may_be_executed)
+    }
+
+    /// Begins an attempt at `leader`, unless one is in flight to that leader.
+    pub(super) fn begin_attempt(
+        &mut self,
+        leader: Leader,
+        is_leader_working: bool,
+        ids: &Arc<RequestIds>,
+        now: Instant,
+    ) -> NextStep {
+        if self.history.awaited.is_some() && self.history.last_leader == leader {
+            return NextStep::InFlight;
+        }
+        if is_leader_working && self.is_late_write(now) && !self.is_in_doubt() {
+            return NextStep::GoBack;
+        }
+        if self.lacks_request_id() {
+            self.request_id = ids.open();
+        }
+        if self.lacks_request_id() {
+            return NextStep::NoRequestId;
+        }
+
+        let (request, attempt) = self.next_attempt(now);
+        self.history.last_leader = leader;
+        self.history.awaited = Some(Awaited { number: attempt.number, hedges: 0, sent_at: now });
+        NextStep::Send(request, attempt)
+    }
+
+    /// Begins a hedge if the leader has left the request unanswered for `delay`. Also returns which of the `detours`
+    /// is next, each of which is tried once.
+    pub(super) fn begin_hedge(
+        &mut self,
+        delay: Duration,
+        detours: usize,
+        now: Instant,
+    ) -> Option<(usize, Arc<ServiceRequest>, Attempt)> {
+        if self.lacks_request_id() {
+            return None;
+        }
+        let is_due = |it: &&mut Awaited| it.hedges < detours && it.sent_at + delay <= now;
+        let awaited = self.history.awaited.as_mut().filter(is_due)?;
+        let detour = awaited.hedges;
+        awaited.hedges += 1;
+        awaited.sent_at = now;
+
+        let (request, attempt) = self.next_attempt(now);
+        Some((detour, request, attempt))
+    }
+
+    fn next_attempt(&mut self, now: Instant) -> (Arc<ServiceRequest>, Attempt) {
+        let is_cancellation = self.is_late_write(now);
+        let mut cancellation = is_cancellation
+            .then(|| Arc::new(ServiceRequest::new(Action::Execute(Vec::new()), None)));
+        let shared = cancellation.as_mut().unwrap_or(&mut self.request);
+
+        // This also drops an earlier attempt of a read that still waits at this peer.
+        let request = Arc::make_mut(shared);
+        if let Some(id) = &self.request_id {
+            request.client = id.client;
+            request.number = id.seq;
+            request.acked_below = id.acked_below();
+        }
+
+        self.history.attempts += 1;
+        self.history.in_flight += u32::from(!is_cancellation);
+        let attempt =
+            Attempt { number: self.history.attempts, session: request.client, is_cancellation };
+        (Arc::clone(shared), attempt)
+    }
+
+    /// Records the end of `attempt`. `reply` is `None` if the call or its reply was lost.
+    pub(super) fn on_reply(&mut self, attempt: Attempt, reply: Option<KvReply>) -> AfterReply {
+        self.history.in_flight -= u32::from(!attempt.is_cancellation);
+        self.history.awaited.take_if(|it| it.number == attempt.number);
+
+        match reply {
+            Some(KvReply::Answers(answers)) => self.on_answers(attempt, answers),
+            Some(KvReply::Refused(Refused::NoSession { renew_at })) => {
+                self.on_evicted_session(attempt, renew_at)
+            }
+            Some(KvReply::Refused(Refused::Forgotten)) => {
+                self.history.may_be_executed |= !attempt.is_cancellation;
+                self.on_forgotten()
+            }
+
+            Some(KvReply::TooLarge) if !self.is_in_doubt() => {
+                AfterReply::End(Err(ExecuteError::TooLarge))
+            }
+            Some(KvReply::Busy) if !self.is_in_doubt() => AfterReply::End(Err(ExecuteError::Busy)),
+            Some(KvReply::NoSpace) if !self.is_in_doubt() => {
+                AfterReply::End(Err(ExecuteError::NoSpace))
+            }
+
+            _ if attempt.is_cancellation => AfterReply::Retry(RETRY_PAUSE),
+            Some(KvReply::Unknown { id }) => {
+                self.history.may_be_executed = true;
+                self.history.entry = Some(id);
+                AfterReply::Retry(RETRY_PAUSE)
+            }
+            None | Some(KvReply::Stopped { may_have_taken_effect: true }) => {
+                self.history.may_be_executed = true;
+                AfterReply::Retry(RETRY_PAUSE)
+            }
+            // This attempt was not executed. If another one was, the retry gets its answers from
+            // the session table.
+            Some(_) => AfterReply::Retry(RETRY_PAUSE),
+        }
+    }
+
+    fn on_answers(&mut self, attempt: Attempt, answers: Answers) -> AfterReply {
+        // A write has at least one answer, so these are a cancellation's, whichever attempt has received them.
+        if answers.is_empty() && self.is_late_write(Instant::now()) {
+            return AfterReply::End(Ok(self.deferred()));
+        }
+        // The write was executed, so its operations are harmless from here on. They are sent once more, because the node
+        // that serves a gateway needs them to complete the answers: it counts subscribers, and passes settings on.
+        if attempt.is_cancellation {
+            self.history.may_be_executed = true;
+            self.history.awaited = None;
+            self.late_at = None;
+            return AfterReply::Retry(Duration::ZERO);
+        }
+
+        let outcome = match RequestOutcome::of_answers_to(&self.request.action, answers) {
+            RequestOutcome::NotRouted { .. } => {
+                RequestOutcome::HandedBack(Arc::clone(&self.request))
+            }
+            // Reads go back too, because `CLIENT PAUSE` may last for longer than any request may wait.
+            RequestOutcome::Paused(_) if self.is_late(Instant::now()) && !self.is_in_doubt() => {
+                self.deferred()
+            }
+            RequestOutcome::Paused(_) => return AfterReply::Retry(RETRY_PAUSE),
+            outcome => outcome,
+        };
+        AfterReply::End(Ok(outcome))
+    }
+
+    fn on_evicted_session(&mut self, attempt: Attempt, renew_at: Index) -> AfterReply {
+        let is_in_doubt = self.is_in_doubt();
+        // A request that has already left that session only needs its next attempt.
+        let Some(id) = self.request_id.take_if(|id| id.client == attempt.session) else {
+            return AfterReply::Retry(RETRY_PAUSE);
+        };
+        if is_in_doubt {
+            if !(id.client.born + 1..renew_at).contains(&self.applied_before) {
+                self.request_id = Some(id);
+                return self.on_forgotten();
+            }
+            let own_session = Arc::new(RequestIds::default());
+            own_session.begin(|| self.applied_before);
+            self.request_id = own_session.open();
+        }
+
+        id.expire(renew_at);
+        self.history.awaited = None;
+        AfterReply::Retry(Duration::ZERO)
+    }
+
+    /// The session table does not know whether the request was executed. Only an attempt in flight can tell.
+    fn on_forgotten(&self) -> AfterReply {
+        if self.history.in_flight > 0 {
+            AfterReply::Wait
+        } else if self.history.may_be_executed {
+            AfterReply::End(Err(self.unknown_result()))
+        } else {
+            AfterReply::End(Ok(self.deferred()))
+        }
+    }
+
+    /// The outcome of a request that goes back. A call to a shard state counts as one operation.
+    fn deferred(&self) -> RequestOutcome {
+        let count = self.request.ops().len().max(1);
+        RequestOutcome::Answered(vec![Answer::Error(OpError::Deferred); count].into())
+    }
+
+    fn unknown_result(&self) -> ExecuteError {
+        ExecuteError::UnknownResult { id: self.history.entry, term: self.history.last_leader.0 }
+    }
+
+    /// Delivers `result`. The request id is released first, so that the callback's next request
+    /// finds room in the window.
+    pub(super) fn end(self, result: Result<RequestOutcome, ExecuteError>) {
+        let Self { request_id, request, done, .. } = self;
+        drop(request_id);
+        drop(request);
+        done(result);
+    }
+
+    /// Returns the request to its front end, with every operation deferred.
+    pub(super) fn go_back(self) {
+        let outcome = self.deferred();
+        self.end(Ok(outcome));
+    }
+
+    /// Abandons the request. Its caller gets `error`, or [`ExecuteError::UnknownResult`] if it is in doubt.
+    pub(in crate::service) fn give_up(self, error: impl FnOnce() -> ExecuteError) {
+        let error = if self.is_in_doubt() { self.unknown_result() } else { error() };
+        self.end(Err(error));
+    }
+
+    /// The leader that has not answered the last attempt yet, if there is one.
+    pub(in crate::service) fn awaited_leader(&self) -> Option<PeerId> {
+        self.history.last_leader.1.filter(|_| self.history.awaited.is_some())
+    }
+
+    /// Whether the request needs a request id and has none.
+    pub(in crate::service) fn lacks_request_id(&self) -> bool {
+        !self.is_read_only && self.request_id.is_none()
+    }
+}
