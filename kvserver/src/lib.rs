@@ -66,7 +66,7 @@ pub mod session {
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
-    pub use crate::machine::sharded::{CommandCheck, ShardState};
+    pub use crate::machine::sharded::{CommandCheck, CommandOps, ShardState};
     pub use crate::machine::tap::LogTap;
     pub use crate::service::group::gateways::Counted;
     pub use crate::service::group::{ClientContext, GroupClient, LocalMember};

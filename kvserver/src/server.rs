@@ -18,24 +18,25 @@ use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
-use crate::machine::sharded::ShardState;
+use crate::machine::sharded::{CommandOps, ShardState};
 use crate::machine::tap::LogTap;
 use crate::service::capacity::{Capacity, CapacityKeeper, CapacitySection, Host};
 use crate::service::client::LocalClient;
+use crate::service::evictor::Evictor;
+use crate::service::executor::Executor;
 use crate::service::handler::KvService;
+use crate::service::in_doubt::WritesInDoubt;
 use crate::service::level::keeper::{LevelKeeper, LevelSource};
 use crate::service::level::report::LevelReport;
-use crate::service::logged::is_of_client;
+use crate::service::limits::LimitKeeper;
 use crate::service::node::Node;
+use crate::service::queue::RequestQueue;
+use crate::service::status::StatusReporter;
 use crate::service::step::SharedStep;
 use crate::service::timekeeper::Timekeeper;
-use crate::service::turns::gate::Gate;
 use crate::service::uploads::Uploads;
 use crate::service::waits::Waits;
 use crate::service::workload::WorkloadWatch;
-
-/// A write in doubt is in the log 3 s after its error, or never. With this, a read sees it after 5 s.
-const WRITE_OVERDUE_AFTER: Duration = Duration::from_millis(1500);
 
 /// The options of a node.
 #[derive(Clone, Debug)]
@@ -108,8 +109,8 @@ pub struct KvExtras {
     /// This node's member of the cluster's first group, whose level the store follows.
     #[doc(hidden)]
     pub first_group: Option<KvServer>,
-    /// How many groups were made before this one. Groups whose numbers are close take their turns for
-    /// long commands side by side, as far as the nodes have the cores.
+    /// How many groups were made before this one. Groups whose numbers are close use different
+    /// slow-command slots, as far as the nodes have the cores.
     #[doc(hidden)]
     pub group_number: u64,
     /// Gets the entries that the node applies.
@@ -125,7 +126,7 @@ impl KvExtras {
         match &self.first_group {
             None => LevelSource::Offers { hold: self.hold_level },
             Some(first) => LevelSource::FirstGroup {
-                level: Arc::clone(&first.inner.node.level),
+                level: Arc::clone(&first.inner.node.level_keeper.level),
                 raft: first.replicated().raft().clone(),
             },
         }
@@ -199,7 +200,9 @@ impl KvServer {
     ) -> Result<Self, OpenError> {
         let mut machine = KvMachine::new(options.limits);
         let level_keeper = LevelKeeper::new(me, extras.level_source(), &machine);
+        let mut command_ops: CommandOps = |_| None;
         if let Some(shard_state) = extras.shard_state {
+            command_ops = shard_state.command_ops();
             machine.set_shard_state(shard_state);
         }
 
@@ -208,14 +211,14 @@ impl KvServer {
         let listeners = machine.listeners();
         let gauges = machine.gauges();
         let check_shard_command = machine.command_check();
-        let key_counts = Arc::clone(&machine.key_counts);
+        let reporter =
+            StatusReporter::new(&machine, options.client_addrs, extras.objection_to_bootstrap);
         let settings = Arc::clone(&machine.published_settings);
-        let level = Arc::clone(&machine.published_level);
         let long_work =
             first.map(|first| Arc::clone(&first.workload.long_work)).unwrap_or_default();
         let workload = WorkloadWatch::new(Arc::clone(&machine.keyspace().long_commands), long_work);
-        let host =
-            first.map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.capacity.host));
+        let host = first
+            .map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.limits.capacity.host));
         let capacity = CapacityKeeper::new(host, Arc::clone(&machine.published_maintenance));
         machine.tap = extras.log_tap.map(|tap| (tap, extras.group_number + 1));
         let timekeeper = Timekeeper::of(&mut machine, first.is_none());
@@ -228,44 +231,50 @@ impl KvServer {
         };
         let replicated = Replicated::open_in(me, cluster, persister, machine, replicated_options)?;
         replicated.raft().watch_apply_lag();
-        replicated.let_reads_await(is_of_client, WRITE_OVERDUE_AFTER);
         replicated.verify_every(extras.verify_every);
 
         let raft = replicated.raft().clone();
         let heartbeat = match first {
-            Some(first) => Arc::clone(&first.heartbeat),
+            Some(first) => Arc::clone(&first.limits.heartbeat),
             None => Heartbeat::among(raft.clone()),
         };
+        let evictor = Evictor::new(replicated.clone(), Arc::clone(&capacity.state), gauges);
+        let limits = Arc::new(LimitKeeper {
+            settings,
+            capacity,
+            heartbeat,
+            level_keeper: Arc::clone(&level_keeper),
+            is_first_group: first.is_none(),
+        });
+        let executor = Executor {
+            me,
+            replicated: replicated.clone(),
+            level_keeper: Arc::clone(&level_keeper),
+            timekeeper,
+            limits: Arc::clone(&limits),
+            workload: Arc::clone(&workload),
+            evictor,
+            uploads: Uploads::new(replicated.clone()),
+            check_shard_command,
+            stamped_in: 0.into(),
+        };
+        let in_doubt = WritesInDoubt::new(replicated.clone(), command_ops);
+        let slots = first.map(|first| Arc::clone(&first.queue.slots)).unwrap_or_default();
         let node = Node {
             me,
-            uploads: Uploads::new(replicated.clone()),
             replicated,
             end_to: Box::new(move |member| raft.end_to(member)),
-            gauges,
-            key_counts,
-            settings,
-            level,
+            queue: RequestQueue::new(executor, in_doubt, slots, extras.group_number),
             level_keeper,
-            check_shard_command,
+            limits,
+            workload,
+            reporter,
             listeners,
             journal,
             is_first_group: first.is_none(),
             step: SharedStep::default(),
             pauses: first.map(|first| Arc::clone(&first.pauses)).unwrap_or_default(),
-            heartbeat,
             on_new_leader: OnceLock::new(),
-            timekeeper,
-            lanes: first.map(|first| Arc::clone(&first.lanes)).unwrap_or_default(),
-            gate: Gate::default(),
-            resting_turn: Mutex::default(),
-            idle_chooser: Some(oarlock_keyspace::eviction::Chooser::default()).into(),
-            workload,
-            capacity,
-            group: extras.group_number,
-            caught_up_in: 0.into(),
-            stamped_in: 0.into(),
-            client_addrs: Mutex::new(options.client_addrs),
-            objection_to_bootstrap: extras.objection_to_bootstrap,
         };
         let first_group = first.map(|first| first.replicated.raft().clone());
         Self::start(Arc::new(node), first_group, options.request_timeout, options.forward)
@@ -286,10 +295,10 @@ impl KvServer {
             Thread::needed(format!("kv{me}-watch")).spawn(client.leader_watcher())?;
 
         let capacity_section = CapacitySection {
-            keeper: Arc::clone(&node.capacity),
+            keeper: Arc::clone(&node.limits.capacity),
             levels: Arc::clone(&node.level_keeper),
             raft: node.replicated.raft().clone(),
-            group: node.group,
+            group: node.queue.group,
         };
 
         // If a further thread cannot be started, dropping `inner` stops the others.
@@ -302,10 +311,12 @@ impl KvServer {
             }),
             client: Arc::new(client),
             threads: Mutex::new(vec![leader_watcher]),
-            capacity_section: Mutex::new(Some(node.heartbeat.attach(Arc::new(capacity_section)))),
+            capacity_section: Mutex::new(Some(
+                node.limits.heartbeat.attach(Arc::new(capacity_section)),
+            )),
         };
         if node.is_first_group {
-            let heartbeat = node.heartbeat.start(me)?;
+            let heartbeat = node.limits.heartbeat.start(me)?;
             inner.threads.lock().push(heartbeat);
         }
         let level_thread = Thread::needed(format!("kv{me}-level")).spawn({
@@ -343,12 +354,12 @@ impl KvServer {
     /// The heartbeat of this node, which all its groups share.
     #[doc(hidden)]
     pub fn heartbeat(&self) -> &Arc<Heartbeat> {
-        &self.inner.node.heartbeat
+        &self.inner.node.limits.heartbeat
     }
 
     /// The level of this node's state. The leader's is at least as high.
     pub fn level(&self) -> Level {
-        self.inner.node.level.get()
+        self.inner.node.level_keeper.level.get()
     }
 
     /// This node's version and levels.
@@ -379,20 +390,20 @@ impl KvServer {
     /// [`SizeLimits`](crate::SizeLimits) follow the smallest memory. The data grows only as far as the disks of a
     /// majority allow.
     pub fn set_capacity(&self, capacity: Capacity) {
-        *self.inner.node.capacity.host.capacity.lock() = Some(capacity);
+        *self.inner.node.limits.capacity.host.capacity.lock() = Some(capacity);
     }
 
     /// The size of the state for which the disks have room, if the state is larger.
     #[doc(hidden)]
     pub fn exceeded_disk_limit(&self) -> Option<u64> {
-        let state = &self.inner.node.capacity.state;
+        let state = &self.inner.node.limits.capacity.state;
         state.disk_limit().filter(|limit| state.state_bytes() > *limit)
     }
 
     /// The size of the states of all groups at this node, and the size for which its own disk has room.
     #[doc(hidden)]
     pub fn disk_usage(&self) -> Option<(u64, u64)> {
-        let (state_bytes, capacity) = self.inner.node.capacity.host.usage()?;
+        let (state_bytes, capacity) = self.inner.node.limits.capacity.host.usage()?;
         Some((state_bytes, capacity.state_bytes))
     }
 
@@ -404,7 +415,7 @@ impl KvServer {
 
     /// Records the `host:port` at which `member` serves clients.
     pub fn set_client_addr(&self, member: PeerId, addr: String) {
-        self.inner.node.client_addrs.lock().insert(member, addr);
+        self.inner.node.reporter.set_client_addr(member, addr);
     }
 
     /// Stops the node and joins its threads. Pending requests fail. A second call does nothing.

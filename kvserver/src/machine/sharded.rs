@@ -23,6 +23,9 @@ use crate::service::request::{RequestOutcome, ShardCall, Work};
 /// Checks that this build, and each other one of this level, can read a command for a shard state.
 pub type CommandCheck = fn(&[u8], Level) -> Result<(), CodecError>;
 
+/// The clients' operations in a command for a shard state. `None` if the command may touch other keys than theirs.
+pub type CommandOps = fn(&[u8]) -> Option<Vec<Op>>;
+
 /// The part of a group's replicated state that knows which slots the group owns.
 pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Applies the `call` in the entry at `index`. A command that fails the
@@ -40,6 +43,11 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The check that a command must pass before a leader appends it. By default every command passes.
     fn command_check(&self) -> CommandCheck {
         |_, _| Ok(())
+    }
+
+    /// How a leader finds the keys that a command may touch. By default a command may touch all keys.
+    fn command_ops(&self) -> CommandOps {
+        |_| None
     }
 
     /// Is told the records that were written, or removed after they had expired.

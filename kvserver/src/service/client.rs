@@ -118,7 +118,7 @@ impl LocalClient {
 
     /// The current number of keys on this node.
     pub fn key_counts(&self) -> KeyCounts {
-        self.node.key_counts.lock().clone()
+        self.node.reporter.key_counts()
     }
 
     /// This node's version and levels.
@@ -154,12 +154,12 @@ impl LocalClient {
 
     /// The settings as far as this node has applied them.
     pub fn settings(&self) -> Settings {
-        self.node.settings.get()
+        self.node.limits.settings.get()
     }
 
     /// See [`Store::size_limits`](crate::resp::Store::size_limits).
     pub(crate) fn size_limits(&self) -> SizeLimits {
-        self.node.size_limits()
+        self.node.limits.size_limits()
     }
 
     /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
@@ -170,17 +170,17 @@ impl LocalClient {
     /// See [`Store::back_pressure_until`](crate::resp::Store::back_pressure_until).
     #[doc(hidden)]
     pub fn back_pressure_until(&self, writer: Option<(u64, Waker)>) -> Option<Instant> {
-        self.node.capacity.state.back_pressure.holds_until(writer)
+        self.node.limits.capacity.state.back_pressure.holds_until(writer)
     }
 
     /// One of the settings, without a lock.
     pub(crate) fn slow_log_threshold(&self) -> Option<Duration> {
-        self.node.settings.slow_log_threshold()
+        self.node.limits.settings.slow_log_threshold()
     }
 
     /// See [`Store::settings_changes`](crate::resp::Store::settings_changes).
     pub fn settings_changes(&self) -> u64 {
-        self.node.settings.changes()
+        self.node.limits.settings.changes()
     }
 
     /// See [`Store::catch_up`](crate::resp::Store::catch_up).

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use oarlock_front_end::mistake::NodeMistake;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 
@@ -16,7 +15,7 @@ use crate::service::messages::{
 };
 use crate::service::news::{KV_NEWS, Question};
 use crate::service::node::{Node, Route};
-use crate::service::request::{RequestOutcome, ServiceRequest};
+use crate::service::request::ServiceRequest;
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
 use crate::service::workload::KV_WORKLOAD;
@@ -45,6 +44,7 @@ impl Service for KvService {
         } else if method == KV_LONG_REQUEST.name {
             let call = self
                 .node
+                .limits
                 .takes_request_of(args.len())
                 .then(|| codec::decode_as::<AnyLength, _>(args));
             match call {
@@ -54,7 +54,8 @@ impl Service for KvService {
         } else if method == KV_WORKLOAD.name {
             answer(reply, self.node.workload());
         } else if method == KV_CAPACITY.name {
-            reply.complete(self.node.capacity.own().and_then(|own| codec::encode(&own).ok()));
+            reply
+                .complete(self.node.limits.capacity.own().and_then(|own| codec::encode(&own).ok()));
         } else if method == KV_WAIT.name {
             match codec::decode(args) {
                 Ok(call) => self.waits.serve(&self.node, call, reply),
@@ -71,7 +72,7 @@ impl Service for KvService {
         } else if method == KV_STATUS.name {
             answer(reply, self.node.status());
         } else if method == KV_CLOCK.name {
-            answer(reply, self.node.timekeeper.report());
+            answer(reply, self.node.queue.executor.timekeeper.report());
         } else if method == KV_LEVEL.name {
             answer(reply, self.node.level_keeper.report());
         } else {
@@ -103,14 +104,15 @@ impl KvService {
             return self.forward(&ServiceRequest::from(call.request), &*leader, reply);
         }
 
-        // A new leader cannot tell yet whether the sender has gone by too low a level.
-        if call.cut_down_for().is_some() && !self.node.has_caught_up() {
-            return self.node.catch_up(move |node| match node {
-                Ok(node) => execute(&node, call, reply),
-                Err(refusal) => answer(reply, refusal),
-            });
-        }
-        execute(&self.node, call, reply);
+        // A read is cancelled if it is dropped, so the callback keeps it alive. A write is encoded when it is
+        // appended, and can be freed before the applier gets to it.
+        let assumed_level = call.cut_down_for();
+        let request = Arc::new(ServiceRequest::from(call.request));
+        let pending_read = request.is_read().then(|| Arc::clone(&request));
+        self.node.queue.submit(request, assumed_level, move |result| {
+            answer(reply, result);
+            drop(pending_read);
+        });
     }
 
     /// Sends a clerk's `request` on to the `leader`, whose reply goes back byte for byte.
@@ -127,24 +129,6 @@ impl KvService {
             Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
         }
     }
-}
-
-/// Executes `call` at this peer, unless it lacks a note that the store's level has.
-fn execute(node: &Arc<Node>, call: KvCall, reply: ReplySlot) {
-    let level = node.level_keeper.known.get();
-    let is_cut_too_far = call.cut_down_for().is_some_and(|assumed| assumed < level);
-    if is_cut_too_far && !NodeMistake::GoesByOwnLevel.is_made() {
-        return answer(reply, KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
-    }
-
-    // A read is cancelled if it is dropped, so the callback keeps it alive. A write is encoded at
-    // once, and can be freed before the applier gets to it.
-    let request = Arc::new(ServiceRequest::from(call.request));
-    let pending_read = request.is_read().then(|| Arc::clone(&request));
-    node.execute_here(request, move |result| {
-        answer(reply, result);
-        drop(pending_read);
-    });
 }
 
 /// Takes the leader's reply to a request that was cut down. If the leader's level is higher, this node

@@ -21,7 +21,7 @@
 //! forwards a request leaves out the notes above the level that it knows the store to have. That knowledge
 //! may be old. So the call names the level, and a leader of a higher one answers with its own instead.
 
-use std::sync::Arc;
+mod compatibility;
 
 pub(crate) use oarlock_front_end::REQUEST_BYTES_MAX;
 use oarlock_keyspace::clock::Stamp;
@@ -33,6 +33,7 @@ use oarlock_sessions::table::{ClientId, Refused};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
 
+use self::compatibility::{Forwarded, Metadata};
 use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall, Work};
 
 /// The method that carries a [`KvCall`].
@@ -161,8 +162,7 @@ impl KvCall {
 
     /// The level that the forwarding server went by, if it has left notes out of the request.
     pub(crate) fn cut_down_for(&self) -> Option<Level> {
-        let mark = self.forwarded.filter(|mark| mark.term == FORWARDED.term && mark.applied > 0)?;
-        Some(Level::new(mark.applied.try_into().ok()?))
+        Forwarded::from(self.forwarded?).assumed_level
     }
 
     /// Whether the call can bypass the log: it only reads, and has no sequence number.
@@ -186,9 +186,6 @@ impl Wire for KvCall {
     const MAX_BYTES: usize = REQUEST_BYTES_MAX + CALL_OVERHEAD_BYTES;
 }
 
-/// A request that waits at the leader, and the callback for its reply.
-pub(crate) type QueuedCall = (Arc<ServiceRequest>, Box<dyn FnOnce(KvReply) + Send>);
-
 /// The reply of a server to a [`KvCall`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvReply {
@@ -201,7 +198,8 @@ pub enum KvReply {
         /// The leader, as far as this peer knows.
         leader: Option<PeerId>,
     },
-    /// Not executed: the request was appended to the log, but another entry replaced it.
+    /// Not executed: the request has waited too long at the leader, or another entry has replaced it in the log.
+    /// The sender should try again.
     Superseded,
     /// The request was appended to the log, and this peer does not know whether it will be
     /// executed.
@@ -239,12 +237,6 @@ const READ_INDEX_COMMAND: &[u8] = b"read index";
 
 /// The first of the two answers to a request that was not routed.
 const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
-
-/// The mark of a forwarded call.
-///
-/// A leader of an earlier release trusts a [`Vouch`] of its own term. No leader has term 0, so such a
-/// leader confirms its leadership with a majority before it serves a read.
-const FORWARDED: Vouch = Vouch { peer: PeerId(0), term: 0, applied: 0 };
 
 /// The list of operations in which `ops` travel with their `batch`.
 pub fn with_batch<B>(mut ops: Vec<Op<B>>, batch: Option<Batch>) -> Vec<Op<B>> {
@@ -411,9 +403,9 @@ impl ServiceRequest {
 
     /// The bytes of this request as a forwarded [`KvCall`], for a store that is known to have `level`.
     pub(crate) fn encode_forwarded(&self, level: Level) -> Result<Vec<u8>, CodecError> {
-        let applied = if self.has_note_above(level) { level.number().into() } else { 0 };
+        let mark = Forwarded { assumed_level: self.has_note_above(level).then_some(level) };
         codec::encode_as::<AnyLength>(&(
-            Some(Vouch { applied, ..FORWARDED }),
+            Some(Vouch::from(mark)),
             self.as_request(level, self.stamp),
         ))
     }
@@ -464,18 +456,13 @@ struct List<'a> {
 
 impl Serialize for List<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // These variants of `Op` own their contents. Each is encoded as its position among the
-        // variants, followed by its content.
-        const STAMP_VARIANT: u32 = 23;
-        const BATCH_VARIANT: u32 = 26;
-        const CALLERS_VARIANT: u32 = 30;
-
         let Self { request: ServiceRequest { action, .. }, stamp, .. } = self;
-        let batch = self.request.batch_at(self.level);
-        let callers = self.request.callers_at(self.level);
-        let notes = [batch.is_some(), callers.is_some(), stamp.is_some()];
-        let len =
-            self.request.action_len() + notes.into_iter().filter(|is_there| *is_there).count();
+        let metadata = [
+            self.request.batch_at(self.level).map(Metadata::Batch),
+            self.request.callers_at(self.level).map(Metadata::Callers),
+            stamp.as_ref().map(Metadata::Stamp),
+        ];
+        let len = self.request.action_len() + metadata.iter().flatten().count();
         let mut list = serializer.serialize_seq(Some(len))?;
         match action {
             Action::Execute(ops) => ops.iter().try_for_each(|op| list.serialize_element(op))?,
@@ -487,15 +474,7 @@ impl Serialize for List<'_> {
                 list.serialize_element(&Op::RaiseLevel { level: *level, release })?;
             }
         }
-        if let Some(batch) = batch {
-            list.serialize_element(&(BATCH_VARIANT, batch))?;
-        }
-        if let Some(callers) = callers {
-            list.serialize_element(&(CALLERS_VARIANT, callers))?;
-        }
-        if let Some(stamp) = stamp {
-            list.serialize_element(&(STAMP_VARIANT, stamp))?;
-        }
+        metadata.iter().flatten().try_for_each(|it| list.serialize_element(it))?;
         list.end()
     }
 }

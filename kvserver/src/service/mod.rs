@@ -15,11 +15,15 @@
 //! | `news`, `relay` | bring a group's journal to this node's waiters, subscribers and trackers |
 //! | `group` | a node's client of one group, wherever its replicas are |
 //! | `client` | that client for the group of a local peer, with what the peer knows |
-//! | `turns` | when a request may work for long |
-//! | `workload` | lets other requests wait for it |
+//! | `queue` | the one place where a request waits at the leader, with the slow-command slots |
+//! | `in_doubt` | which reads must wait for a write that the leader cannot commit |
+//! | `executor` | serves a read, or appends a write to the log |
+//! | `workload` | tells senders that the leader is working on a slow command |
 //! | `maintenance` | the entries that a leader appends for its store |
 //! | `uploads` | appends a long request in pieces |
-//! | `capacity` | keeps the limits in step with the members' memory and disks |
+//! | `evictor` | chooses the keys to evict |
+//! | `status` | what the peer reports about itself |
+//! | `limits`, `capacity` | keep the limits in step with the members' memory and disks |
 //! | `waits` | tells the clerks that wait for data when to try again |
 //! | `handler` | serves the calls of clerks and of other nodes |
 //! | `clerk`, `lock` | the client outside the cluster, and its locks |
@@ -29,11 +33,14 @@ pub(crate) mod clerk;
 pub(crate) mod client;
 pub(crate) mod clock;
 mod deadline_clock;
-mod evictor;
+pub(crate) mod evictor;
+pub(crate) mod executor;
 pub(crate) mod group;
 pub(crate) mod handler;
+pub(crate) mod in_doubt;
 pub(crate) mod leader_cache;
 pub(crate) mod level;
+pub(crate) mod limits;
 pub(crate) mod lock;
 pub(crate) mod logged;
 pub(crate) mod maintenance;
@@ -41,12 +48,13 @@ pub(crate) mod messages;
 pub(crate) mod news;
 pub(crate) mod node;
 mod pending;
+pub(crate) mod queue;
 mod relay;
 pub(crate) mod request;
 mod requester;
+pub(crate) mod status;
 pub(crate) mod step;
 pub(crate) mod timekeeper;
-pub(crate) mod turns;
 pub(crate) mod uploads;
 pub(crate) mod waits;
 mod watcher;

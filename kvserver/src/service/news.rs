@@ -47,7 +47,7 @@ impl Question {
 
     /// Lets `node` answer the question of another node.
     pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
-        let level = Arc::clone(&node.level);
+        let level = Arc::clone(&node.level_keeper.level);
         self.ask_if_sound(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
             Some(Ok(bytes)) => reply.reply(bytes),
             Some(Err(error)) => log::error!(target: "CLNT", "news cannot be encoded: {error}"),

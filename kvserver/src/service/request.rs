@@ -115,10 +115,10 @@ pub struct ShardCall<'a> {
 pub(crate) enum Scheduling {
     /// The request is short, or is a batch that postpones its long commands.
     AtOnce,
-    /// At once as a trial, and in a turn if the trial is postponed.
-    Trial,
-    /// When it is its turn.
-    Turn,
+    /// At once with a small budget, and in a slow-command slot if it exceeds that.
+    FastAttempt,
+    /// When it has a slow-command slot.
+    Slot,
 }
 
 impl<B: AsRef<[u8]>> ServiceRequest<B> {
@@ -204,10 +204,10 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
     pub(crate) fn scheduling(&self, level: Level) -> Scheduling {
         let is_unbounded = || self.calls_shard() || self.ops().iter().any(may_be_long);
         match self.batch_at(level) {
-            Some(batch) if batch.takes_turn => Scheduling::Turn,
-            None if level >= Batch::LEVEL && is_unbounded() => Scheduling::Trial,
+            Some(batch) if batch.takes_turn => Scheduling::Slot,
+            None if level >= Batch::LEVEL && is_unbounded() => Scheduling::FastAttempt,
             // The log of a lower level cannot hold a trial.
-            None if self.ops().iter().any(is_script) => Scheduling::Turn,
+            None if self.ops().iter().any(is_script) => Scheduling::Slot,
             _ => Scheduling::AtOnce,
         }
     }

@@ -2,13 +2,12 @@
 //!
 //! The clock thread has three jobs. While the node leads, it appends *ticks*: entries that only
 //! advance the replicated clock, so that keys expire even if no client writes. It regularly asks the
-//! other nodes for their time. And it resumes the requests that a new leader has delayed until it had
-//! those answers.
+//! other nodes for their time. And it wakes the leader's queue when a new leader has
+//! those answers, and so may stamp requests.
 //!
 //! The wall clocks that count are those of the first group's voters, in every group. So a group with
 //! one replica does not depend on the clock of that node.
 
-use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -22,7 +21,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::machine::KvMachine;
 use crate::service::clock::{ClockReport, NodeClock, Now};
-use crate::service::messages::{KV_CLOCK, KvReply, QueuedCall, Request};
+use crate::service::messages::{KV_CLOCK, Request};
 
 /// How often the other nodes are asked for their time. They are also asked when the leader changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,8 +61,8 @@ struct State {
     /// Whether the last tick has failed.
     has_tick_failed: bool,
     polls: Polls,
-    /// The requests that wait until they may be stamped.
-    delayed: Vec<QueuedCall>,
+    /// Whether a stamp was denied since the queue was last woken.
+    is_stamp_wanted: bool,
     /// When the clock thread wakes without a notification.
     wakes_at: Duration,
     is_closed: bool,
@@ -90,15 +89,23 @@ impl Polls {
     }
 }
 
+/// Why a leader cannot stamp a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum NoStamp {
+    /// It waits for the other nodes' clocks. The clock thread wakes the queue when that wait is over.
+    NotYet,
+    /// The state's first stamp needs a second clock, and no other node answers.
+    NoOtherClock,
+}
+
 /// A task of the clock thread.
 enum ClockTask {
     /// Ask the other nodes. `term` is that of [`Polls`].
     Poll {
         term: Term,
     },
-    Resume(Vec<QueuedCall>),
-    /// No other node answers, so these requests cannot be stamped.
-    Refuse(Vec<QueuedCall>),
+    /// Requests can be stamped, or it is clear that they cannot.
+    WakeQueue,
     Tick(Stamp),
 }
 
@@ -124,6 +131,15 @@ impl State {
             || (self.polls.is_wait_over && (is_alone || self.clock.may_stamp(now)))
     }
 
+    fn stamp(&mut self, term: Term, now: Now) -> Result<Stamp, NoStamp> {
+        self.note_leading(term);
+        if self.may_stamp(now) {
+            return Ok(self.clock.stamp(term, now));
+        }
+        self.is_stamp_wanted = true;
+        Err(if self.polls.are_in_vain() { NoStamp::NoOtherClock } else { NoStamp::NotYet })
+    }
+
     /// When the next tick is due; `None` if none is needed.
     fn ticks_at(&self, now: Now) -> Option<Duration> {
         let delay = self.clock.next_tick(self.leads_in?, now)?;
@@ -132,10 +148,10 @@ impl State {
 
     /// When a request or a tick next needs a stamp; `Duration::MAX` if none does.
     fn stamps_at(&self, now: Now) -> Duration {
-        if self.delayed.is_empty() {
-            self.ticks_at(now).unwrap_or(Duration::MAX)
-        } else {
+        if self.is_stamp_wanted {
             now.monotonic
+        } else {
+            self.ticks_at(now).unwrap_or(Duration::MAX)
         }
     }
 
@@ -156,14 +172,12 @@ impl State {
             self.polls.last_at = Some(now.monotonic);
             return Some(ClockTask::Poll { term: self.polls.term });
         }
-        if self.polls.are_in_vain() && !self.delayed.is_empty() && !self.may_stamp(now) {
-            return Some(ClockTask::Refuse(mem::take(&mut self.delayed)));
+        if self.is_stamp_wanted && (self.may_stamp(now) || self.polls.are_in_vain()) {
+            self.is_stamp_wanted = false;
+            return Some(ClockTask::WakeQueue);
         }
         if self.next_task_at(now) > now.monotonic {
             return None;
-        }
-        if !self.delayed.is_empty() {
-            return Some(ClockTask::Resume(mem::take(&mut self.delayed)));
         }
 
         // Only one tick is in flight at a time.
@@ -227,29 +241,15 @@ impl Timekeeper {
     }
 
     /// A stamp with the current time. The caller has just seen that this node leads in `term`.
-    ///
-    /// Returns `None` while the node waits for the other nodes' clocks. The caller then
-    /// [delays](Self::delay) its request.
-    pub(crate) fn stamp(&self, term: Term) -> Option<Stamp> {
+    pub(crate) fn stamp(&self, term: Term) -> Result<Stamp, NoStamp> {
         let mut state = self.state.lock();
-        let now = self.now();
-        state.note_leading(term);
-        state.may_stamp(now).then(|| state.clock.stamp(term, now))
-    }
-
-    /// Keeps a request until it may be stamped. The clock thread then resumes it.
-    pub(crate) fn delay(&self, call: QueuedCall) {
-        self.update(|state, _| state.delayed.push(call));
-        self.refuse_delayed_if_closed();
-    }
-
-    fn refuse_delayed_if_closed(&self) {
-        let mut state = self.state.lock();
-        let refused = if state.is_closed { mem::take(&mut state.delayed) } else { Vec::new() };
+        let stamp = state.stamp(term, self.now());
         drop(state);
-        for (_, done) in refused {
-            done(KvReply::Stopped { may_have_taken_effect: false });
+        if stamp.is_err() {
+            // The next poll has become urgent.
+            self.update(|_, _| ());
         }
+        stamp
     }
 
     /// See [`NodeClock::report`].
@@ -260,29 +260,23 @@ impl Timekeeper {
     /// Lets [`run`](Self::run) return.
     pub(crate) fn close(&self) {
         self.update(|state, _| state.is_closed = true);
-        self.refuse_delayed_if_closed();
     }
 
     /// The body of the clock thread of the peer `me`. A further group has the node's peer of the
-    /// `first_group`. `resume` executes a request that was delayed.
+    /// `first_group`.
     pub(crate) fn run(
         self: &Arc<Self>,
         me: PeerId,
         replicated: &Replicated<KvMachine>,
         first_group: Option<&Raft>,
-        resume: impl Fn(QueuedCall),
+        wake_queue: impl Fn(),
         before_tick: impl Fn(Stamp),
     ) {
         Thread::checkpoint();
         while let Some(task) = self.wait_for_task() {
             match task {
                 ClockTask::Poll { term } => self.poll(me, term, replicated.raft(), first_group),
-                ClockTask::Resume(delayed) => delayed.into_iter().for_each(&resume),
-                ClockTask::Refuse(delayed) => {
-                    for (_, done) in delayed {
-                        done(KvReply::NotLeader { leader: None });
-                    }
-                }
+                ClockTask::WakeQueue => wake_queue(),
                 ClockTask::Tick(stamp) if replicated.leader() == (stamp.term, Some(me)) => {
                     before_tick(stamp);
                     self.submit_tick(replicated, &Request::tick(stamp));

@@ -2,15 +2,13 @@
 //!
 //! One long entry would hold up the heartbeats, and so cause an election. Each piece is appended once the one before
 //! it is applied, so heartbeats and reads pass in between. The state has the pieces of one request at most,
-//! so requests go one after the other. A request whose last piece is not applied has no effect.
+//! so the [queue](super::queue) lets one begin at a time. A request whose last piece is not applied has no effect.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use oarlock_raft::{Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_sessions::table::ClientId;
-use parking_lot::Mutex;
 
 use super::maintenance::Maintenance;
 use super::messages::KvReply;
@@ -26,8 +24,6 @@ type Done = Box<dyn FnOnce(Result<Result<ApplyResult, SubmitError>, KvReply>) + 
 /// The long requests of one leader.
 pub(crate) struct Uploads {
     replicated: Replicated<KvMachine>,
-    /// The requests behind the one that is under way; `None` while none is. No other lock is taken under this one.
-    waiting: Mutex<Option<VecDeque<Upload>>>,
 }
 
 struct Upload {
@@ -38,23 +34,12 @@ struct Upload {
 
 impl Uploads {
     pub(crate) fn new(replicated: Replicated<KvMachine>) -> Arc<Self> {
-        Arc::new(Self { replicated, waiting: Mutex::default() })
+        Arc::new(Self { replicated })
     }
 
     /// Appends the encoded `request`. `done` may run on the applier.
     pub(super) fn add(self: &Arc<Self>, request: Vec<u8>, done: Done) {
-        let upload = Upload { number: ClientId::random(0).nonce, request, done };
-        let mut waiting = self.waiting.lock();
-        if let Some(waiting) = &mut *waiting {
-            return waiting.push_back(upload);
-        }
-        *waiting = Some(VecDeque::new());
-        drop(waiting);
-        self.append(upload, 0);
-    }
-
-    pub(super) fn is_idle(&self) -> bool {
-        self.waiting.lock().is_none()
+        self.append(Upload { number: ClientId::random(0).nonce, request, done }, 0);
     }
 
     fn append(self: &Arc<Self>, mut upload: Upload, nth: u32) {
@@ -78,18 +63,6 @@ impl Uploads {
                 _ => Err(KvReply::Superseded),
             };
             (upload.done)(outcome);
-            Self::begin_next(&uploads);
         });
-    }
-
-    fn begin_next(uploads: &Weak<Self>) {
-        let Some(uploads) = uploads.upgrade() else { return };
-        let mut waiting = uploads.waiting.lock();
-        let next = waiting.as_mut().and_then(VecDeque::pop_front);
-        waiting.take_if(|_| next.is_none());
-        drop(waiting);
-        if let Some(next) = next {
-            uploads.append(next, 0);
-        }
     }
 }

@@ -1,13 +1,13 @@
 //! The leader watcher: the thread that notices a new leader and a lost leader, judges the peer's [`Step`], and tends
 //! the peer's journal.
 //!
-//! The thread also watches the peer's workload, and at a leader appends the entries of its maintenance.
+//! The thread also watches the peer's workload, wakes its queue, and at a leader appends the entries of its maintenance.
 
 mod grace;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_sync::threads::Thread;
@@ -16,14 +16,12 @@ use self::grace::{GRACE, GRACE_MAX, Grace, Look};
 use crate::service::maintenance::Maintenance;
 use crate::service::node::Node;
 use crate::service::pending::{Leader, PendingRequests};
+use crate::service::queue::TICK;
 use crate::service::relay::Relay;
 use crate::service::step::{Step, StepJudge};
 use crate::service::workload::STALL_ENTRY_INTERVAL;
 
-/// How often the thread looks at the peer.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The body of the thread. When the peer stops, it closes client and timekeeper. The first group has its `relay` here.
+/// The body of the thread. When the peer stops, it closes client, timekeeper and queue. The first group has its `relay` here.
 pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&Arc<Relay>>) {
     let mut watcher = Watcher {
         node,
@@ -37,7 +35,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&A
     while node.replicated.raft().stopped().is_none() {
         Thread::checkpoint();
         let had_leader = seen.1.is_some();
-        seen = node.replicated.wait_for_leader_change(seen, Instant::now() + LOOK_INTERVAL);
+        seen = node.replicated.wait_for_leader_change(seen, Instant::now() + TICK);
         match seen.1 {
             Some(_) => watcher.on_leader(seen),
             // The waiters so get the error that any command would.
@@ -55,7 +53,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&A
             relay.tend(now);
         }
         watcher.keep_up(now);
-        node.lanes.tend(node.group);
+        node.queue.tick();
     }
 }
 
@@ -79,8 +77,8 @@ impl Watcher<'_> {
 
         let (term, id) = leader;
         let leads = id == Some(self.node.me);
-        self.node.timekeeper.set_leader(leads.then_some(term));
-        self.node.heartbeat.hurry();
+        self.node.queue.executor.timekeeper.set_leader(leads.then_some(term));
+        self.node.limits.heartbeat.hurry();
         self.node.journal.is_of_leader.store(leads, Ordering::Relaxed);
         self.grace.on_new_leader(Instant::now());
         self.requests.retry_all();
@@ -91,52 +89,51 @@ impl Watcher<'_> {
 
     /// Looks at the workload, and at a leader appends the [`Maintenance`] that is due.
     fn keep_up(&mut self, now: Instant) {
-        let Node { me, replicated, workload, capacity, level_keeper, .. } = &**self.node;
+        let Node { me, replicated, queue, workload, limits, level_keeper, .. } = &**self.node;
+        let executor = &queue.executor;
+        let capacity = &limits.capacity;
         let status = replicated.status();
         workload.observe(&status, now);
 
-        let stalled_for = self.node.stalled_for();
+        let stalled_for = workload.stalled_for();
         let is_paused = capacity.state.is_expiry_paused();
-        let is_held_up = stalled_for.max(workload.uncommitted_for()) >= LOOK_INTERVAL / 2;
+        let is_held_up = stalled_for.max(workload.uncommitted_for()) >= TICK / 2;
         self.grace.observe(Look { is_paused, is_held_up }, now);
 
         let noted_for = self.grace.noted_for(now);
         let is_grace_over = self.grace.is_over(now);
-        if is_paused
-            && noted_for < GRACE_MAX + GRACE
-            && status.has_room
-            && self.node.resting_turn.lock().is_some()
+        if is_paused && noted_for < GRACE_MAX + GRACE && status.has_room && queue.is_slot_resting()
         {
             workload.long_work.note_own(now);
         }
         if is_grace_over && (!is_paused || noted_for >= GRACE_MAX) {
-            self.node.end_rest();
+            queue.end_rest();
         }
         if status.leader != Some(*me) || !level_keeper.may_reach(Maintenance::LEVEL) {
             return;
         }
 
         if stalled_for.min(noted_for) >= STALL_ENTRY_INTERVAL
-            && let Some(stamp) = self.node.timekeeper.stamp(status.term)
+            && let Ok(stamp) = executor.timekeeper.stamp(status.term)
         {
             self.grace.note_stall(now);
             workload.has_noted_stall.store(true, Ordering::Relaxed);
-            self.node.append_maintenance(&Maintenance::Stall(stamp), || ());
+            executor.append_maintenance(&Maintenance::Stall(stamp), || ());
         }
 
         if Arc::strong_count(&self.maintenance_in_flight) == 1 {
-            let has_orphans = capacity.state.has_pieces() && self.node.uploads.is_idle();
+            let has_orphans = capacity.state.has_pieces() && !queue.is_uploading();
             let is_pause_over = is_paused && is_grace_over && stalled_for < STALL_ENTRY_INTERVAL;
 
-            let mut entries = self.node.due_limits();
+            let mut entries = limits.due_entries(*me, replicated);
             entries.extend(has_orphans.then_some(Maintenance::DropPieces));
             entries.extend(is_pause_over.then_some(Maintenance::Resume));
             for entry in entries {
                 let in_flight = Arc::clone(&self.maintenance_in_flight);
-                self.node.append_maintenance(&entry, move || drop(in_flight));
+                executor.append_maintenance(&entry, move || drop(in_flight));
             }
         }
-        self.node.evict_if_due();
+        executor.evictor.evict_if_due();
     }
 
     /// The first group has the users, and names the other groups. Without its entries this node cannot tell who may
@@ -155,13 +152,12 @@ impl Watcher<'_> {
     }
 }
 
-/// Closes client and timekeeper when the thread ends, even by a panic.
+/// Closes client, timekeeper and queue when the thread ends, even by a panic.
 impl Drop for Watcher<'_> {
     fn drop(&mut self) {
         self.requests.close();
         self.node.listeners.wake_all();
-        self.node.timekeeper.close();
-        self.node.workload.has_noted_stall.store(false, Ordering::Relaxed);
-        self.node.end_rest();
+        self.node.queue.executor.timekeeper.close();
+        self.node.queue.close();
     }
 }

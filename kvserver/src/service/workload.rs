@@ -79,9 +79,9 @@ impl LongWork {
 pub(crate) struct WorkloadWatch {
     pub(crate) commands: Arc<LongCommands>,
     pub(crate) long_work: Arc<LongWork>,
-    /// Each request that has asked for a turn, and has no reply yet, holds a reference.
+    /// Each request that has claimed a slow-command slot, and has no reply yet, holds a reference.
     pub(super) claims: Arc<()>,
-    /// Whether this leader has noted a stall in the log since the last turn ended.
+    /// Whether this leader has noted a stall in the log since the last slow command ended.
     pub(super) has_noted_stall: AtomicBool,
     /// No other lock is taken under this one.
     spells: Mutex<Spells>,
@@ -89,6 +89,8 @@ pub(crate) struct WorkloadWatch {
 
 #[derive(Default)]
 struct Spells {
+    /// A request of this leader that holds a slow-command slot, from its start to its reply.
+    slow_request: Spell<()>,
     command: Spell<(u64, &'static str)>,
     /// The applied index, while entries wait for the applier.
     applying: Spell<Index>,
@@ -141,10 +143,23 @@ impl WorkloadWatch {
         Some((name, since.elapsed()))
     }
 
-    /// For how long the applier has been at one command or entry.
+    /// Records the start or the end of a request that holds a slow-command slot.
+    pub(super) fn set_slow_request(&self, is_under_way: bool) {
+        self.spells.lock().slow_request.observe(is_under_way.then_some(()), Instant::now());
+    }
+
+    pub(super) fn has_slow_request(&self) -> bool {
+        self.spells.lock().slow_request.0.is_some()
+    }
+
+    /// For how long writes have waited behind one request, command or entry.
     pub(super) fn stalled_for(&self) -> Duration {
         let spells = self.spells.lock();
-        spells.applying.duration().max(spells.command.duration())
+        spells
+            .applying
+            .duration()
+            .max(spells.command.duration())
+            .max(spells.slow_request.duration())
     }
 
     /// For how long entries have waited for a majority, while none was committed.

@@ -13,7 +13,7 @@ use crate::error::ReadError;
 use crate::replicated::applied_state::{ReadDone, Waiting};
 use crate::replicated::state_machine::StateMachine;
 use crate::rules::{Due, ReadNumber, Rules};
-use crate::types::{EntryId, Index};
+use crate::types::{Entry, EntryId, Index};
 
 /// The result of a read's closure, or its panic.
 type ReadResult<R> = Result<thread::Result<R>, ReadError>;
@@ -135,13 +135,19 @@ impl<M: StateMachine> Replicated<M> {
         });
     }
 
-    /// Lets reads wait for the commands that this peer, as a leader, has not committed within `age`, unless the disks
-    /// are full. A read then shows whether a command that has timed out takes effect. `is_awaited` chooses among the
-    /// encoded commands, and runs under the peer's lock.
+    /// Makes a command *overdue* if this peer, as a leader, has not committed it within `age`. `is_awaited` chooses
+    /// among the encoded commands, and runs under the peer's lock.
     #[doc(hidden)]
-    pub fn let_reads_await(&self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
-        // A stopped peer serves no read.
-        _ = self.raft.shared().step(|rules, _| rules.let_reads_await(is_awaited, age));
+    pub fn track_overdue(&self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
+        // A stopped peer appends nothing.
+        _ = self.raft.shared().step(|rules, _| rules.track_overdue(is_awaited, age));
+    }
+
+    /// The entries that are [overdue](Self::track_overdue), and a time before which there are none. While the disks
+    /// are full, there are none either.
+    #[doc(hidden)]
+    pub fn overdue_entries(&self) -> (Vec<Entry>, Instant) {
+        self.raft.shared().look(Rules::overdue_entries)
     }
 
     /// Registers a read with the number that `begin` returns. If this peer cannot serve the read,

@@ -51,7 +51,7 @@ impl Rules {
 
         // Reads go before entries. They cannot starve entries, because a new read waits for
         // everything that is committed when it begins.
-        if let Some(through) = self.take_ready_reads(applied) {
+        if let Some(through) = self.reads.take_ready(applied) {
             self.applied.is_serving_reads = true;
             return Due::Now(ApplyWork::ServeReads { through });
         }

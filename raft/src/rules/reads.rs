@@ -9,8 +9,8 @@
 //! Its result is then held until the round confirms it.
 //!
 //! A leader may be confirmed and yet commit nothing, as when its only follower that answers waits for a snapshot.
-//! A caller whose write has timed out would then not find that write, and see it take effect much later. So a read
-//! can be told to wait for the entries that are *overdue*. Full disks are the exception, since they may last for days.
+//! A caller whose write has timed out would then not find that write, and see it take effect much later. So a service
+//! can ask for the entries that are *overdue*, and hold back the reads that they may affect.
 //!
 //! A follower that is given a read index need not wait for the leader's commit index. If its log
 //! holds an entry with the same index and term, that entry is committed.
@@ -21,7 +21,7 @@ use super::state::uncommitted::OverdueRule;
 use super::{ReadNumber, Role, Rules};
 use crate::error::SubmitError;
 use crate::mistake;
-use crate::types::{EntryId, Index, Term};
+use crate::types::{Entry, EntryId, Index, Term};
 
 /// The round that confirms a result which was read already.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ impl Rules {
         applied: Index,
         now: Instant,
     ) -> Option<Confirmation> {
-        let needed = self.read_index()?.index.max(self.uncommitted.last_overdue(now));
+        let needed = self.read_index()?.index;
         if !self.is_known_leader() || self.is_quarantined() || applied < needed {
             return None;
         }
@@ -64,24 +64,25 @@ impl Rules {
         }
         let is_index_known = self.has_committed_in_term() || mistake!(ReadsBeforeOwnCommit);
         let index = is_index_known.then_some(self.commit_index);
-        let overdue = self.uncommitted.last_overdue(now);
-        let number = self.reads.join_round(index, overdue, now + self.options.linger);
+        let number = self.reads.join_round(index, now + self.options.linger);
         self.wake.entries_to_send = true;
         self.wake.committed |= mistake!(ReadsWithoutRound);
         self.confirm_reads();
         Some(number)
     }
 
-    /// Lets later reads wait for the commands that this peer, as a leader, has not committed within `age`, and that
-    /// `is_awaited` chooses.
-    pub(crate) fn let_reads_await(&mut self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
+    /// Makes the commands that `is_awaited` chooses overdue, if this peer, as a leader, has not committed them within `age`.
+    pub(crate) fn track_overdue(&mut self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
         self.uncommitted.rule = Some(OverdueRule { is_awaited, age });
     }
 
-    /// Removes the reads that a state at `applied` may serve, and returns the number of the last one.
-    pub(super) fn take_ready_reads(&mut self, applied: Index) -> Option<ReadNumber> {
+    /// The overdue entries, and a time before which there are none. Full disks may last for days, so no entry counts
+    /// as overdue meanwhile.
+    pub(crate) fn overdue_entries(&self, now: Instant) -> (Vec<Entry>, Instant) {
         let are_disks_full = matches!(self.refusal(), Some(SubmitError::NoSpace));
-        self.reads.take_ready(applied, are_disks_full)
+        let overdue = self.uncommitted.overdue(now).take_while(|_| !are_disks_full);
+        let entries = overdue.flat_map(|index| self.log.slice(index, 1, usize::MAX)).collect();
+        (entries, self.uncommitted.none_overdue_before(now))
     }
 
     /// The last entry that a read beginning now must see. Returns `None` unless this peer leads and

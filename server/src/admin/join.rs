@@ -57,15 +57,24 @@ impl Caller {
         options
     }
 
-    /// Completes a `denial` that advises `--tls-ca`. Alone, that flag would shut out the clients that have
-    /// no certificate.
-    fn explain(&self, denial: String) -> Error {
-        if self.has_authorities || !denial.contains("--tls-ca") {
-            return Error::Join(denial);
-        }
-        Error::Join(format!(
-            "{denial}. Add --tls-auth-clients no too, unless clients have certificates"
-        ))
+    /// Asks the member at `addr` for the status of its cluster.
+    fn ask_status(&self, addr: &str) -> Result<Option<ClusterStatus>, Error> {
+        let anonymous_denial = match ask_status(self.anonymous_options(addr))? {
+            Ok(status) => return Ok(status),
+            Err(denial) => denial,
+        };
+
+        // The other node's password may differ from this node's, so it is given only where it is needed.
+        ask_status(self.options(addr))?.map_err(|denial| {
+            // A connection that is denied both with and without a password fails because of TLS. The fix is
+            // often `--tls-ca`, but that flag alone would shut out this node's own clients that have no certificate.
+            let is_about_tls = denial.is_of_connection() && anonymous_denial.is_of_connection();
+            Error::Join(if is_about_tls && !self.has_authorities {
+                format!("{denial}. With --tls-ca, add --tls-auth-clients no too, unless clients have certificates")
+            } else {
+                denial.to_string()
+            })
+        })
     }
 }
 
@@ -87,15 +96,9 @@ pub(crate) fn cluster_to_join(
         return Ok(given_id);
     }
 
-    // The other node's password may differ from this node's, so it is given only where it is needed.
-    let answer = match ask_status(caller.anonymous_options(addr))? {
-        Err(_denial) => ask_status(caller.options(addr))?,
-        answer => answer,
-    };
-    let cluster =
-        answer.map_err(|denial| caller.explain(denial.to_string()))?.ok_or_else(|| {
-            Error::Join(format!("no answer from {addr}; {}", messages::likely_cause(addr)))
-        })?;
+    let cluster = caller.ask_status(addr)?.ok_or_else(|| {
+        Error::Join(format!("no answer from {addr}; {}", messages::likely_cause(addr)))
+    })?;
 
     // A node that is itself waiting to join knows no members, so it cannot tell whether `id` is
     // new.

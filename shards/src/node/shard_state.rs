@@ -12,7 +12,7 @@ use std::iter;
 use std::sync::Arc;
 
 use oarlock_kvserver::sharding::{
-    CommandCheck, Key, Scope, ShardCall, ShardState, Sharding, scope_of, with_batch,
+    CommandCheck, CommandOps, Key, Scope, ShardCall, ShardState, Sharding, scope_of, with_batch,
 };
 use oarlock_kvserver::{
     Answer, Answers, Batch, KvMachine, Level, NodeMistake, Op, OpError, key_slot,
@@ -407,6 +407,13 @@ impl ShardState for GroupShardState {
 
     fn command_check(&self) -> CommandCheck {
         check_command
+    }
+
+    fn command_ops(&self) -> CommandOps {
+        |command| match codec::decode::<ShardCommand>(command).ok()? {
+            ShardCommand::Ops { ops, .. } => Some(ops.into_iter().map(|(_, op)| op).collect()),
+            _ => None,
+        }
     }
 
     fn note(&mut self, keys: &[Key]) {

@@ -1,13 +1,12 @@
 //! The level thread. While its group is below the highest level, it asks the members for their
 //! offers. At the leader it raises the level; at every node it keeps the answers for error messages.
 //!
-//! A new store must execute its very first request at the highest level. So a leader delays requests
-//! until it has tried to raise the level, and the level thread then resumes them.
+//! A new store must execute its very first request at the highest level. So a leader's queue holds requests
+//! until the level thread has tried to raise the level.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Level;
@@ -19,7 +18,7 @@ use super::known::KnownLevel;
 use super::report::{LevelQuestion, LevelReport};
 use super::round::LevelRound;
 use crate::machine::{Gauges, KvMachine, PublishedLevel};
-use crate::service::messages::{QueuedCall, Request};
+use crate::service::messages::Request;
 
 /// The time between two rounds. A node does not announce that it has been upgraded: the others ask.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,9 +49,12 @@ pub(crate) enum LevelSource {
 pub(crate) struct LevelKeeper {
     me: PeerId,
     source: LevelSource,
-    level: Arc<PublishedLevel>,
+    /// The level of this peer's own state.
+    pub(crate) level: Arc<PublishedLevel>,
     pub(crate) known: Arc<KnownLevel>,
     gauges: Arc<Gauges>,
+    /// Whether requests wait for the level thread. It changes only under the lock of `state`.
+    is_holding: AtomicBool,
     /// No other lock is taken under this one.
     state: Mutex<State>,
 }
@@ -65,8 +67,7 @@ struct State {
     rounds_led: u32,
     /// The level that this node has appended in its last round, and that may not be applied yet.
     proposed: Level,
-    delayed: Vec<QueuedCall>,
-    /// Whether the level thread has resumed requests for the last time.
+    /// Whether the level thread has released requests for the last time.
     has_ended: bool,
 }
 
@@ -80,6 +81,7 @@ impl LevelKeeper {
             level,
             known,
             gauges: machine.gauges(),
+            is_holding: false.into(),
             state: Mutex::default(),
         })
     }
@@ -100,18 +102,18 @@ impl LevelKeeper {
     }
 
     /// Whether a leader must delay requests, because the level may be about to rise.
-    pub(crate) fn delays_requests(&self) -> bool {
+    fn delays_requests(&self) -> bool {
         self.level.get() < self.ceiling() && self.is_undecided(&self.state.lock())
     }
 
-    /// Keeps `request` for the level thread to resume, or gives it back if it need not wait any more.
-    pub(crate) fn delay(&self, request: QueuedCall) -> Option<QueuedCall> {
-        let mut state = self.state.lock();
-        if self.level.get() >= self.ceiling() || !self.is_undecided(&state) {
-            return Some(request);
+    /// Whether requests must wait. Once one does, all do until the level thread wakes the queue, because the limits
+    /// that come with a new level are recorded after the raise.
+    pub(crate) fn holds_requests(&self) -> bool {
+        if self.level.get() < self.ceiling() {
+            let state = self.state.lock();
+            self.is_holding.fetch_or(self.is_undecided(&state), Ordering::SeqCst);
         }
-        state.delayed.push(request);
-        None
+        self.is_holding.load(Ordering::SeqCst)
     }
 
     fn is_undecided(&self, state: &State) -> bool {
@@ -188,18 +190,20 @@ impl LevelKeeper {
     }
 
     /// The body of the level thread of a node whose log `was_empty` at its start. Returns
-    /// when the state has reached the highest level, or the peer has stopped. `resume` executes a
-    /// request that was delayed. `before_end` runs before the last of these.
+    /// when the state has reached the highest level, or the peer has stopped. `before_end` runs
+    /// before the last call of `wake_queue`.
     pub(crate) fn run(
         &self,
         was_empty: bool,
         replicated: &Replicated<KvMachine>,
-        resume: impl Fn(QueuedCall),
+        wake_queue: impl Fn(),
         before_end: impl FnOnce(),
     ) {
-        let resume_all = || {
-            let delayed = mem::take(&mut self.state.lock().delayed);
-            delayed.into_iter().for_each(&resume);
+        let release_requests = || {
+            let state = self.state.lock();
+            self.is_holding.store(false, Ordering::SeqCst);
+            drop(state);
+            wake_queue();
         };
 
         Thread::checkpoint();
@@ -208,7 +212,7 @@ impl LevelKeeper {
         while self.level.get() < Level::HIGHEST && replicated.raft().stopped().is_none() {
             let is_delaying = known.1 == Some(self.me) && self.delays_requests();
             if !is_delaying {
-                resume_all();
+                release_requests();
             }
 
             let interval = match self.source {
@@ -240,7 +244,7 @@ impl LevelKeeper {
 
         before_end();
         self.state.lock().has_ended = true;
-        resume_all();
+        release_requests();
     }
 
     /// Runs a round as the leader of `term`, and raises the level if the round decides so.

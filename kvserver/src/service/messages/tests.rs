@@ -1,6 +1,8 @@
 //! Pins the bytes of requests and replies. Later builds must read this build's log, and nodes of
 //! different builds must read each other's messages.
 
+use std::sync::Arc;
+
 use std::time::Duration;
 
 use oarlock_keyspace::{Condition, Expiry, Watched};
@@ -288,7 +290,10 @@ fn a_forwarded_request_has_only_the_notes_of_its_level_and_names_that_level_if_i
 #[test]
 fn every_list_keeps_its_bytes_through_the_form_in_memory() {
     for request in all_short_requests() {
-        let call = KvCall { forwarded: Some(FORWARDED), request: request.clone() };
+        let call = KvCall {
+            forwarded: Some(Vouch { peer: PeerId(0), term: 0, applied: 0 }),
+            request: request.clone(),
+        };
         let of_client = ServiceRequest::from(request.clone());
         assert_eq!(of_client.encode_forwarded(Level::HIGHEST), codec::encode(&call), "{request:?}");
         assert_eq!(of_client.is_read(), call.is_read(), "{request:?}");

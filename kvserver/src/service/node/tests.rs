@@ -176,7 +176,7 @@ fn scripts_take_turns_at_a_level_that_has_no_trials() {
         let request = ServiceRequest::new(Action::Execute(ops), None);
         [Level::ONE, Level::TWO].map(|level| request.scheduling(level))
     };
-    assert_eq!(scheduling(vec![script]), [Scheduling::Turn, Scheduling::Trial]);
+    assert_eq!(scheduling(vec![script]), [Scheduling::Slot, Scheduling::FastAttempt]);
     assert_eq!(scheduling(get("k")), [Scheduling::AtOnce; 2]);
     assert_eq!(scheduling(Action::AskReadIndex.into_ops()), [Scheduling::AtOnce; 2]);
 }

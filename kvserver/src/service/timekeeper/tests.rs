@@ -7,7 +7,6 @@ use super::*;
 use crate::KvOptions;
 use crate::server::tests::{Cluster, steady};
 use crate::service::maintenance::Maintenance;
-use crate::service::request::{Action, ServiceRequest};
 
 #[virtual_time::test]
 fn leader_ticks_until_the_last_key_has_expired() {
@@ -47,7 +46,9 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
             std::thread::sleep(Duration::from_millis(10));
         }
     };
-    wait_for("the level", &|| (0..3).all(|id| cluster.node(id).level.get() >= Maintenance::LEVEL));
+    wait_for("the level", &|| {
+        (0..3).all(|id| cluster.node(id).level_keeper.level.get() >= Maintenance::LEVEL)
+    });
 
     let lease = Duration::from_secs(4);
     cluster.clerk("holder").put_expiring_until(b"lock", b"token", lease, deadline).unwrap();
@@ -58,12 +59,12 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
     // The leader steps down before the stall is long enough for a note.
     for id in 0..3 {
         cluster.connect(id, false);
-        cluster.node(id).gate.close();
+        cluster.node(id).workload.set_slow_request(true);
     }
     std::thread::sleep(lease);
     (0..3).for_each(|id| cluster.connect(id, true));
 
-    wait_for("the pause", &|| cluster.node(0).capacity.state.is_expiry_paused());
+    wait_for("the pause", &|| cluster.node(0).limits.capacity.state.is_expiry_paused());
     assert_eq!(cluster.servers[0].client().key_counts().expired, 0);
 }
 
@@ -71,9 +72,7 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
 fn waiting_leader(is_first_group: bool, clock: Clock) -> State {
     let mut state = State { is_first_group, leads_in: Some(1), ..State::default() };
     state.clock.observe(Timing { clock, next_deadline: None }, at(Duration::ZERO));
-    state.note_leading(1);
-    let request = ServiceRequest::new(Action::Execute(Vec::new()), None);
-    state.delayed.push((Arc::new(request), Box::new(drop)));
+    assert_eq!(state.stamp(1, at(Duration::ZERO)), Err(NoStamp::NotYet));
     state
 }
 
@@ -81,9 +80,9 @@ fn at(monotonic: Duration) -> Now {
     Now { monotonic, wall: monotonic }
 }
 
-/// Runs the polls, which the first `answering` other nodes answer. Returns the task that follows them,
-/// and their number.
-fn poll_until_done(state: &mut State, answering: u64) -> (ClockTask, u32) {
+/// Runs the polls, which the first `answering` other nodes answer. Returns what the request gets when the
+/// queue is woken, and the number of polls.
+fn poll_until_done(state: &mut State, answering: u64) -> (Result<Stamp, NoStamp>, u32) {
     let mut now = at(Duration::ZERO);
     loop {
         match state.take_task(now) {
@@ -95,7 +94,8 @@ fn poll_until_done(state: &mut State, answering: u64) -> (ClockTask, u32) {
                 }
                 state.review_wait(now);
             }
-            Some(task) => return (task, state.polls.in_term),
+            Some(ClockTask::WakeQueue) => return (state.stamp(1, now), state.polls.in_term),
+            Some(ClockTask::Tick(_)) => panic!("the request comes before a tick"),
         }
     }
 }
@@ -105,7 +105,7 @@ fn new_leader_stamps_nothing_before_it_knows_which_clocks_count() {
     let mut state = waiting_leader(true, Clock::default());
     state.review_wait(at(Duration::ZERO));
     assert!(!state.may_stamp(at(Duration::ZERO)));
-    assert!(matches!(poll_until_done(&mut state, 1), (ClockTask::Resume(_), 1)));
+    assert!(matches!(poll_until_done(&mut state, 1), (Ok(_), 1)));
 
     state.note_leading(2);
     state.begin_poll(1, []);
@@ -116,21 +116,21 @@ fn new_leader_stamps_nothing_before_it_knows_which_clocks_count() {
 #[virtual_time::test]
 fn leader_that_hears_no_clock_waits_briefly_if_the_state_has_a_unix_time() {
     let mut state = waiting_leader(false, Clock { term: 1, ..Clock::default() });
-    let (task, polls) = poll_until_done(&mut state, 0);
-    assert!(matches!(task, ClockTask::Resume(_)));
+    let (stamp, polls) = poll_until_done(&mut state, 0);
+    assert!(stamp.is_ok());
     assert_eq!(polls, DOUBTING_POLLS_MAX + 1);
 }
 
 #[virtual_time::test]
 fn new_group_that_hears_no_clock_refuses_its_requests() {
     let mut state = waiting_leader(false, Clock::default());
-    assert!(matches!(poll_until_done(&mut state, 0).0, ClockTask::Refuse(_)));
+    assert_eq!(poll_until_done(&mut state, 0).0, Err(NoStamp::NoOtherClock));
 }
 
 #[virtual_time::test]
 fn first_group_whose_ends_carry_no_question_goes_by_its_own_clock_in_the_end() {
     let mut state = waiting_leader(true, Clock::default());
-    let (task, polls) = poll_until_done(&mut state, 0);
-    assert!(matches!(task, ClockTask::Resume(_)));
+    let (stamp, polls) = poll_until_done(&mut state, 0);
+    assert!(stamp.is_ok());
     assert_eq!(polls, UNANSWERED_POLLS_MAX + 1);
 }

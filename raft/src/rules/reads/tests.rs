@@ -59,61 +59,51 @@ const AWAITED: u8 = 7;
 fn leader_with_old_entry(command: u8) -> (Rules, Instant) {
     let age = Duration::from_millis(20);
     let (mut rules, now) = leader_of(3);
-    rules.let_reads_await(|command| command == [AWAITED], age);
+    rules.track_overdue(|command| command == [AWAITED], age);
     commit(&mut rules, now);
     rules.start(&mut [vec![command].into()].into_iter(), now).expect("it leads");
     write(&mut rules, now);
 
-    let early = rules.begin_read(now + age / 2).expect("it leads");
-    confirm_without_entries(&mut rules, true, now + age / 2);
-    assert_eq!(served(&mut rules, now + age / 2), Some(early));
+    assert_eq!(rules.overdue_entries(now + age / 2).0, []);
     (rules, now + age)
 }
 
-fn confirm_without_entries(rules: &mut Rules, has_room: bool, now: Instant) {
+fn confirm_without_entries(rules: &mut Rules, now: Instant) {
     let sent = send(rules, OTHER, now).expect("the round leaves");
     let outcome = AppendOutcome::Matched { index: rules.commit_index };
-    let reply = AppendEntriesReply { term: 1, outcome, has_room };
+    let reply = AppendEntriesReply { term: 1, outcome, has_room: true };
     rules.on_append_reply(OTHER, 1, &sent, Some(&reply), now);
 }
 
 #[test]
-fn a_read_waits_for_an_entry_that_is_overdue() {
+fn an_entry_is_overdue_until_it_is_committed_and_holds_up_no_read() {
     let (mut rules, now) = leader_with_old_entry(AWAITED);
-    assert!(rules.begin_confirmation(rules.commit_index, now).is_none());
+    let (overdue, none_before) = rules.overdue_entries(now);
+    assert_eq!((overdue.len(), overdue[0].id, none_before), (1, rules.log.last(), now));
     let read = rules.begin_read(now).expect("it leads");
-    confirm_without_entries(&mut rules, true, now);
-    assert_eq!(served(&mut rules, now), None);
+    confirm_without_entries(&mut rules, now);
+    assert_eq!(served(&mut rules, now), Some(read));
 
     let later = now + rules.options.heartbeat_interval;
     let sent = send(&mut rules, OTHER, later).expect("a heartbeat leaves");
     answer(&mut rules, OTHER, &sent, later);
-    assert!(matches!(rules.apply_due(rules.applied.index, later), Due::Now(ApplyWork::Entries(_))));
-    rules.applied.index = rules.commit_index;
-    assert_eq!(served(&mut rules, later), Some(read));
+    assert_eq!(rules.overdue_entries(later).0, []);
 }
 
 #[test]
-fn no_read_waits_for_a_command_that_is_not_awaited() {
-    let (mut rules, now) = leader_with_old_entry(AWAITED + 1);
-    let read = rules.begin_read(now).expect("it leads");
-    confirm_without_entries(&mut rules, true, now);
-    assert_eq!(served(&mut rules, now), Some(read));
+fn a_command_that_is_not_awaited_is_never_overdue() {
+    let (rules, now) = leader_with_old_entry(AWAITED + 1);
+    assert_eq!(rules.overdue_entries(now).0, []);
 }
 
 #[test]
-fn no_read_waits_for_an_overdue_entry_while_the_disks_are_full() {
+fn no_entry_is_overdue_while_the_disks_are_full() {
     let (mut rules, now) = leader_with_old_entry(AWAITED);
-    let read = rules.begin_read(now).expect("it leads");
     rules.progress_of(PeerId(2)).room = Some(false);
-    confirm_without_entries(&mut rules, true, now);
-    assert_eq!(served(&mut rules, now), None);
+    assert_eq!(rules.overdue_entries(now).0.len(), 1);
 
-    let later = now + rules.options.heartbeat_interval;
-    rules.take_wake();
-    confirm_without_entries(&mut rules, false, later);
-    assert!(rules.take_wake().committed, "the applier sleeps on");
-    assert_eq!(served(&mut rules, later), Some(read));
+    rules.progress_of(OTHER).room = Some(false);
+    assert_eq!(rules.overdue_entries(now), (Vec::new(), now));
 }
 
 #[test]

@@ -19,8 +19,6 @@ struct Read {
     /// The index that must be applied before the read is served. It is unknown until the leader has
     /// committed an entry of its own term, because its commit index may be stale until then.
     index: Option<Index>,
-    /// The last entry that was overdue when the read began.
-    overdue: Index,
 }
 
 /// Reads in the order in which they began. None is served before an earlier one.
@@ -43,14 +41,9 @@ pub(crate) struct ReadQueue {
 impl ReadQueue {
     /// Adds a read to the next round. If the read opens a new round, that round may start at
     /// `round_after`.
-    pub(crate) fn join_round(
-        &mut self,
-        index: Option<Index>,
-        overdue: Index,
-        round_after: Instant,
-    ) -> ReadNumber {
+    pub(crate) fn join_round(&mut self, index: Option<Index>, round_after: Instant) -> ReadNumber {
         let round = self.next_round(round_after);
-        self.push(round, index, overdue)
+        self.push(round, index)
     }
 
     /// A round of which no message has been sent yet.
@@ -68,13 +61,13 @@ impl ReadQueue {
         if read_index.index >= self.read_index.index {
             self.read_index = read_index;
         }
-        self.push(0, Some(if mistake!(LooksBeforeReadIndex) { 0 } else { read_index.index }), 0)
+        self.push(0, Some(if mistake!(LooksBeforeReadIndex) { 0 } else { read_index.index }))
     }
 
-    fn push(&mut self, round: u64, index: Option<Index>, overdue: Index) -> ReadNumber {
+    fn push(&mut self, round: u64, index: Option<Index>) -> ReadNumber {
         let number = self.next;
         self.next += 1;
-        self.waiting.push_back(Read { number, round, index, overdue });
+        self.waiting.push_back(Read { number, round, index });
         number
     }
 
@@ -112,17 +105,12 @@ impl ReadQueue {
     }
 
     /// Removes the reads that can be served with everything up to `applied` applied, and returns
-    /// the number of the last one. No read waits for overdue entries while `are_disks_full`.
-    pub(crate) fn take_ready(
-        &mut self,
-        applied: Index,
-        are_disks_full: bool,
-    ) -> Option<ReadNumber> {
+    /// the number of the last one.
+    pub(crate) fn take_ready(&mut self, applied: Index) -> Option<ReadNumber> {
         let confirmed = self.confirmed_round;
         let is_ready = |read: &&Read| {
             (read.round <= confirmed || mistake!(ReadsWithoutRound))
                 && read.index.is_some_and(|index| index <= applied)
-                && (read.overdue <= applied || are_disks_full)
         };
         let count = self.waiting.iter().take_while(is_ready).count();
         self.waiting.drain(..count).next_back().map(|read| read.number)

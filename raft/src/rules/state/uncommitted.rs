@@ -1,4 +1,4 @@
-//! When a leader has appended the commands that are not committed yet, and that reads may have to wait for.
+//! When a leader has appended the commands that are not committed yet.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -32,9 +32,14 @@ impl Uncommitted {
         self.appends.drain(..count);
     }
 
-    /// The last overdue entry; 0 if there is none.
-    pub(crate) fn last_overdue(&self, now: Instant) -> Index {
-        let overdue = self.appends.iter().take_while(|(_, at)| *at <= now);
-        overdue.last().map_or(0, |(last, _)| *last)
+    /// The indexes of the overdue entries, in ascending order.
+    pub(crate) fn overdue(&self, now: Instant) -> impl Iterator<Item = Index> {
+        self.appends.iter().take_while(move |(_, at)| *at <= now).map(|(index, _)| *index)
+    }
+
+    /// No entry is overdue before this time, including those that are yet to be appended.
+    pub(crate) fn none_overdue_before(&self, now: Instant) -> Instant {
+        let age = self.rule.map_or(Duration::ZERO, |rule| rule.age);
+        self.appends.front().map_or(now + age, |(_, at)| *at)
     }
 }

@@ -1,0 +1,66 @@
+//! The limits by which a node takes requests, and the entries by which a leader keeps them up.
+
+use std::sync::Arc;
+
+use oarlock_front_end::heartbeat::Heartbeat;
+use oarlock_keyspace::SizeLimits;
+use oarlock_raft::{PeerId, Replicated};
+
+use crate::machine::{KvMachine, PublishedSettings};
+use crate::service::capacity::{CapacityKeeper, Recorded};
+use crate::service::level::keeper::LevelKeeper;
+use crate::service::maintenance::Maintenance;
+use crate::service::messages::REQUEST_BYTES_MAX;
+
+/// A request's encoding may be this many times as long as the commands that its client has sent.
+const ENCODING_FACTOR: usize = 2;
+
+/// Derives the limits of one group from its settings, and from the capacities that its members report.
+pub(crate) struct LimitKeeper {
+    pub(crate) settings: Arc<PublishedSettings>,
+    pub(crate) capacity: Arc<CapacityKeeper>,
+    /// Brings the other members' capacities.
+    pub(crate) heartbeat: Arc<Heartbeat>,
+    pub(crate) level_keeper: Arc<LevelKeeper>,
+    /// Only the first group records the members' memory.
+    pub(crate) is_first_group: bool,
+}
+
+impl LimitKeeper {
+    /// The entries by which this leader would bring the limits in step with the members' capacities.
+    pub(super) fn due_entries(
+        &self,
+        me: PeerId,
+        replicated: &Replicated<KvMachine>,
+    ) -> Vec<Maintenance> {
+        let settings = self.settings.get();
+        let recorded = Recorded {
+            member_memory: self.is_first_group.then(|| settings.member_memory()),
+            wants_disk_limit: settings.wants_disk_limit(),
+            disk_limit: self.capacity.state.disk_limit(),
+            state_bytes: self.capacity.state.state_bytes(),
+            is_unused: self.level_keeper.is_unused(),
+        };
+        let (term, _) = replicated.leader();
+        let members = replicated.raft().configuration();
+        self.capacity.due_entries((term, me), &members, &self.heartbeat, recorded)
+    }
+
+    /// The limits by which this node takes commands. Until it knows the members' memory it goes by its own, so that
+    /// it refuses nothing just after its start. The store checks again.
+    pub(crate) fn size_limits(&self) -> SizeLimits {
+        let settings = self.settings.get();
+        let is_unknown =
+            settings.member_memory() == 0 && self.level_keeper.may_reach(Maintenance::LEVEL);
+        match is_unknown.then(|| self.capacity.own()).flatten() {
+            Some(own) => settings.size_limits_at(own.memory_bytes),
+            None => settings.size_limits(),
+        }
+    }
+
+    /// Whether this peer takes a request of `len` bytes, which are too many for one entry.
+    pub(super) fn takes_request_of(&self, len: usize) -> bool {
+        let limit = self.size_limits().request_bytes;
+        limit > REQUEST_BYTES_MAX && len <= ENCODING_FACTOR * limit
+    }
+}

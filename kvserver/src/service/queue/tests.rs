@@ -1,0 +1,131 @@
+//! Waits at the leader, on whole nodes and the simulated network.
+
+use std::sync::mpsc::{self, Receiver};
+use std::thread::sleep;
+
+use oarlock_keyspace::{Op, Protocol};
+use oarlock_sessions::table::ClientId;
+
+use super::*;
+use crate::server::tests::{Cluster, append, get, steady, text};
+use crate::service::request::Action;
+
+const LONG: Duration = Duration::from_secs(10);
+
+fn steady_cluster() -> Cluster {
+    let cluster = Cluster::new(3, steady());
+    cluster.servers[cluster.leader()].client().execute(append("k", "v")).unwrap();
+    cluster
+}
+
+fn batch(takes_turn: bool) -> Batch {
+    let mut batch = Batch::default();
+    batch.takes_turn = takes_turn;
+    batch.push(1, false);
+    batch
+}
+
+/// Makes one attempt of a front end's write at the leader.
+fn attempt_write(cluster: &Cluster, ops: Vec<Op>) -> Receiver<KvReply> {
+    let mut request = ServiceRequest::new(Action::Execute(ops), Some(batch(false)));
+    request.client = ClientId::random(0);
+    request.number = 1;
+    let (sender, reply) = mpsc::channel();
+    cluster.node(cluster.leader()).execute_here(Arc::new(request), move |it| _ = sender.send(it));
+    reply
+}
+
+#[virtual_time::test]
+fn a_write_behind_a_slow_command_goes_back_within_a_second_and_never_lands() {
+    let cluster = steady_cluster();
+    let leader = cluster.node(cluster.leader());
+    leader.workload.set_slow_request(true);
+    let reply = attempt_write(&cluster, append("k", "late"));
+    assert!(reply.recv_timeout(WAIT_MAX / 2).is_err());
+    assert_eq!(reply.recv_timeout(WAIT_MAX / 2), Ok(KvReply::Superseded));
+
+    leader.workload.set_slow_request(false);
+    sleep(WAIT_MAX);
+    assert_eq!(
+        text(&cluster.servers[cluster.leader()].client().execute(get("k")).unwrap()[0]),
+        "v"
+    );
+}
+
+#[virtual_time::test]
+fn a_write_that_no_tick_has_timed_out_is_not_appended_either() {
+    let cluster = steady_cluster();
+    let leader = cluster.node(cluster.leader());
+    leader.workload.set_slow_request(true);
+    let reply = attempt_write(&cluster, append("k", "late"));
+
+    // No thread checks the queue, as in a paused process.
+    leader.queue.state.lock().is_checking = true;
+    sleep(2 * WAIT_MAX);
+    leader.workload.set_slow_request(false);
+    leader.queue.state.lock().is_checking = false;
+    assert_eq!(reply.recv_timeout(LONG), Ok(KvReply::Superseded));
+}
+
+/// For some of these durations, the short write is on its way back from its sender when the first command ends.
+#[virtual_time::test]
+fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
+    let cluster = steady_cluster();
+    let leader = &cluster.servers[cluster.leader()];
+    for millis in (800..1100).step_by(10) {
+        sleep(WAIT_MAX);
+        leader.replicated().read_with(move |_| sleep(Duration::from_millis(millis)));
+
+        let (sender, executed) = mpsc::channel();
+        let execute = |name, is_slow| {
+            let sender = sender.clone();
+            let done = move |result: Result<_, _>| sender.send((name, result.is_ok())).unwrap();
+            leader.client().execute_shared(append(name, "x"), batch(is_slow), done);
+        };
+        execute("first slow", true);
+        execute("short", false);
+        sleep(WAIT_MAX / 2);
+        execute("second slow", true);
+
+        let order = [(); 3].map(|()| executed.recv_timeout(LONG).unwrap());
+        let expected = ["first slow", "short", "second slow"].map(|name| (name, true));
+        assert_eq!(order, expected, "the first command took {millis} ms");
+    }
+}
+
+/// A cluster whose leader is confirmed by a follower that takes no entries, and whose write `ops` is overdue. Also
+/// returns the leader, and the other follower, which is cut off.
+fn cluster_with_write_in_doubt(ops: Vec<Op>) -> (Cluster, usize, usize) {
+    let cluster = steady_cluster();
+    let leader = cluster.leader();
+    let cut_off = (leader + 2) % 3;
+    cluster.starve(cluster.a_follower());
+    cluster.connect(cut_off, false);
+    assert!(attempt_write(&cluster, ops).recv_timeout(2 * WAIT_MAX).is_err());
+    (cluster, leader, cut_off)
+}
+
+#[virtual_time::test]
+fn only_reads_that_may_touch_its_keys_wait_for_a_write_in_doubt() {
+    let (cluster, leader, cut_off) = cluster_with_write_in_doubt(append("doubtful", "x"));
+    let client = cluster.servers[leader].client();
+    assert!(client.execute(vec![Op::DbSize]).is_err());
+
+    let (sender, waiting_read) = mpsc::channel();
+    client.execute_with(get("doubtful"), move |it| _ = sender.send(it));
+    assert_eq!(text(&client.execute(get("k")).unwrap()[0]), "v");
+    assert!(waiting_read.recv_timeout(TICK).is_err());
+
+    cluster.connect(cut_off, true);
+    assert_eq!(text(&waiting_read.recv_timeout(LONG).unwrap().unwrap()[0]), "x");
+}
+
+#[virtual_time::test]
+fn all_reads_wait_for_a_write_in_doubt_that_may_touch_unnamed_keys() {
+    for command in ["FLUSHALL", "EVAL return 1 other"] {
+        let words = command.split(' ').map(Into::into).collect();
+        let write = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+        let (cluster, leader, _) = cluster_with_write_in_doubt(vec![write]);
+        assert!(cluster.servers[leader].client().execute(get("k")).is_err(), "{command}");
+    }
+}
