@@ -95,7 +95,9 @@ impl GatewayDetails {
     /// Reads the details from `bytes`, in which they follow the `credentials`.
     fn decode(bytes: &[u8], credentials: Option<&Credentials>) -> Option<Self> {
         let mut skipped = Vec::new();
-        credentials.iter().for_each(|it| it.encode(&mut skipped));
+        if let Some(credentials) = credentials {
+            credentials.encode(&mut skipped);
+        }
         let (id, rest) = bytes.get(skipped.len()..)?.split_first_chunk()?;
         let reply_bytes_max = u64::from_le_bytes(*rest.first_chunk()?);
         Some(Self { id: u64::from_le_bytes(*id), reply_bytes_max })

@@ -104,3 +104,24 @@ fn a_peer_that_does_not_lead_may_hang_up() {
     assert_eq!(rules.election_timer.deadline, deadline);
     assert!(!rules.handle_request_vote(&pre_vote_of_other(), now).value.vote_granted);
 }
+
+#[test]
+fn a_transfer_from_the_leader_postpones_the_election_for_a_limited_time() {
+    let (mut rules, began) = follower_of_s1();
+    let limit = rules.election_timeout_max() * TRANSFER_TIMEOUTS_MAX;
+    let mut now = began;
+    while !matches!(rules.election_due(now), Due::Now(_)) {
+        now += rules.options.heartbeat_interval;
+        assert!(now < began + 2 * limit, "the election is postponed for ever");
+        rules.on_transfer_from(PeerId(1), now);
+    }
+    assert!(now >= began + limit);
+}
+
+#[test]
+fn a_transfer_from_a_peer_that_does_not_lead_postpones_no_election() {
+    let (mut rules, now) = follower_of_s1();
+    let deadline = rules.election_timer.deadline;
+    rules.on_transfer_from(PeerId(2), now + rules.options.heartbeat_interval);
+    assert_eq!(rules.election_timer.deadline, deadline);
+}

@@ -179,3 +179,22 @@ fn over_a_slow_link_a_probe_carries_its_entries_once() {
     follower.on_match(&second, 2, at.now);
     assert_eq!((follower.match_index, follower.next_index), (2, 3));
 }
+
+#[test]
+fn entries_that_are_being_transferred_are_not_sent_again() {
+    #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
+    let at = leader_view(Instant::now());
+    let mut follower = Progress::new(1, at.now);
+    let probe = follower.on_send(EntryId::default(), &[], &at);
+    follower.on_match(&probe, 0, at.now);
+    fill(&mut follower, 4000, &at);
+
+    let later = leader_view(at.now + 2 * at.patience);
+    follower.on_transfer(later.now);
+    _ = follower.next_message(&later);
+    assert!(matches!(follower.mode, ReplicationMode::Replicate));
+    assert_eq!(follower.last_contact, later.now);
+
+    _ = follower.next_message(&leader_view(later.now + at.patience));
+    assert!(matches!(follower.mode, ReplicationMode::Probe), "the transfer has stopped");
+}
