@@ -34,7 +34,6 @@ use crate::service::queue::RequestQueue;
 use crate::service::status::StatusReporter;
 use crate::service::step::SharedStep;
 use crate::service::timekeeper::Timekeeper;
-use crate::service::uploads::Uploads;
 use crate::service::waits::Waits;
 use crate::service::workload::WorkloadWatch;
 
@@ -210,7 +209,7 @@ impl KvServer {
         let journal = machine.begin_journal(first.map(|first| Arc::clone(&first.listeners)));
         let listeners = machine.listeners();
         let gauges = machine.gauges();
-        let check_shard_command = machine.command_check();
+        let command_check = machine.command_check();
         let reporter =
             StatusReporter::new(&machine, options.client_addrs, extras.objection_to_bootstrap);
         let settings = Arc::clone(&machine.published_settings);
@@ -246,18 +245,8 @@ impl KvServer {
             level_keeper: Arc::clone(&level_keeper),
             is_first_group: first.is_none(),
         });
-        let executor = Executor {
-            me,
-            replicated: replicated.clone(),
-            level_keeper: Arc::clone(&level_keeper),
-            timekeeper,
-            limits: Arc::clone(&limits),
-            workload: Arc::clone(&workload),
-            evictor,
-            uploads: Uploads::new(replicated.clone()),
-            check_shard_command,
-            stamped_in: 0.into(),
-        };
+        let executor =
+            Executor::new(me, &replicated, &limits, &workload, timekeeper, evictor, command_check);
         let in_doubt = WritesInDoubt::new(replicated.clone(), command_ops);
         let slots = first.map(|first| Arc::clone(&first.queue.slots)).unwrap_or_default();
         let node = Node {

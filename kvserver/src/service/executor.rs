@@ -25,20 +25,43 @@ use crate::service::workload::{STALL_ENTRY_INTERVAL, WorkloadWatch};
 
 /// The leader's access to the log and the state of one group.
 pub(crate) struct Executor {
-    pub(crate) me: PeerId,
+    me: PeerId,
     pub(crate) replicated: Replicated<KvMachine>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
     pub(crate) timekeeper: Arc<Timekeeper>,
-    pub(crate) limits: Arc<LimitKeeper>,
+    limits: Arc<LimitKeeper>,
     pub(crate) workload: Arc<WorkloadWatch>,
     pub(crate) evictor: Arc<Evictor>,
-    pub(crate) uploads: Arc<Uploads>,
-    pub(crate) check_shard_command: CommandCheck,
+    uploads: Arc<Uploads>,
+    check_shard_command: CommandCheck,
     /// The latest term in which this peer has stamped a tick or a write.
-    pub(crate) stamped_in: AtomicU64,
+    stamped_in: AtomicU64,
 }
 
 impl Executor {
+    pub(crate) fn new(
+        me: PeerId,
+        replicated: &Replicated<KvMachine>,
+        limits: &Arc<LimitKeeper>,
+        workload: &Arc<WorkloadWatch>,
+        timekeeper: Arc<Timekeeper>,
+        evictor: Arc<Evictor>,
+        check_shard_command: CommandCheck,
+    ) -> Self {
+        Self {
+            me,
+            replicated: replicated.clone(),
+            level_keeper: Arc::clone(&limits.level_keeper),
+            timekeeper,
+            limits: Arc::clone(limits),
+            workload: Arc::clone(workload),
+            evictor,
+            uploads: Uploads::new(replicated.clone()),
+            check_shard_command,
+            stamped_in: 0.into(),
+        }
+    }
+
     /// The term in which this peer leads, or else the reply that says that it does not.
     pub(super) fn leader_term(&self) -> Result<Term, KvReply> {
         let (term, leader) = self.replicated.leader();

@@ -55,7 +55,7 @@ mod requester;
 pub(crate) mod status;
 pub(crate) mod step;
 pub(crate) mod timekeeper;
-pub(crate) mod uploads;
+mod uploads;
 pub(crate) mod waits;
 mod watcher;
 pub(crate) mod workload;

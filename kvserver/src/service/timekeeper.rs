@@ -61,8 +61,6 @@ struct State {
     /// Whether the last tick has failed.
     has_tick_failed: bool,
     polls: Polls,
-    /// Whether a stamp was denied since the queue was last woken.
-    is_stamp_wanted: bool,
     /// When the clock thread wakes without a notification.
     wakes_at: Duration,
     is_closed: bool,
@@ -81,6 +79,8 @@ struct Polls {
     is_wait_over: bool,
     /// The polls in that term since the last answer with a wall clock.
     unanswered: u32,
+    /// Whether a stamp was denied in that term since the queue was last woken.
+    is_stamp_wanted: bool,
 }
 
 impl Polls {
@@ -136,7 +136,7 @@ impl State {
         if self.may_stamp(now) {
             return Ok(self.clock.stamp(term, now));
         }
-        self.is_stamp_wanted = true;
+        self.polls.is_stamp_wanted = true;
         Err(if self.polls.are_in_vain() { NoStamp::NoOtherClock } else { NoStamp::NotYet })
     }
 
@@ -148,7 +148,7 @@ impl State {
 
     /// When a request or a tick next needs a stamp; `Duration::MAX` if none does.
     fn stamps_at(&self, now: Now) -> Duration {
-        if self.is_stamp_wanted {
+        if self.polls.is_stamp_wanted {
             now.monotonic
         } else {
             self.ticks_at(now).unwrap_or(Duration::MAX)
@@ -172,8 +172,8 @@ impl State {
             self.polls.last_at = Some(now.monotonic);
             return Some(ClockTask::Poll { term: self.polls.term });
         }
-        if self.is_stamp_wanted && (self.may_stamp(now) || self.polls.are_in_vain()) {
-            self.is_stamp_wanted = false;
+        if self.polls.is_stamp_wanted && (self.may_stamp(now) || self.polls.are_in_vain()) {
+            self.polls.is_stamp_wanted = false;
             return Some(ClockTask::WakeQueue);
         }
         if self.next_task_at(now) > now.monotonic {
