@@ -10,12 +10,15 @@
 //!
 //! The cursor also waits in front of messages whose group has newer users than this node. A change of users is
 //! answered only when every group has it, so no later message reaches a subscriber that has lost its right.
+//!
+//! At a gateway the cursor passes withheld messages only while the gateway has the very users by which the node has
+//! withheld them. So each subscriber that misses one is disconnected when its permissions are checked.
 
 use std::collections::BTreeSet;
-use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use std::{cmp, mem};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_front_end::listeners::Listeners;
@@ -399,7 +402,7 @@ impl Relay {
     }
 
     /// Passes on the news with which `source` has answered `question`. Fails with the end of that member's journal
-    /// if it does not reach back to the cursor.
+    /// if it does not reach back to the cursor, and with the cursor itself if only another member is worth asking.
     fn take(&self, source: Source, question: Question, batch: &NewsBatch) -> Result<Taken, Index> {
         let mut state = self.state.lock();
         let Some(reading) = state.open_reading() else { return Ok(Taken::All) };
@@ -415,8 +418,19 @@ impl Relay {
             Some(cursor) if batch.after <= cursor => {
                 let news = || batch.news.iter().filter(move |news| news.index > cursor);
                 let has_messages = news().any(|news| !news.messages.is_empty());
-                let lacks_users =
-                    has_messages && self.listeners.lack_users_of(batch.settings_changes);
+                let users = self.listeners.compare_users_with(batch.settings_changes);
+                // The node lags, and the user may have regained the permission that it goes by.
+                if batch.withholds_messages() && users == Some(cmp::Ordering::Greater) {
+                    return Err(cursor);
+                }
+
+                // A member that has just become current has not woken the waiters for all its entries. Waiters need not
+                // wait for users, because the store checks each of their attempts.
+                if is_distant || reading.is_distant {
+                    news().for_each(|news| self.listeners.on_distant_writes(news));
+                }
+
+                let lacks_users = has_messages && users == Some(cmp::Ordering::Less);
                 if !lacks_users {
                     reading.withholding.take_if(|_| batch.through > cursor);
                 } else if reading.withholding.get_or_insert_default().elapsed() < self.patience {
@@ -434,10 +448,6 @@ impl Relay {
                     self.listeners.caches.on_changes(news.changes());
                     if !lacks_users {
                         self.listeners.on_messages(&news.messages);
-                    }
-                    // A member that has just become current has not woken the waiters for all its entries.
-                    if is_distant || reading.is_distant {
-                        self.listeners.on_distant_writes(news);
                     }
                 }
                 if cursor < batch.changes_after {

@@ -4,6 +4,7 @@ mod application;
 mod balancer;
 mod failures;
 mod operating;
+mod permission_changes;
 mod rights;
 
 use crate::support::commands::execute;

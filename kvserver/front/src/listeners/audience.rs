@@ -4,11 +4,13 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use oarlock_keyspace::{Callers, Keyspace, Settings};
+use oarlock_keyspace::users::{User, Users};
+use oarlock_keyspace::{Callers, Change, Keyspace, Settings};
 use oarlock_raft::Index;
 
 use crate::listeners::Listeners;
 use crate::listeners::journal::{Journal, News};
+use crate::listeners::selection::permissions_marker;
 
 /// A follower stays prompt for this many entries after its last listener has left. A worker leaves
 /// with each job, and comes back for the next.
@@ -28,6 +30,10 @@ pub struct Audience {
     watched_entries_left: u32,
     /// How often the settings had been changed when they were last published.
     settings_changes: u64,
+    /// The users of those settings.
+    users: Users,
+    /// One marker for each user whose permissions have changed since the last entry ended.
+    markers: Vec<Change>,
 }
 
 impl Audience {
@@ -67,8 +73,19 @@ impl Audience {
     /// Reports that the machine has published these `settings`.
     pub fn report_settings(&mut self, settings: &Settings) {
         let changes = settings.changes();
-        let is_new = mem::replace(&mut self.settings_changes, changes) != changes;
-        if is_new && !self.is_of_further_group {
+        if mem::replace(&mut self.settings_changes, changes) == changes {
+            return;
+        }
+
+        let before = mem::replace(&mut self.users, settings.users().clone());
+        let has_other_permissions = |user: &&Arc<User>| {
+            let before = before.get(user.name().as_bytes());
+            before.is_none_or(|it| !Arc::ptr_eq(it, user) && it.selectors() != user.selectors())
+        };
+        let changed = self.users.iter().filter(has_other_permissions);
+        self.markers.extend(changed.map(|user| permissions_marker(user.name())));
+
+        if !self.is_of_further_group {
             // Every node must learn soon that a user has lost a right, and may withhold messages until then.
             self.has_news = true;
             self.listeners.on_settings(settings);
@@ -81,7 +98,13 @@ impl Audience {
             self.listeners.taps.show_call(call.db, &call.words);
         }
 
-        let changes = keyspace.activity.changes.take();
+        // If the changes of this entry are not recorded, its readers invalidate their caches in any case.
+        let mut changes = keyspace.activity.changes.take();
+        let markers = mem::take(&mut self.markers);
+        if let Some(changes) = &mut changes {
+            changes.extend(markers);
+        }
+
         let settings_changes = self.settings_changes;
         let news = News { index, changes, settings_changes, ..mem::take(&mut self.news) };
         if let Some(journal) = &self.journal {

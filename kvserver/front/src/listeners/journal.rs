@@ -16,7 +16,8 @@ use oarlock_rpc::codec::{self, CodecError, Wire};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::interest::{Interest, Mark};
+use super::interest::Mark;
+pub use super::selection::Selection;
 
 /// A question without news is answered after this time, so that the reader knows that its source lives.
 pub const HOLD: Duration = Duration::from_millis(500);
@@ -65,6 +66,19 @@ pub(crate) struct Outline {
 }
 
 impl News {
+    /// Tells a gateway that messages up to the entry `index` were withheld from it. No entry has an empty list of
+    /// messages, and a gateway of release 0.4.0 waits for the batch's users in front of any list.
+    pub(super) fn withheld_messages(index: Index) -> Self {
+        Self { index, messages: vec![Arc::default()], ..Self::default() }
+    }
+
+    fn has_any_for(&self, Selection { interest, wants_changes, .. }: &Selection) -> bool {
+        self.has_flushed
+            || (*wants_changes && !self.changes().is_empty())
+            || self.outline().marks.iter().any(|mark| interest.has(*mark))
+            || (interest.has_patterns() && self.all_messages().any(|it| interest.has_message(it)))
+    }
+
     fn outline(&self) -> &Outline {
         self.outline.get_or_init(|| {
             let channels = self.all_messages().map(|it| Mark::of_channel(&it.channel));
@@ -74,7 +88,7 @@ impl News {
         })
     }
 
-    fn all_messages(&self) -> impl Iterator<Item = &Message> {
+    pub(super) fn all_messages(&self) -> impl Iterator<Item = &Message> {
         self.messages.iter().flat_map(|it| it.iter())
     }
 
@@ -82,7 +96,7 @@ impl News {
         self.changes.as_deref().unwrap_or_default()
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.messages.is_empty()
             && self.positions.is_empty()
             && !self.has_flushed
@@ -121,6 +135,7 @@ pub struct NewsBatch {
     #[serde(skip)]
     pub changes_after: Index,
     /// How often the group's settings had been changed at the last news; 0 if another node does not tell.
+    /// For a gateway it is the version of the users by which messages were withheld, and otherwise 0.
     #[serde(skip)]
     pub settings_changes: u64,
 }
@@ -139,6 +154,11 @@ impl Wire for WithChanges {
 }
 
 impl NewsBatch {
+    /// Whether a node has left out messages that the gateway's user may not hear.
+    pub fn withholds_messages(&self) -> bool {
+        self.news.last().is_some_and(|news| news.messages.iter().any(|it| it.is_empty()))
+    }
+
     /// The reply of a member whose state has `level`. From level 3 on the changes of settings and keys follow
     /// the other fields. Below that level, the node that asks may be unable to read them.
     pub fn encode(&self, level: Level) -> Result<Vec<u8>, CodecError> {
@@ -165,56 +185,6 @@ impl NewsBatch {
             Arc::get_mut(news).expect("decoded news is not shared").changes = Some(changes);
         }
         Ok(Self { changes_after, settings_changes, ..batch })
-    }
-}
-
-/// The news that one gateway asks for.
-#[derive(Debug)]
-pub struct Selection {
-    /// Names the gateway's connection. A journal holds one question of each.
-    pub reader: u64,
-    pub interest: Interest,
-    pub wants_changes: bool,
-}
-
-impl Selection {
-    fn has_any_of(&self, news: &News) -> bool {
-        news.has_flushed
-            || (self.wants_changes && !news.changes().is_empty())
-            || news.outline().marks.iter().any(|mark| self.interest.has(*mark))
-            || (self.interest.has_patterns()
-                && news.all_messages().any(|it| self.interest.has_message(it)))
-    }
-
-    /// The selected part of `batch`, as far as the gateway `may_hear` its channels and `may_read` its keys.
-    pub(crate) fn apply(
-        &self,
-        batch: &NewsBatch,
-        may_hear: impl Fn(&Message) -> bool,
-        may_read: impl Fn(&[u8]) -> bool,
-    ) -> NewsBatch {
-        let is_heard = |it: &&Message| self.interest.has_message(it) && may_hear(it);
-        let is_shown = |change: &&Change| match change {
-            Change::Written(key, _) | Change::Read(key, _) => self.wants_changes && may_read(key),
-            _ => self.wants_changes,
-        };
-        let part_of = |news: &Arc<News>| {
-            let messages: Arc<[_]> = news.all_messages().filter(is_heard).cloned().collect();
-            let positions = news.positions.iter().copied();
-            News {
-                messages: Some(messages).into_iter().filter(|it| !it.is_empty()).collect(),
-                positions: positions.filter(|it| self.interest.has_key(*it)).collect(),
-                changes: Some(news.changes().iter().filter(is_shown).cloned().collect()),
-                outline: OnceLock::new(),
-                ..**news
-            }
-        };
-
-        let news = batch.news.iter().map(part_of).filter(|it| !it.is_empty()).map(Arc::new);
-        // A client may have begun to cache since the question.
-        let changes_after = if self.wants_changes { batch.changes_after } else { batch.through };
-        // The node has judged the messages by the right users, so the gateway need not wait for any.
-        NewsBatch { news: news.collect(), changes_after, settings_changes: 0, ..*batch }
     }
 }
 
@@ -275,7 +245,7 @@ impl Question {
         if news.index <= self.skips_to {
             return false;
         }
-        if self.selection.as_ref().is_none_or(|it| it.has_any_of(news)) {
+        if self.selection.as_ref().is_none_or(|it| news.has_any_for(it)) {
             return true;
         }
         self.skips_to = news.index;
@@ -478,6 +448,7 @@ mod tests {
     use std::sync::mpsc::{Receiver, channel};
 
     use super::*;
+    use crate::listeners::interest::Interest;
 
     fn written(index: Index, positions: usize) -> News {
         News { index, positions: vec![7; positions], ..News::default() }
@@ -564,15 +535,6 @@ mod tests {
         );
         journal.append(written(1, BATCH_BYTES / 8));
         assert_eq!(span(&held.try_recv().unwrap()), (0, vec![], 1));
-    }
-
-    #[virtual_time::test]
-    fn a_gateway_learns_that_changes_were_left_out() {
-        let journal = Journal::default();
-        journal.append(News { changes: Some(vec![Change::Everything]), ..written(1, 0) });
-        let batch = journal.read(Some(0));
-        let selected = selection_of_nothing().apply(&batch, |_| true, |_| true);
-        assert_eq!([batch.changes_after, selected.changes_after], [0, 1]);
     }
 
     #[virtual_time::test]

@@ -14,10 +14,12 @@ pub mod interest;
 pub(crate) mod invalidations;
 #[doc(hidden)]
 pub mod journal;
+pub(crate) mod selection;
 pub(crate) mod taps;
 mod tracking_table;
 pub(crate) mod waiters;
 
+use std::cmp;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -117,10 +119,12 @@ impl Listeners {
         self.caches.limit_keys(settings.tracked_keys_max());
     }
 
-    /// Whether there are subscribers, who are judged by older users than a group with these `settings_changes` has.
+    /// Compares the users by which the subscribers are judged with those after `settings_changes`. `None` if there
+    /// is no subscriber.
     #[doc(hidden)]
-    pub fn lack_users_of(&self, settings_changes: u64) -> bool {
-        self.feeds.are_open() && self.settings_changes.load(Ordering::SeqCst) < settings_changes
+    pub fn compare_users_with(&self, settings_changes: u64) -> Option<cmp::Ordering> {
+        let own = self.settings_changes.load(Ordering::SeqCst);
+        self.feeds.are_open().then(|| own.cmp(&settings_changes))
     }
 
     /// Disconnects the subscribers, and logs `why`.

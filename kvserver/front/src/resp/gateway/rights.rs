@@ -11,9 +11,9 @@ use oarlock_keyspace::users::Denial;
 use oarlock_keyspace::{Answer, Bytes, Caller, Callers, Level, LoginCheck, Message, Op, keys_of};
 
 use crate::listeners::journal::{NewsBatch, Selection};
+use crate::listeners::selection::FeedPermissions;
 use crate::listeners::taps::line_of;
 use crate::mistake::NodeMistake;
-use crate::resp::commands::context::Command;
 use crate::resp::commands::pubsub;
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::server_state::FrontEnd;
@@ -129,16 +129,7 @@ impl GatewayUser {
             return None;
         }
 
-        let user = &login.user;
-        let tracks = may_give(&login, "client|tracking");
-        let [by_name, by_pattern, sharded] =
-            [Topic::Channel, Topic::Pattern, Topic::ShardChannel].map(command_of);
-        let may_hear = |message: &Message| {
-            let commands: &[_] =
-                if message.is_sharded { &[sharded] } else { &[by_name, by_pattern] };
-            commands.iter().any(|command| user.may_use_channel(command, &message.channel, false))
-        };
-        Some(selection.apply(batch, may_hear, |key| tracks && user.may_read(key)))
+        Some(selection.apply(batch, &login))
     }
 
     /// The store has no row for `WATCH`, and would let a transaction find out whether any key has changed.
@@ -212,18 +203,41 @@ fn may_give(login: &Login, name: &str) -> bool {
     COMMANDS.find(name.as_bytes()).is_some_and(|row| login.user.check(row, &[]).is_ok())
 }
 
-pub(super) fn may_subscribe(login: &Login, topic: Topic, name: &[u8]) -> bool {
-    login.user.may_use_channel(command_of(topic), name, topic == Topic::Pattern)
+/// Whether a node sends a gateway with this `login` the messages of the channel or the pattern `name`.
+///
+/// This is the only definition of that permission. A gateway must disconnect a subscriber for which it is false, or
+/// the subscriber would miss messages without notice.
+pub(in crate::resp) fn may_subscribe(login: &Login, topic: Topic, name: &[u8]) -> bool {
+    // A message does not say whether it is wanted by name or by pattern, so either command will do.
+    let commands: &[&str] = match topic {
+        Topic::Channel | Topic::Pattern => &["subscribe", "psubscribe"],
+        Topic::ShardChannel => &["ssubscribe"],
+    };
+    let mut rows = commands.iter().filter_map(|command| COMMANDS.find(command.as_bytes()));
+    rows.any(|row| login.user.may_use_channel(row, name, topic == Topic::Pattern))
 }
 
-/// The command that subscribes to `topic`.
-fn command_of(topic: Topic) -> &'static Command {
-    let name = match topic {
-        Topic::Channel => "subscribe",
-        Topic::Pattern => "psubscribe",
-        Topic::ShardChannel => "ssubscribe",
-    };
-    COMMANDS.find(name.as_bytes()).expect("the table has the commands that subscribe")
+impl FeedPermissions for Login {
+    fn user_name(&self) -> &str {
+        self.user.name()
+    }
+
+    fn settings_changes(&self) -> u64 {
+        self.changes()
+    }
+
+    fn may_hear(&self, message: &Message) -> bool {
+        let topic = if message.is_sharded { Topic::ShardChannel } else { Topic::Channel };
+        may_subscribe(self, topic, &message.channel)
+    }
+
+    fn may_track(&self) -> bool {
+        may_give(self, "client|tracking")
+    }
+
+    fn may_read(&self, key: &[u8]) -> bool {
+        self.user.may_read(key)
+    }
 }
 
 fn is_watch(op: &Op) -> bool {

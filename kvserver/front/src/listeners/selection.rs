@@ -1,0 +1,219 @@
+//! The part of a change feed that a node sends to a gateway, and how the node reports what it has withheld.
+//!
+//! A node filters the feed by the permissions that the gateway's user has when the reply is sent. A client of the
+//! gateway may have subscribed to a channel or cached a key under other permissions, and the gateway's copy of its user
+//! may skip a revocation that is soon undone. So the filter must never be silent towards such a client. The node keeps
+//! no state for that, because the gateway may continue at another node.
+//!
+//! - **Caches.** The entry that changes a user's permissions has a [marker](permissions_marker) in the feed. A reply that
+//!   passes the marker of the gateway's user makes the gateway invalidate all cached keys. So does a reply that withholds
+//!   a key by newer users than the group had at that entry, since the marker is then still to come. After the marker,
+//!   the group refuses to read a withheld key, so no client can cache it again.
+//! - **Subscribers.** A reply that withholds a message says so, and names the version of the users that it was filtered
+//!   by. The gateway accepts the reply only while its own copy has that version. It then disconnects exactly those
+//!   subscribers whose channels that copy forbids, as a node does. With any other version it asks again.
+//!
+//! Neither signal names a key or a channel. Both use fields that gateways of release 0.4.0 decode and act on.
+
+use std::sync::{Arc, OnceLock};
+
+use oarlock_keyspace::{Change, Message, TrackerId};
+use siphasher::sip::SipHasher13;
+
+use super::interest::Interest;
+use super::journal::{News, NewsBatch};
+
+/// The tracker of all markers. No client has it.
+const MARKER_TRACKER: TrackerId = TrackerId::MAX;
+
+/// Marks the entry that has changed the permissions of the user `name`.
+///
+/// Nodes of release 0.4.0 cannot decode an additional kind of [`Change`], but ignore the read of an unknown tracker. They
+/// may pass it on to a gateway, so it has only a hash of the name.
+pub(super) fn permissions_marker(name: &str) -> Change {
+    let hash = SipHasher13::new_with_keys(2, 0).hash(name.as_bytes());
+    Change::Read(hash.to_le_bytes()[..].into(), MARKER_TRACKER)
+}
+
+/// What the user of a gateway may learn from a change feed.
+pub(crate) trait FeedPermissions {
+    fn user_name(&self) -> &str;
+
+    /// How often the settings, which include the users, had been changed when these permissions were current.
+    fn settings_changes(&self) -> u64;
+
+    fn may_hear(&self, message: &Message) -> bool;
+
+    /// Whether the user may track keys at all.
+    fn may_track(&self) -> bool;
+
+    fn may_read(&self, key: &[u8]) -> bool;
+}
+
+/// The news that one gateway asks for.
+#[derive(Debug)]
+pub struct Selection {
+    /// Names the gateway's connection. A journal holds one question of each.
+    pub reader: u64,
+    pub interest: Interest,
+    pub wants_changes: bool,
+}
+
+impl Selection {
+    /// The selected part of `batch`, as far as the `permissions` allow. They must be no older than the batch.
+    pub(crate) fn apply(&self, batch: &NewsBatch, permissions: &impl FeedPermissions) -> NewsBatch {
+        let own_marker = permissions_marker(permissions.user_name());
+        let shows_changes = self.wants_changes && permissions.may_track();
+        // A client may have begun to cache since the question, or before its user lost the permission to track.
+        let mut changes_after = if shows_changes { batch.changes_after } else { batch.through };
+        let is_marker_pending = permissions.settings_changes() > batch.settings_changes;
+        let mut withholds_messages = false;
+
+        let mut selected = Vec::new();
+        for news in &batch.news {
+            let mut messages = Vec::new();
+            for message in news.all_messages().filter(|it| self.interest.has_message(it)) {
+                if permissions.may_hear(message) {
+                    messages.push(message.clone());
+                } else {
+                    withholds_messages = true;
+                }
+            }
+
+            let mut changes = Vec::new();
+            for change in news.changes().iter().filter(|_| shows_changes) {
+                let invalidates_all = match change {
+                    Change::Read(_, MARKER_TRACKER) => *change == own_marker,
+                    Change::Written(key, _) | Change::Read(key, _)
+                        if !permissions.may_read(key) =>
+                    {
+                        is_marker_pending
+                    }
+                    _ => {
+                        changes.push(change.clone());
+                        false
+                    }
+                };
+                if invalidates_all {
+                    changes_after = changes_after.max(news.index);
+                }
+            }
+
+            let positions = news.positions.iter().copied();
+            let part = News {
+                messages: (!messages.is_empty()).then(|| messages.into()).into_iter().collect(),
+                positions: positions.filter(|it| self.interest.has_key(*it)).collect(),
+                changes: Some(changes),
+                outline: OnceLock::new(),
+                ..**news
+            };
+            if !part.is_empty() {
+                selected.push(Arc::new(part));
+            }
+        }
+
+        // If nothing is withheld, the gateway has no reason to wait for any version of the users.
+        let mut settings_changes = 0;
+        if withholds_messages {
+            selected.push(Arc::new(News::withheld_messages(batch.through)));
+            settings_changes = permissions.settings_changes();
+        }
+        NewsBatch { news: selected, changes_after, settings_changes, ..*batch }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oarlock_keyspace::Level;
+
+    use super::*;
+    use crate::listeners::interest::{InterestKeeper, Mark};
+    use crate::listeners::journal::Journal;
+
+    /// The user `app`, who may use the key and the channel `own`.
+    struct App {
+        settings_changes: u64,
+        may_track: bool,
+    }
+
+    const APP: App = App { settings_changes: 5, may_track: true };
+
+    impl FeedPermissions for App {
+        fn user_name(&self) -> &'static str {
+            "app"
+        }
+
+        fn settings_changes(&self) -> u64 {
+            self.settings_changes
+        }
+
+        fn may_hear(&self, message: &Message) -> bool {
+            self.may_read(&message.channel)
+        }
+
+        fn may_track(&self) -> bool {
+            self.may_track
+        }
+
+        fn may_read(&self, key: &[u8]) -> bool {
+            key == b"own"
+        }
+    }
+
+    /// What a gateway with subscribers to `own` and `secret` decodes, after an entry 1 with `news`.
+    fn reply(news: News, wants_changes: bool, user: &App) -> NewsBatch {
+        let keeper = InterestKeeper::default();
+        keeper.start(|| {});
+        for channel in ["own", "secret"] {
+            keeper.count(|| Mark::of_channel(channel.as_bytes()), 1);
+        }
+        let selection = Selection { reader: 1, interest: keeper.get().0, wants_changes };
+
+        let journal = Journal::default();
+        journal.append(News { index: 1, settings_changes: APP.settings_changes, ..news });
+        let bytes = selection.apply(&journal.read(Some(0)), user).encode(Level::THREE).unwrap();
+        assert!(!bytes.windows(6).any(|it| it == b"secret"));
+        NewsBatch::decode(&bytes).unwrap()
+    }
+
+    fn changed(change: Change) -> News {
+        News { changes: Some(vec![change]), ..News::default() }
+    }
+
+    fn written(key: &str) -> News {
+        changed(Change::Written(key.into(), None))
+    }
+
+    #[virtual_time::test]
+    fn a_gateway_learns_that_changes_were_left_out() {
+        assert_eq!(reply(written("own"), true, &APP).changes_after, 0);
+        assert_eq!(reply(written("own"), false, &APP).changes_after, 1);
+        assert_eq!(reply(written("own"), true, &App { may_track: false, ..APP }).changes_after, 1);
+    }
+
+    #[virtual_time::test]
+    fn only_the_marker_of_its_own_user_invalidates_the_caches_of_a_gateway() {
+        for (name, changes_after) in [("app", 1), ("other", 0)] {
+            let batch = reply(changed(permissions_marker(name)), true, &APP);
+            assert_eq!((batch.changes_after, batch.news.len()), (changes_after, 0), "{name}");
+        }
+    }
+
+    #[virtual_time::test]
+    fn a_key_that_is_withheld_by_newer_users_than_its_entry_had_invalidates_the_caches() {
+        let newer = App { settings_changes: 6, ..APP };
+        assert_eq!(reply(written("secret"), true, &newer).changes_after, 1);
+        assert_eq!(reply(written("own"), true, &newer).changes_after, 0);
+        assert_eq!(reply(written("secret"), true, &APP).changes_after, 0);
+    }
+
+    #[virtual_time::test]
+    fn only_a_reply_that_withholds_a_wanted_message_names_the_version_of_the_users() {
+        for (channel, is_withheld) in [("own", false), ("unwanted", false), ("secret", true)] {
+            let messages = vec![[Message::new(channel.into(), "text".into())].into()];
+            let batch = reply(News { messages, ..News::default() }, false, &APP);
+            assert_eq!(batch.withholds_messages(), is_withheld, "{channel}");
+            assert_eq!(batch.settings_changes, if is_withheld { 5 } else { 0 }, "{channel}");
+        }
+    }
+}
