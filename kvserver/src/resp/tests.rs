@@ -439,6 +439,33 @@ fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_othe
 }
 
 #[virtual_time::test]
+fn a_worker_is_woken_while_the_messages_of_its_node_wait_for_a_change_of_users() {
+    // With the long messages, the job is not in the first batch of the change feed.
+    for message_bytes in [1, 600_000] {
+        let mut scene = Scene::new();
+        let follower = scene.cluster.a_follower();
+        let node = Node::on(scene.cluster.servers[follower].client());
+        let [mut subscriber, mut worker, mut observer] = [(); 3].map(|()| node.connect());
+        assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
+        worker.send("BLPOP jobs 0");
+        observer.wait_for("INFO clients", |info| info.contains("blocked_clients:1\r"));
+
+        scene.cluster.starve(follower);
+        scene.admin.ask("ACL SETUSER other on");
+        let publish = format!("EVAL \"redis.call('PUBLISH','c',('m'):rep({message_bytes}))\" 0");
+        for _ in 0..3 {
+            assert_eq!(scene.admin.ask(&publish), "$-1");
+        }
+        scene.admin.ask("RPUSH jobs job");
+
+        let pushed_at = Instant::now();
+        assert_eq!(worker.reply(), "jobs job");
+        let waited = pushed_at.elapsed();
+        assert!(waited.as_millis() < 1200, "{waited:?} behind messages of {message_bytes} bytes");
+    }
+}
+
+#[virtual_time::test]
 fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
     let mut scene = Scene::new();
     for command in ["MONITOR", "SYNC"] {

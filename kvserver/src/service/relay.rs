@@ -419,21 +419,25 @@ impl Relay {
                 let news = || batch.news.iter().filter(move |news| news.index > cursor);
                 let has_messages = news().any(|news| !news.messages.is_empty());
                 let users = self.listeners.compare_users_with(batch.settings_changes);
-                // The node lags, and the user may have regained the permission that it goes by.
-                if batch.withholds_messages() && users == Some(cmp::Ordering::Greater) {
-                    return Err(cursor);
-                }
+                let lacks_users = has_messages && users == Some(cmp::Ordering::Less);
 
-                // A member that has just become current has not woken the waiters for all its entries. Waiters need not
-                // wait for users, because the store checks each of their attempts.
+                // Waiters do not wait for users, because the store checks each of their attempts. A member that has just
+                // become current has not woken them for all its entries.
                 if is_distant || reading.is_distant {
                     news().for_each(|news| self.listeners.on_distant_writes(news));
                 }
 
-                let lacks_users = has_messages && users == Some(cmp::Ordering::Less);
+                // The node that has answered lags, and the user may have regained the permission meanwhile.
+                if batch.withholds_messages() && users == Some(cmp::Ordering::Greater) {
+                    return Err(cursor);
+                }
                 if !lacks_users {
                     reading.withholding.take_if(|_| batch.through > cursor);
                 } else if reading.withholding.get_or_insert_default().elapsed() < self.patience {
+                    // While the cursor waits, the writes behind this batch are out of sight.
+                    if is_distant && batch.is_cut_short {
+                        self.listeners.wake_all();
+                    }
                     return Ok(Taken::Nothing);
                 } else {
                     self.listeners
