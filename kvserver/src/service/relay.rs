@@ -34,9 +34,6 @@ use crate::service::node::{Node, Route};
 use crate::service::requester::Requester;
 use crate::service::step::{Step, Stopwatch};
 
-/// The relay goes on for this long after the last listener has left. A worker leaves with each job.
-const LINGER: Duration = Duration::from_secs(60);
-
 /// A question that has had no answer for this long goes to the next member.
 const QUESTION_TIMEOUT: Duration = HOLD.saturating_mul(3);
 
@@ -174,7 +171,8 @@ impl Relay {
         if mem::replace(&mut state.waits, waits) != waits || self.listeners.is_in_use() {
             state.note_use(now);
         }
-        state.reading.take_if(|reading| reading.used_at + LINGER <= now);
+        // A worker leaves with each job, so the relay goes on for as long as a journal would keep its place.
+        state.reading.take_if(|reading| reading.used_at + AGE_MAX <= now);
         let Some(reading) = state.open_reading() else { return };
 
         if is_own_complete {

@@ -26,11 +26,8 @@ pub const HOLD: Duration = Duration::from_millis(500);
 pub const AGE_MAX: Duration = Duration::from_secs(60);
 const BYTES_MAX: usize = 16 << 20;
 
-/// A reader that has waited through an outage asks again within this time.
+/// A reader that still follows the journal asks again within this time, even if it has waited through an outage.
 const READERS_RETURN_WITHIN: Duration = Duration::from_secs(10);
-
-/// A member notes the changed keys for this long after a node has asked for them.
-const CHANGES_WANTED_FOR: Duration = Duration::from_secs(5);
 
 /// A batch ends with the entry that takes it past this size.
 const BATCH_BYTES: usize = 1 << 20;
@@ -361,7 +358,7 @@ impl Journal {
     /// Forgets old news, and answers the questions that have been held long enough.
     pub fn expire(&self, now: Instant) {
         let mut state = self.state.lock();
-        if state.changes_wanted_at.take_if(|at| *at + CHANGES_WANTED_FOR <= now).is_some() {
+        if state.changes_wanted_at.take_if(|at| *at + READERS_RETURN_WITHIN <= now).is_some() {
             self.wants_changes.store(false, Ordering::SeqCst);
         }
         let awaits_readers = state.kept_until.is_some_and(|until| now < until);
@@ -607,7 +604,7 @@ mod tests {
             assert_eq!(batch.changes_after, changes_after);
             assert_eq!(batch.news[0].changes().len(), count);
         }
-        journal.expire(now + CHANGES_WANTED_FOR);
+        journal.expire(now + READERS_RETURN_WITHIN);
         assert!(!journal.wants_changes());
     }
 
