@@ -224,7 +224,7 @@ impl Heartbeat {
             if let Some(number) = number {
                 for (node, _) in beat.others.iter().filter(|(_, end)| end.is_transferring()) {
                     self.update(*node, |contact| {
-                        contact.open.values_mut().for_each(|it| *it = number)
+                        contact.open.values_mut().for_each(|it| *it = number);
                     });
                 }
             }
