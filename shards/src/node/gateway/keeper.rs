@@ -1,8 +1,8 @@
 //! A gateway's section of the heartbeat. It asks the nodes, and passes their reports on to the router, the clients of the
 //! groups and the front end.
 //!
-//! The nodes are asked twice a second, and ten times while a request or a node is late. So a gateway at rest costs little,
-//! and one whose leader hangs hears of the next one soon after the election.
+//! The nodes are asked twice a second, and ten times while a request or a node is late, or a group is starting. So a gateway at
+//! rest costs little, and one whose leader hangs hears of the next one soon after the election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -190,6 +190,12 @@ impl Keeper {
         self.clients.view.set_controller(controller);
     }
 
+    /// Subscribers are disconnected if a group opens and leaves between two reports, so its start is watched closely.
+    fn is_any_group_starting(&self) -> bool {
+        let view = self.clients.view.get();
+        view.groups().into_iter().any(|group| !view.is_open(group))
+    }
+
     /// Gives each group a client, and tells it where to send its calls.
     fn tend_groups(&self, reports: &[Arc<Report>]) {
         let now = Instant::now();
@@ -264,6 +270,7 @@ impl Section for Keeper {
             self.waits.is_worried.swap(false, Ordering::AcqRel)
                 || self.waits.is_any_request_late()
                 || self.waits.kills.load(Ordering::Acquire) > 0
+                || self.is_any_group_starting()
         };
         let asks_all = beat.is_every(REST_INTERVAL) || (is_regular && is_worried());
         let args = self.beat(false).to_args();
