@@ -14,8 +14,6 @@ use parking_lot::Mutex;
 #[doc(hidden)]
 pub const LATE_AFTER: Duration = Duration::from_secs(2);
 
-pub(crate) const PAUSE_MIN: Duration = LATE_AFTER;
-
 /// After a pause, the reading of all that has arrived meanwhile begins within this time.
 pub const BACKLOG_READ_WITHIN: Duration = Duration::from_millis(250);
 

@@ -31,7 +31,6 @@ use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest, answers_fi
 use super::{Destination, Store};
 use crate::error::{BatchResult, ExecuteError};
 use crate::mistake::NodeMistake;
-use crate::pauses::PAUSE_MIN;
 
 /// While this many requests of one kind are in flight, further commands are held back to fill the
 /// next request.
@@ -331,7 +330,7 @@ impl CommandQueue {
         let mut callers = Callers::default();
         let mut bytes = 0;
         let mut answer_bytes_max = 0_usize;
-        while let Some(Waiting { request, since: queued_at, .. }) = lane.waiting.front() {
+        while let Some(Waiting { request, .. }) = lane.waiting.front() {
             let bytes_with_it = bytes + request.bytes;
             let answers_with_it = answer_bytes_max.saturating_add(request.answer_bytes_max);
 
@@ -341,10 +340,7 @@ impl CommandQueue {
                 ops.len() + request.ops.len() <= COMMANDS_MAX && bytes_with_it <= BYTES_MAX;
             let may_share =
                 matches!(sharing, Sharing::Reads | Sharing::Writes) && request.sharing == sharing;
-            // The commands from before a pause fail, and must not take later ones with them.
-            let is_of_same_time = *queued_at < since + PAUSE_MIN;
-            let may_join =
-                parts.is_empty() || (may_share && commands_fit && answers_fit && is_of_same_time);
+            let may_join = parts.is_empty() || (may_share && commands_fit && answers_fit);
             if !may_join {
                 break;
             }

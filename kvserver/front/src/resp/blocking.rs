@@ -1,13 +1,14 @@
-//! A blocking conversation with one client, for programs that bring their own sockets.
+//! A blocking connection to one client, for programs that bring their own sockets.
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use oarlock_keyspace::commands::Arguments;
 use oarlock_keyspace::{Answers, Batch, Callers, Protocol};
 use oarlock_rpc::promise;
 
-use super::conversation::{Conversation, Next};
 use super::pipeline::{Sharing, StoreRequest};
+use super::processor::{CommandProcessor, Next};
 use super::server_state::FrontEnd;
 use super::server_state::users::Login;
 use crate::error::{BatchResult, ExecuteError};
@@ -23,33 +24,37 @@ pub enum Flow {
     Close,
 }
 
-/// One client's conversation. Call [`Connection::feed`] with the bytes received, and then
+/// One client's connection. Call [`Connection::feed`] with the bytes received, and then
 /// [`Connection::advance`] until it returns [`Flow::NeedsInput`].
 pub struct Connection {
     front: Arc<FrontEnd>,
-    conversation: Conversation,
+    processor: CommandProcessor,
     /// The commands that the last request had no room or time for. They go to the store again after
     /// the caller has sent the replies so far.
     again: Option<StoreRequest>,
 }
 
 impl FrontEnd {
-    /// Begins a conversation whose bytes the caller transports. Returns `None` if the front end has
+    /// Begins a connection whose bytes the caller transports. Returns `None` if the front end has
     /// as many clients as it allows.
     pub fn connect(self: &Arc<Self>) -> Option<Connection> {
-        let conversation = Conversation::new(Arc::clone(self), self.add_client(None, None)?);
-        Some(Connection { front: Arc::clone(self), conversation, again: None })
+        let processor = CommandProcessor::new(Arc::clone(self), self.add_client(None, None)?);
+        Some(Connection { front: Arc::clone(self), processor, again: None })
     }
 
-    /// Like [`connect`](Self::connect), for a client that has this `login` and `protocol` already.
-    pub(super) fn connect_as(
+    /// Executes one command for a client that has this `login` and `protocol`, and returns the encoded reply. Blocks
+    /// meanwhile. Returns `None` if the front end has as many clients as it allows.
+    pub(super) fn execute_as(
         self: &Arc<Self>,
         login: Login,
         protocol: Protocol,
-    ) -> Option<Connection> {
+        arguments: Arguments,
+    ) -> Option<Vec<u8>> {
         let mut connection = self.connect()?;
-        connection.conversation.act_as(login, protocol);
-        Some(connection)
+        connection.processor.feed_parsed(login, protocol, arguments);
+        let mut reply = Vec::new();
+        while connection.advance(&mut reply) == Flow::More {}
+        Some(reply)
     }
 }
 
@@ -57,12 +62,12 @@ impl Connection {
     /// The memory that is held for this client, in bytes.
     #[cfg(test)]
     pub(super) fn kept_bytes(&self) -> usize {
-        self.conversation.kept_bytes()
+        self.processor.kept_bytes()
     }
 
     /// Takes bytes that the client has sent.
     pub fn feed(&mut self, bytes: &[u8]) {
-        self.conversation.feed(bytes);
+        self.processor.feed(bytes);
     }
 
     /// Executes the commands received so far, and appends their replies to `out`. May block until
@@ -72,7 +77,7 @@ impl Connection {
         loop {
             let next = match self.again.take() {
                 Some(request) => Next::Ask(request),
-                None => self.conversation.advance(Instant::now(), out),
+                None => self.processor.advance(Instant::now(), out),
             };
             let request = match next {
                 Next::NeedsInput => return Flow::NeedsInput,
@@ -80,7 +85,7 @@ impl Connection {
                 Next::Close => return Flow::Close,
                 Next::Sleeps if out.len() > len_before => return Flow::More,
                 Next::Sleeps => {
-                    self.conversation.sleep();
+                    self.processor.state.client.sleep(self.processor.wakes_at());
                     continue;
                 }
                 Next::Ask(request) => request,
@@ -89,7 +94,7 @@ impl Connection {
 
             let began = Instant::now();
             let result = self.execute(request);
-            self.again = self.conversation.answer(result.as_deref(), began.elapsed(), out);
+            self.again = self.processor.answer(result.as_deref(), began.elapsed(), out);
             if self.again.is_some() {
                 return Flow::More;
             }

@@ -6,6 +6,7 @@ mod closing;
 mod encrypting;
 mod evicting;
 mod eviction;
+pub(super) mod lateness;
 pub(super) mod permit;
 pub(super) mod plaintext;
 mod pushes;
@@ -23,17 +24,19 @@ use socket2::{SockRef, TcpKeepalive};
 
 use self::backlog::Backlog;
 use self::eviction::Eviction;
+use self::lateness::Lateness;
 use self::permit::Permit;
 use self::plaintext::PlaintextRefusal;
 use self::replies::{Replies, count_replies};
 use self::tls::Tls;
 use self::unconfirmed::{LastByteApart, Unconfirmed, acknowledged_bytes};
 use super::batch::closed_loop::ClosedLoopDetector;
-use super::conversation::{Conversation, Next};
+use super::commands::context::SocketStatus;
 use super::event_queue::Entrance;
 use super::event_queue::Hold;
 use super::event_queue::poller::Interest;
 use super::pipeline::StoreRequest;
+use super::processor::{CommandProcessor, Next};
 use super::server_state::account::Counted;
 use super::server_state::subscriptions::BACKLOG_BYTES_MAX;
 use super::server_state::{FrontEnd, is_retried_by_clients};
@@ -67,7 +70,7 @@ pub(super) enum Phase {
     /// The client sends plaintext where TLS is required. It is closed at its deadline.
     Refusing(Box<PlaintextRefusal>),
     /// The connection belongs to a Redis client.
-    Active(Box<Conversation>),
+    Active(Box<CommandProcessor>),
     /// The last reply has been sent. Further input is read and discarded, at most `until` this
     /// time. Closing a socket with unread input resets it, which could destroy the last reply and
     /// break a client that is still sending.
@@ -81,13 +84,6 @@ struct InputCutoff {
     bytes_left: usize,
     /// Whether input, a request or a reply was pending when the cutoff was set.
     was_busy: bool,
-}
-
-/// How far the node reads on after a pause, in order to see whether the client has left.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Drain {
-    pub(super) until: Instant,
-    pub(super) bytes_max: usize,
 }
 
 /// The values under which a connection is currently entered in the event loop's data structures.
@@ -121,7 +117,7 @@ pub(super) struct RequestState {
 pub(super) struct Arrival {
     pub(super) entrance: Entrance,
     pub(super) at: Instant,
-    /// Set from the beginning of a conversation that needs a password until it has got one.
+    /// Set from the beginning of a processor that needs a password until it has got one.
     pub(super) login_deadline: Option<Instant>,
 }
 
@@ -157,6 +153,7 @@ pub(super) struct ClientSocket {
     /// If the connection has yielded to others while it still had commands to execute: when it goes on at the latest.
     pub(super) resumes_at: Option<Instant>,
     pub(super) input: InputState,
+    pub(super) lateness: Lateness,
     out: Replies,
     /// How many bytes of replies the socket has accepted in all; with TLS, in whole records.
     pub(super) written_bytes: u64,
@@ -168,18 +165,11 @@ pub(super) struct ClientSocket {
 
 /// The state of the receiving direction.
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts, not a state")]
 pub(super) struct InputState {
     /// Whether the client has closed its side, or the cutoff has been reached.
     pub(super) has_ended: bool,
     /// Whether the client has closed its side behind bytes that have not been read.
     pub(super) will_end: bool,
-    /// Whether the write that is arriving has had to wait in the socket for the eviction of keys.
-    pub(super) is_write_late: bool,
-    /// Whether the socket was full after a pause of the process or a long blocking command, and no write has been sent since.
-    pub(super) was_full_after_pause: bool,
-    /// Set while such a socket is drained.
-    pub(super) drain: Option<Drain>,
     cutoff: Option<InputCutoff>,
     /// How many bytes were read from the socket in all.
     received_bytes: u64,
@@ -218,6 +208,7 @@ impl ClientSocket {
             permit: Permit::None,
             resumes_at: None,
             input: InputState::default(),
+            lateness: Lateness::default(),
             out: Replies::default(),
             written_bytes: 0,
             wire_bytes: 0,
@@ -251,22 +242,23 @@ impl ClientSocket {
 
     /// Executes the commands received so far. Returns `None` unless the connection is active.
     pub(super) fn advance(&mut self, now: Instant) -> Option<Next> {
-        let is_backlogged = self.is_backlogged();
-        let Phase::Active(conversation) = &mut self.phase else { return None };
-        if self.out.is_empty() && !conversation.is_waiting() {
-            self.input.unanswered_from = conversation.parsed_bytes();
+        let status = SocketStatus {
+            is_ending: self.input.has_ended || self.input.will_end || self.input.cutoff.is_some(),
+            is_abandoned: self.is_abandoned(),
+            is_backlogged: self.is_backlogged(),
+        };
+        let Phase::Active(processor) = &mut self.phase else { return None };
+        if self.out.is_empty() && !processor.is_in_flight() {
+            self.input.unanswered_from = processor.parser.parsed_bytes();
         }
 
-        if self.input.has_ended || self.input.will_end || self.input.cutoff.is_some() {
-            conversation.forbid_sleep();
-        }
-        conversation.set_backlogged(is_backlogged);
-        let next = conversation.advance(now, &mut self.out.open);
-        self.arrival.login_deadline.take_if(|_| conversation.is_authenticated());
+        processor.state.socket = status;
+        let next = processor.advance(now, &mut self.out.open);
+        self.arrival.login_deadline.take_if(|_| processor.state.is_authenticated());
         if matches!(next, Next::NeedsInput)
             && let Some(piece) = self.input.backlog.pop()
         {
-            conversation.feed(&piece);
+            processor.feed(&piece);
             return Some(Next::More);
         }
         Some(next)
@@ -281,13 +273,13 @@ impl ClientSocket {
     /// replies are much shorter than the commands, as those of a bulk load are. The replies must
     /// stay small enough that an eviction can spare them.
     pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
-        let Some(conversation) = self.conversation() else { return false };
+        let Some(processor) = self.processor() else { return false };
         // Other clients rely on a woken waiter to make its attempt, even if it reads no replies.
         // A monitor must keep its taps at the other nodes open.
-        if conversation.is_paused() || conversation.monitor_due_at().is_some() {
+        if processor.is_sleeping() || processor.monitor_due_at().is_some() {
             return true;
         }
-        let command_bytes = conversation.parsed_bytes() - self.input.unanswered_from;
+        let command_bytes = processor.parser.parsed_bytes() - self.input.unanswered_from;
         // A part of the backlog counts too, so that one long reply does not stop a bulk load.
         let credit = command_bytes + self.input.backlog.len() as u64 / 4;
         2 * self.out.appended_bytes() as u64 <= credit
@@ -303,17 +295,17 @@ impl ClientSocket {
         now: Instant,
     ) -> Option<StoreRequest> {
         self.unconfirmed.add(result.unwrap_or_default(), now);
-        let Phase::Active(conversation) = &mut self.phase else { return None };
+        let Phase::Active(processor) = &mut self.phase else { return None };
         if let Some(eviction) = &mut self.eviction {
             let mut dropped = Vec::new();
             let out = if eviction.are_replies_dropped { &mut dropped } else { &mut self.out.open };
-            if conversation.answer(result, took, out).is_some() {
-                eviction.add_unanswered(conversation.abandon_request());
+            if processor.answer(result, took, out).is_some() {
+                eviction.add_unanswered(processor.abandon_request());
             }
             eviction.add_dropped(count_replies(&dropped));
             return None;
         }
-        let retry = conversation.answer(result, took, &mut self.out.open);
+        let retry = processor.answer(result, took, &mut self.out.open);
         if retry.is_none() {
             let sealed = self.tls.as_ref().map_or(0, |tls| tls.sealed_bytes());
             let end = self.written_bytes + (sealed + self.out.unsent_bytes()) as u64;
@@ -338,30 +330,30 @@ impl ClientSocket {
 
     /// Extends a rejected pipeline over the backlog, and over the `unread` bytes in the socket.
     fn extend_rejection(&mut self, mut unread: u64, last_arrival: Instant, now: Instant) {
-        let Phase::Active(conversation) = &mut self.phase else { return };
+        let Phase::Active(processor) = &mut self.phase else { return };
         if let Some(tls) = &mut self.tls {
             tls.reject_input(std::mem::take(&mut unread));
         }
-        conversation.extend_rejection(unread + self.input.backlog.len() as u64, last_arrival, now);
+        processor.extend_rejection(unread + self.input.backlog.len() as u64, last_arrival, now);
     }
 
-    /// Passes received bytes to the conversation, if the connection is active.
+    /// Passes received bytes to the processor, if the connection is active.
     pub(super) fn feed(&mut self, bytes: &[u8], front: &FrontEnd, now: Instant) {
         if !self.unconfirmed.is_empty() {
             let acknowledged = acknowledged_bytes(&self.stream, self.wire_bytes);
             self.unconfirmed.on_input(self.input.received_bytes, acknowledged);
         }
         let is_blocked = self.has_replies();
-        let Phase::Active(conversation) = &mut self.phase else { return };
+        let Phase::Active(processor) = &mut self.phase else { return };
         self.input.silent_since = Some(now);
         let was_rejected_unread = self.tls.as_mut().is_some_and(|tls| tls.feed());
-        let is_rejecting = was_rejected_unread || conversation.is_rejecting(now);
-        let reads_on = is_blocked || self.input.drain.is_some();
-        let is_far_ahead = reads_on && conversation.unread_bytes() >= READ_AHEAD_BYTES;
+        let is_rejecting = was_rejected_unread || processor.is_rejecting(now);
+        let reads_on = is_blocked || self.lateness.drain.is_some();
+        let is_far_ahead = reads_on && processor.parser.unread_bytes() >= READ_AHEAD_BYTES;
         match &mut self.eviction {
             _ if is_far_ahead || !self.input.backlog.is_empty() => self.input.backlog.push(bytes),
             Some(eviction) => eviction.feed(bytes, now),
-            None => conversation.feed(bytes),
+            None => processor.feed(bytes),
         }
         if is_rejecting {
             self.extend_rejection(unread_bytes(&self.stream), now, now);
@@ -378,7 +370,7 @@ impl ClientSocket {
         }
     }
 
-    /// Queues an encoded reply on a connection that has no conversation.
+    /// Queues an encoded reply on a connection that has no processor.
     pub(super) fn push_reply(&mut self, reply: &[u8]) {
         self.out.open.extend_from_slice(reply);
     }
@@ -393,7 +385,7 @@ impl ClientSocket {
         let retry = self.request.retry.as_ref().map_or(0, request_bytes);
         input
             + retry
-            + self.conversation().map_or(0, Conversation::kept_bytes)
+            + self.processor().map_or(0, CommandProcessor::kept_bytes)
             + self.out.kept_bytes()
             + self.tls.as_ref().map_or(0, |tls| tls.kept_bytes())
     }
@@ -402,25 +394,26 @@ impl ClientSocket {
     pub(super) fn has_replies(&self) -> bool {
         let has_unsent =
             !self.out.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_unsent());
-        has_unsent && !self.conversation().is_some_and(Conversation::withholds_output)
+        has_unsent && !self.processor().is_some_and(CommandProcessor::withholds_output)
     }
 
     /// Whether a request is on its way to the store or back.
     pub(super) fn is_waiting_for_store(&self) -> bool {
-        self.request.retry.is_none() && self.conversation().is_some_and(Conversation::is_waiting)
+        self.request.retry.is_none() && self.processor().is_some_and(CommandProcessor::is_in_flight)
     }
 
     /// Whether a command or a reply is under way, and no drop of the client has been recorded.
     pub(super) fn has_unfinished_work(&self) -> bool {
-        let is_dropped = self.is_evicted() || self.input.cutoff.is_some();
-        let is_busy = |conversation: &Conversation| !conversation.is_idle() || self.has_replies();
-        !is_dropped && self.conversation().is_some_and(is_busy)
+        let is_dropped =
+            self.is_evicted() || self.input.cutoff.is_some() || self.lateness.has_refused;
+        let is_busy = |processor: &CommandProcessor| !processor.is_idle() || self.has_replies();
+        !is_dropped && self.processor().is_some_and(is_busy)
     }
 
     /// The earliest time at which the connection needs attention.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let wakes_at = self.conversation().and_then(Conversation::wakes_at);
-        let drained_at = self.input.drain.map(|it| it.until);
+        let wakes_at = self.processor().and_then(CommandProcessor::wakes_at);
+        let drained_at = self.lateness.drain.map(|it| it.until);
         let all = [
             self.deadline,
             self.write_deadline,
@@ -476,12 +469,12 @@ impl ClientSocket {
 
     /// Whether the connection is active, and its client has given the password if one is required.
     pub(super) fn is_authenticated(&self) -> bool {
-        self.conversation().is_some_and(Conversation::is_authenticated)
+        self.processor().is_some_and(|it| it.state.is_authenticated())
     }
 
-    pub(super) fn conversation(&self) -> Option<&Conversation> {
+    pub(super) fn processor(&self) -> Option<&CommandProcessor> {
         match &self.phase {
-            Phase::Active(conversation) => Some(conversation),
+            Phase::Active(processor) => Some(processor),
             _ => None,
         }
     }
@@ -501,27 +494,27 @@ impl ClientSocket {
         // slice at once.
         let write = self.has_replies() || self.resumes_at.is_some();
 
-        let is_paused = self.is_paused();
+        let is_sleeping = self.is_sleeping();
         let may_read = match &self.phase {
             _ if matches!(self.permit, Permit::Awaited(_)) => false,
             _ if self.is_evicted() => self.input.backlog.is_empty(),
-            _ if self.input.drain.is_some() => true,
-            Phase::Active(conversation) if write || conversation.is_waiting() || is_paused => {
+            _ if self.lateness.drain.is_some() => true,
+            Phase::Active(processor) if write || processor.is_in_flight() || is_sleeping => {
                 // Only the client can end this wait, and it may read only after it has sent all.
                 let waits_for_client = self.has_replies() && !self.is_waiting_for_store();
-                (waits_for_client && conversation.is_authenticated())
+                (waits_for_client && processor.state.is_authenticated())
                     || self.unparsed_bytes() < READ_AHEAD_BYTES
             }
             _ => true,
         };
-        let watches_end = (is_paused && !may_read) || self.input.is_write_late;
+        let watches_end = is_sleeping && !may_read;
         let end = watches_end && !self.input.has_ended && !self.input.will_end;
         Interest { read: may_read && !self.input.has_ended, write, end }
     }
 
-    /// See [`Conversation::is_paused`].
-    pub(super) fn is_paused(&self) -> bool {
-        self.conversation().is_some_and(Conversation::is_paused)
+    /// See [`CommandProcessor::is_sleeping`].
+    pub(super) fn is_sleeping(&self) -> bool {
+        self.processor().is_some_and(CommandProcessor::is_sleeping)
     }
 }
 

@@ -77,9 +77,7 @@ impl EventLoop {
         while !self.has_shut_down() {
             Thread::checkpoint();
             let ready_sockets = self.events.poller.wait(self.next_deadline())?;
-            if self.driver.begin_round() {
-                self.drop_clients_that_left_in_pause();
-            }
+            self.driver.begin_round();
 
             for ready in ready_sockets {
                 self.drive(ready.token, |driver, socket| driver.on_ready(socket, ready));
@@ -103,21 +101,12 @@ impl EventLoop {
         }
 
         for socket in self.sockets.values() {
-            if socket.has_replies() || socket.conversation().is_some_and(|talk| !talk.is_idle()) {
+            if socket.has_replies() || socket.processor().is_some_and(|it| !it.is_idle()) {
                 let why = "the node stops, and cannot wait until it has all its replies";
                 self.driver.port.front.stats.drops.record(DropReason::Shutdown, &socket.addr, why);
             }
         }
         Ok(())
-    }
-
-    /// Looks at all connections, since one that waits for the store or for memory is not read.
-    fn drop_clients_that_left_in_pause(&mut self) {
-        for token in self.sockets.keys().copied().collect::<Vec<_>>() {
-            self.drive(token, |driver, socket| {
-                driver.check_input_of_pause(socket).map(|()| Disposition::Keep)
-            });
-        }
     }
 
     /// Lets the connections go on that have got the permit they waited for.
@@ -207,7 +196,7 @@ impl EventLoop {
         let delay = HOLD_MAX.min(deadline.saturating_duration_since(now) / 2);
         self.shutdown_deadline = Some(deadline);
         self.serves_others_until = Some(if has_workers { now + delay } else { now });
-        self.disconnect(|socket| socket.unconfirmed.is_of_worker || socket.is_paused());
+        self.disconnect(|socket| socket.unconfirmed.is_of_worker || socket.is_sleeping());
     }
 
     fn disconnect(&mut self, is_chosen: impl Fn(&ClientSocket) -> bool) {

@@ -32,7 +32,7 @@ pub(super) struct Events {
     /// [`EventQueue::take`] leaves these in the queue.
     pub(super) published: Published,
     pub(super) answered: Vec<AnsweredBatch>,
-    /// The tokens of connections whose sleeping conversations may have something to do.
+    /// The tokens of connections whose sleeping processors may have something to do.
     pub(super) woken: Vec<u64>,
     /// The tokens of connections to close, once the commands received by now are answered.
     pub(super) to_disconnect: Vec<u64>,
@@ -255,7 +255,7 @@ pub(super) struct ClientHandle {
 }
 
 impl ClientHandle {
-    /// Lets the connection's conversation advance.
+    /// Lets the connection's processor advance.
     pub(super) fn wake(&self) {
         // If the event loop has ended, so has the connection.
         let _ = self.events.push(|events| events.woken.push(self.token));

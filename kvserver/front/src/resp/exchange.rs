@@ -58,6 +58,7 @@ impl Exchange {
     /// The exchange of the node `me`, whose `front` has no client yet.
     pub fn new(me: PeerId, front: Arc<FrontEnd>) -> Arc<Self> {
         front.clients.take_ids_of(me);
+        front.surveys.serve();
         let (queue, unanswered) = unbounded();
         Arc::new(Self { me, front, queue, unanswered })
     }

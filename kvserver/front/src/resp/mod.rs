@@ -24,8 +24,8 @@
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
-//! | `conversation` | one client's commands and replies, without a socket and without blocking |
-//! | `blocking` | a blocking conversation, for programs that bring their own sockets |
+//! | `processor` | one client's commands and replies, without a socket and without blocking |
+//! | `blocking` | a blocking connection, for programs that bring their own sockets |
 //! | `gateway` | what a node does for a gateway, and what a gateway does besides |
 //! | `batch` | combines the commands of many connections into one request to the store |
 //! | `connection` | one non-blocking socket, its buffers and its TLS |
@@ -39,7 +39,6 @@ mod batch;
 mod blocking;
 mod commands;
 mod connection;
-mod conversation;
 mod event_loop;
 mod event_queue;
 mod exchange;
@@ -51,6 +50,7 @@ mod listener;
 mod naming;
 mod parse;
 mod pipeline;
+mod processor;
 mod rejection;
 mod released_reply;
 mod server_state;
@@ -92,7 +92,6 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
 use oarlock_sync::threads::ThreadSupervisor;
 
-use self::server_state::home::HomeCommand;
 #[expect(deprecated, reason = "`Store::line` makes one")]
 use crate::deprecated::RequestLine;
 use crate::error::{BatchDone, BatchResult, ExecuteError};
@@ -319,24 +318,6 @@ pub trait Store: Send + Sync + 'static {
     /// which is right for a store without followers.
     fn catch_up(&self, done: CaughtUp) {
         done(Ok(()));
-    }
-
-    /// Whether this is the store of a gateway. The front end asks once. It then shows one server that has no other
-    /// node to send a client to.
-    #[doc(hidden)]
-    fn is_gateway(&self) -> bool {
-        false
-    }
-
-    /// Lets a gateway's home execute `command`. `done` gets the encoded reply, and must not block.
-    #[doc(hidden)]
-    fn execute_at_home(
-        &self,
-        command: HomeCommand,
-        done: Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>,
-    ) {
-        drop(command);
-        done(Err(ExecuteError::Stopped));
     }
 
     /// Calls `done` once this node's listeners know the answered writes to the keys in these `slots` at least.

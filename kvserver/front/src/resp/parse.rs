@@ -286,6 +286,11 @@ impl Parser {
         true
     }
 
+    /// How many of the bytes that were fed have been parsed.
+    pub(super) fn parsed_bytes(&self) -> u64 {
+        self.fed() - self.unread_bytes() as u64
+    }
+
     /// The number of bytes that have been fed but not parsed.
     pub(super) fn unread_bytes(&self) -> usize {
         self.buffer.len() - self.at

@@ -56,7 +56,7 @@ pub(super) struct StoreRequest {
     pub(super) transactions: Positions,
     /// The client's user when its operations were admitted; `None` for the node's own operations.
     pub(super) caller: Option<Caller>,
-    /// The conversation sets these as it sends the request.
+    /// The processor sets these as it sends the request.
     pub(super) flags: ClientFlags,
 }
 
@@ -233,8 +233,8 @@ impl Pipeline {
             caller,
             flags: ClientFlags::default(),
         };
-        let sent =
-            SentPipeline { commands, transactions, again, early: Vec::new(), is_unshared: false };
+        let sharing = again.sharing;
+        let sent = SentPipeline { commands, transactions, again, early: Vec::new(), sharing };
         Some((sent.request_for(ops), sent))
     }
 }
@@ -245,14 +245,14 @@ pub(super) struct SentPipeline {
     /// The commands that the client has no reply for.
     commands: Commands,
     transactions: Transactions,
-    /// The first request, with a copy of the last commands' operations: all that may be sent again.
+    /// The first request, with a copy of the operations of `commands`, because the store may postpone any of them.
     again: StoreRequest,
     /// For each command, the answer that it got in an earlier request. Empty unless there is one: with
     /// several groups, one group may execute a command while another postpones an earlier one. A
     /// command that waits for a later request keeps its postponement here.
     early: Vec<Option<Answer>>,
-    /// Whether the request holds no other client's operations.
-    is_unshared: bool,
+    /// That of the request in flight.
+    sharing: Sharing,
 }
 
 /// The commands of a request that have no reply yet.
@@ -289,12 +289,11 @@ impl SentPipeline {
             .map(|it| it.1.id)
     }
 
-    /// The operation of the command in flight at `position`, if there is a copy of it.
+    /// The operation of the command in flight at `position`.
     pub(super) fn copy_of(&self, position: usize) -> Option<&Op> {
-        let uncopied = self.commands.len() - self.again.ops.len();
         let mut in_flight = self.early.iter().enumerate().filter(|(_, early)| early.is_none());
         let nth = if self.early.is_empty() { position } else { in_flight.nth(position)?.0 };
-        self.again.ops.get(nth.checked_sub(uncopied)?)
+        self.again.ops.get(nth)
     }
 
     /// The request for the commands that have no answer, whose operations are `ops`.
@@ -353,8 +352,10 @@ impl SentPipeline {
         replier.writer.out.reserve(lens.sum());
         self.reply_to_first(finals.len(), |nth| Ok(&finals[nth]), replier);
 
-        let sharing = self.again.sharing.after(rest.first()?);
-        self.is_unshared = matches!(sharing, Sharing::None | Sharing::Turn);
+        // A request that comes back whole keeps what its first command has needed so far.
+        let earlier = if finals.is_empty() { self.sharing } else { self.again.sharing };
+        let sharing = earlier.after(rest.first()?);
+        self.sharing = sharing;
         let answered_copies = self.again.ops.len() - rest.len();
         self.again.ops.drain(..answered_copies);
 
@@ -381,7 +382,7 @@ impl SentPipeline {
     /// first read of an unshared request has had all the room there is.
     fn count_final(&self, answers: &[Answer]) -> usize {
         let may_fit_later = |nth: usize, answer: &Answer| {
-            let had_all_room = self.is_unshared && nth == 0;
+            let had_all_room = matches!(self.sharing, Sharing::None | Sharing::Turn) && nth == 0;
             let did_not_fit = matches!(answer, Answer::Error(OpError::AnswerTooLarge));
             self.again.sharing == Sharing::Reads && did_not_fit && !had_all_room
         };

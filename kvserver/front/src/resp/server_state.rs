@@ -13,7 +13,6 @@ pub(super) mod drops;
 pub(super) mod figures;
 pub(super) mod gateways;
 pub(super) mod health;
-pub(super) mod home;
 pub(super) mod kills;
 pub(super) mod latency;
 pub(super) mod master;
@@ -21,6 +20,7 @@ pub(super) mod monitor;
 mod pause;
 pub(super) mod question;
 mod rates;
+pub(super) mod role;
 pub(super) mod saving;
 pub(super) mod slow_log;
 pub(super) mod subscriptions;
@@ -59,8 +59,9 @@ use self::master::NamedMaster;
 use self::pause::Pause;
 use self::question::{Findings, Question};
 use self::rates::Rate;
+use self::role::{NodeRole, Role};
 use self::saving::{Saver, Saving};
-use self::slow_log::{SlowCommand, SlowLog, Word};
+use self::slow_log::{SlowCommand, SlowLog};
 use self::subscriptions::{Subscriber, Subscriptions};
 use self::survey::Surveys;
 use self::tls_addrs::TlsAddrs;
@@ -129,8 +130,7 @@ impl RespOptions {
 pub struct FrontEnd {
     pub(super) store: Arc<dyn Store>,
     pub(super) listeners: Option<Arc<Listeners>>,
-    /// See [`Store::is_gateway`].
-    pub(super) is_gateway: bool,
+    pub(super) role: Box<dyn Role>,
     /// The gateways that are connected to this node.
     pub(super) gateways: Gateways,
     /// The options at the start. `clients_max` and `memory` have the present limits on clients.
@@ -161,10 +161,18 @@ pub struct FrontEnd {
 impl FrontEnd {
     /// A front end for `store`, without clients.
     pub fn new(store: Arc<dyn Store>, options: RespOptions) -> Arc<Self> {
+        Self::with_role(store, options, Box::new(NodeRole), Subscriptions::default())
+    }
+
+    pub(super) fn with_role(
+        store: Arc<dyn Store>,
+        options: RespOptions,
+        role: Box<dyn Role>,
+        subscriptions: Subscriptions,
+    ) -> Arc<Self> {
         let listeners = store.listeners();
-        let is_gateway = store.is_gateway();
         Arc::new(Self {
-            is_gateway,
+            role,
             gateways: Gateways::default(),
             taps: listeners.as_ref().map(|it| Arc::clone(&it.taps)).unwrap_or_default(),
             listeners,
@@ -176,7 +184,7 @@ impl FrontEnd {
             clients_max: AtomicUsize::new(options.affordable_clients()),
             options,
             clients: Clients::default(),
-            subscriptions: Arc::new(Subscriptions::new(is_gateway)),
+            subscriptions: Arc::new(subscriptions),
             sentinel_subscriptions: Arc::default(),
             surveys: Surveys::default(),
             awaited: AwaitedKeys::default(),
@@ -256,10 +264,10 @@ impl FrontEnd {
         status
     }
 
-    /// Whether clients should come to this node: it is in step, and reaches each leader that others reach. The clients
-    /// of a gateway have nowhere else to go.
+    /// Whether clients should come to this node: it is in step, and reaches each leader that others reach. A front end
+    /// whose clients have nowhere else to go is always fit.
     pub(super) fn is_fit(&self, status: &NodeStatus) -> bool {
-        self.is_gateway
+        !self.role.has_alternatives()
             || (status.leader.is_some() && self.store.is_in_step() && !self.is_cut_off())
     }
 
@@ -268,9 +276,9 @@ impl FrontEnd {
         self.health.get().is_some_and(|source| (source.is_cut_off)())
     }
 
-    /// The number of other nodes that surveys go to, whether they answer or not. A gateway makes none.
+    /// The number of other nodes that surveys go to, whether they answer or not.
     pub(super) fn other_node_count(&self) -> usize {
-        if self.is_gateway { 0 } else { self.subscriptions.announcer.other_node_count() }
+        if self.surveys.is_served() { self.subscriptions.announcer.other_node_count() } else { 0 }
     }
 
     pub(super) fn tally_bytes_max(&self) -> usize {
@@ -509,7 +517,7 @@ impl FrontEnd {
     /// Adds a command of `client` to the slow log.
     pub(super) fn log_slow<'a>(
         &self,
-        words: impl Iterator<Item = Word<'a>>,
+        words: impl Iterator<Item = &'a [u8]>,
         took: Duration,
         client: &Client,
     ) {

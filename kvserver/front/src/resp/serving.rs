@@ -3,9 +3,9 @@
 
 pub(super) mod deliveries;
 pub(super) mod fan_out;
+mod late_writes;
 pub(super) mod memory;
 mod opening;
-mod pause;
 pub(super) mod permits;
 mod scarcity;
 mod settlements;
@@ -24,12 +24,13 @@ use oarlock_rpc::tcp::{Stream, TlsAcceptor};
 use self::memory::{ClientMemory, LoopHandle};
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
+use super::connection::lateness::Lateness;
 use super::connection::permit::{Permit, Purpose};
 use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, request_bytes};
-use super::conversation::{Conversation, Next};
 use super::event_queue::Hold;
 use super::event_queue::poller::Ready;
-use super::pipeline::{Sharing, StoreRequest};
+use super::pipeline::StoreRequest;
+use super::processor::{CommandProcessor, Next};
 use super::server_state::FrontEnd;
 use super::server_state::drops::DropReason;
 use crate::error::ExecuteError;
@@ -44,12 +45,9 @@ const LINGER_MAX: Duration = Duration::from_secs(60);
 /// How long a client may take to authenticate, if it has to.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A store that takes this long to try a command is busy with the long commands of others.
-const BUSY_STORE_DELAY: Duration = Duration::from_millis(200);
-
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// How many further time slices a conversation gets after [`Next::More`], before it must yield to
+/// How many further time slices a connection gets after [`Next::More`], before it must yield to
 /// other connections. Commands that need no store may be many, and slow.
 const FURTHER_SLICES_MAX: usize = 4;
 
@@ -121,14 +119,6 @@ struct HandshakeTime {
     spent: Duration,
 }
 
-/// What an event loop knows of the last pause of its process.
-#[derive(Default)]
-struct LastPause {
-    end: Option<Instant>,
-    /// The first round after the pause.
-    woke_at: Option<Instant>,
-}
-
 /// Drives the connections of one event loop. An error from any method means that the client is
 /// gone.
 pub(super) struct Driver {
@@ -138,7 +128,8 @@ pub(super) struct Driver {
     pub(super) permits: Permits,
     /// When the current round of the event loop began.
     pub(super) now: Instant,
-    pause: LastPause,
+    /// Whether input that is read in this round may have arrived during a pause of the process.
+    has_just_woken: bool,
     /// While the loop is far behind with messages, the connections whose requests wait for that.
     held_publishers: Option<BTreeSet<u64>>,
     /// The buffer that all connections read into.
@@ -159,7 +150,7 @@ impl Driver {
             permits: Permits::new(Arc::clone(account), now),
             port,
             now,
-            pause: LastPause::default(),
+            has_just_woken: false,
             held_publishers: None,
             read_buffer: vec![0; READ_BYTES],
             clear_buffer: Vec::new(),
@@ -186,7 +177,6 @@ impl Driver {
                 if (ready.is_readable || ready.is_gone) && may_read {
                     self.read(ready.token, socket)?;
                 }
-                scarcity::check_write_is_wanted(socket)?;
                 self.make_progress(ready.token, socket)
             }
             Phase::Lingering { .. } => {
@@ -212,16 +202,15 @@ impl Driver {
         let bytes: usize = answers.iter().map(Answer::cost_bytes).sum();
         let deferred = (!self.may_keep_answers(token, socket, answers, bytes))
             .then(|| vec![Answer::Error(OpError::Deferred); answers.len()]);
-        let mut retry = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now);
+        self.note_lateness(socket);
+        let retry = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now);
         if socket.unconfirmed.is_of_worker && !self.port.has_workers.load(Ordering::Relaxed) {
             self.port.has_workers.store(true, Ordering::Relaxed);
         }
 
-        if retry
-            .as_ref()
-            .is_some_and(|it| took >= BUSY_STORE_DELAY && self.is_given_up(socket, it, answers))
-        {
-            retry = socket.answer(Err(&ExecuteError::Busy), took, self.now);
+        let is_blocked = socket.processor().is_some_and(CommandProcessor::is_blocked);
+        if !is_blocked && !answers.first().is_some_and(Answer::is_postponed) {
+            socket.lateness.waits_since = Some(self.now);
         }
         if let Some(retry) = retry {
             let earlier = socket.request.retry.replace(retry);
@@ -229,7 +218,7 @@ impl Driver {
         }
 
         // The end of a fence wakes this connection after those that have got its invalidations.
-        if socket.conversation().is_some_and(Conversation::withholds_output) {
+        if socket.processor().is_some_and(CommandProcessor::withholds_output) {
             return Ok(Disposition::Keep);
         }
         // If these replies get the client evicted, errors can replace them only before they begin.
@@ -240,22 +229,13 @@ impl Driver {
         self.make_progress(token, socket)
     }
 
-    /// Whether `retry` is dropped because its client has closed its side, and so has probably left.
-    fn is_given_up(&self, socket: &ClientSocket, retry: &StoreRequest, answers: &[Answer]) -> bool {
-        // It must not take a turn from the connected clients.
-        if retry.sharing == Sharing::Turn && socket.input.has_ended {
-            return true;
-        }
-        answers.iter().all(Answer::is_postponed) && socket.has_client_left()
-    }
-
-    /// Lets a conversation advance that may have been sleeping.
+    /// Lets a connection advance that may have been sleeping.
     pub(super) fn on_woken(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
     ) -> io::Result<Disposition> {
-        if socket.is_paused() || socket.takes_pushes() || socket.is_subscriber() {
+        if socket.is_sleeping() || socket.takes_pushes() || socket.is_subscriber() {
             self.make_progress(token, socket)
         } else {
             Ok(Disposition::Keep)
@@ -343,10 +323,10 @@ impl Driver {
         }
     }
 
-    /// Reads from the socket once, and passes the bytes to its conversation. A long pipeline may
+    /// Reads from the socket once, and passes the bytes to its processor. A long pipeline may
     /// have to wait for a permit instead.
     fn read(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
-        self.check_input_of_pause(socket)?;
+        self.note_lateness(socket);
         if self.may_read(token, socket)
             && let Some(len @ 1..) = socket.read(&mut self.read_buffer)?
             && let clear @ [_, ..] =
@@ -363,8 +343,8 @@ impl Driver {
         let mut further_slices = 0;
         socket.resumes_at = None;
         socket.drop_commands_if_killed();
-        self.note_block_with_full_socket(socket);
-        self.tend_drain(socket)?;
+        self.note_lateness(socket);
+        self.tend_drain(socket);
         if socket.is_evicted() {
             return self.serve_evicted(socket);
         }
@@ -373,6 +353,7 @@ impl Driver {
             socket.write(&self.port.front, self.now)?;
             if socket.has_replies() && !socket.may_run_ahead(&self.port.front) {
                 socket.redirect_invalidations();
+                socket.lateness.waits_since = None;
                 return Ok(Disposition::Keep);
             }
             match socket.permit {
@@ -383,7 +364,7 @@ impl Driver {
                 _ => {}
             }
 
-            self.send_retry(token, socket)?;
+            self.send_retry(token, socket);
             let next = socket.advance(self.now);
             self.unpark_permit(token, socket);
             match next {
@@ -402,17 +383,18 @@ impl Driver {
                     let forecast = socket.request.closed_loop.on_command(self.now);
                     self.enqueue(token, socket, request, |batches, request, now| {
                         batches.push(token, request, forecast, now)
-                    })?;
+                    });
                     if socket.is_waiting_for_store() && !socket.has_replies() {
                         return Ok(Disposition::Keep);
                     }
                 }
 
-                // The conversation needs input or is over. Its last replies go first.
+                // The processor needs input or is over. Its last replies go first.
                 Some(next) if socket.has_replies() => {
                     socket.write(&self.port.front, self.now)?;
                     let is_over = matches!(next, Next::Close) || socket.input.has_ended;
                     if socket.has_replies() {
+                        socket.lateness.waits_since = None;
                         return Ok(Disposition::Keep);
                     }
                     if !is_over {
@@ -424,18 +406,27 @@ impl Driver {
                     self.need_input(token, socket);
                     return Ok(Disposition::Keep);
                 }
-                Some(next) => return self.end_conversation(socket, &next),
+                Some(next) => return self.end_connection(socket, &next),
             }
         }
     }
 
     fn need_input(&mut self, token: u64, socket: &mut ClientSocket) {
-        self.forget_pause_if_caught_up(socket);
         self.await_input(token, socket);
+        if matches!(socket.permit, Permit::Awaited(_)) {
+            return;
+        }
+
+        socket.lateness.waits_since = None;
+        // Once no input is left, no command that has waited is left either.
+        if socket.lateness.is_late && !socket.is_within_command() && socket.unread_in_socket() == 0
+        {
+            socket.lateness = Lateness::default();
+        }
     }
 
-    /// Ends a conversation that has sent all its replies. It is over, or its `next` input will never come.
-    fn end_conversation(&self, socket: &mut ClientSocket, next: &Next) -> io::Result<Disposition> {
+    /// Ends a connection that has sent all its replies. It is over, or its `next` input will never come.
+    fn end_connection(&self, socket: &mut ClientSocket, next: &Next) -> io::Result<Disposition> {
         if !socket.input.has_ended {
             // The client has sent `QUIT`, or has violated the protocol.
             socket.linger(self.now, SILENCE_MAX)?;
@@ -450,16 +441,16 @@ impl Driver {
     }
 
     /// Queues the request that the connection has kept back, if it has one that may go now.
-    fn send_retry(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
-        let Some(retry) = socket.request.retry.take() else { return Ok(()) };
+    fn send_retry(&mut self, token: u64, socket: &mut ClientSocket) {
+        let Some(retry) = socket.request.retry.take() else { return };
         if self.holds_back(token, socket, &retry) {
             socket.request.retry = Some(retry);
-            return Ok(());
+            return;
         }
         let forecast = socket.request.closed_loop.forecast_for_retry();
         self.enqueue(token, socket, retry, |batches, retry, now| {
             batches.push_again(token, retry, forecast, now)
-        })
+        });
     }
 
     /// Whether the connection must keep `request` for now.
@@ -472,7 +463,7 @@ impl Driver {
         self.holds_for_drain(token, socket, request) || self.hold_publisher(token, request)
     }
 
-    /// Sends the replies of a conversation that sleeps. No other connection may wait for its permit meanwhile.
+    /// Sends the replies of a connection that sleeps. No other connection may wait for its permit meanwhile.
     fn let_sleep(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
         // A backlog is sent when the socket is reported writable, so that the invalidations behind it follow.
         if !socket.is_backlogged() {
@@ -489,21 +480,18 @@ impl Driver {
         socket.start_write_timeout(&self.port.front, self.now);
     }
 
-    /// Lets `push` queue `request` for a batch. If there is no room, answers it with that error.
+    /// Lets `push` queue `request` for a batch. If it is abandoned or there is no room, answers it with an error.
     fn enqueue(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
         request: StoreRequest,
         push: impl FnOnce(&mut Batches, StoreRequest, Instant) -> Result<(), ExecuteError>,
-    ) -> io::Result<()> {
+    ) {
         socket.request.only_reads = request.only_reads();
-        if !socket.request.only_reads {
-            self.check_write_of_pause(socket)?;
-        }
-
-        let has_room = self.memory.begin_request(token, request_bytes(&request));
-        let queued = if has_room {
+        let is_accepted = !self.refuses_as_late(socket, &request)
+            && self.memory.begin_request(token, request_bytes(&request));
+        let queued = if is_accepted {
             push(&mut self.batches, request, self.now)
         } else {
             Err(ExecuteError::Busy)
@@ -513,6 +501,5 @@ impl Driver {
             let retry = socket.answer(Err(&error), Duration::ZERO, self.now);
             assert!(retry.is_none(), "a request that failed is not sent again");
         }
-        Ok(())
     }
 }

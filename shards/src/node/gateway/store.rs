@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Sender, bounded, unbounded};
 use oarlock_keyspace::users::PasswordHash;
 use oarlock_kvserver::heartbeat::{Attachment, Heartbeat};
-use oarlock_kvserver::resp::gateway::{HomeCommand, is_read_of_users};
+use oarlock_kvserver::resp::gateway::is_read_of_users;
 use oarlock_kvserver::resp::{CaughtUp, Destination, Done, FrontEnd, RespOptions, Store};
 use oarlock_kvserver::sharding::{BatchDone, BatchResult, Callers, ClientContext, GroupClient};
 use oarlock_kvserver::{
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use super::contact::NodeAccess;
 use super::ends::GroupEnds;
-use super::home::{HomeCalls, OnReply};
+use super::home::HomeCalls;
 use super::keeper::{Keeper, Known, Waits};
 use super::messages::COMMAND;
 use super::nodes::Nodes;
@@ -113,7 +113,16 @@ impl RunningGateway {
         let (round_sender, next_rounds) = unbounded();
         let router = Router { clients, next_rounds: round_sender, scripts: Arc::default() };
         let store = GatewayStore { router: router.clone(), keeper: Arc::clone(&keeper) };
-        let front = FrontEnd::new(Arc::new(store), front);
+        let home = Arc::clone(&keeper.home);
+        let front =
+            FrontEnd::for_gateway(
+                Arc::new(store),
+                front,
+                move |command, done| match codec::encode(&command) {
+                    Ok(args) => home.call(COMMAND, args, done),
+                    Err(_) => done(Err(ExecuteError::TooLarge)),
+                },
+            );
         keeper.front.get_or_init(|| Arc::downgrade(&front));
 
         // From here on, an early return drops the gateway, which stops what has started.
@@ -178,10 +187,6 @@ impl GatewayStore {
 }
 
 impl Store for GatewayStore {
-    fn is_gateway(&self) -> bool {
-        true
-    }
-
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
         let transaction = 0..ops.len();
         self.execute_batch(ops, vec![transaction], done);
@@ -236,13 +241,6 @@ impl Store for GatewayStore {
             batch,
             Origin { id: None, callers: Some(callers), admitted_at, done },
         );
-    }
-
-    fn execute_at_home(&self, command: HomeCommand, done: OnReply) {
-        match codec::encode(&command) {
-            Ok(args) => self.keeper.home.call(COMMAND, args, done),
-            Err(_) => done(Err(ExecuteError::TooLarge)),
-        }
     }
 
     fn is_current(&self) -> bool {

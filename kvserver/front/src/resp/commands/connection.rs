@@ -128,7 +128,7 @@ fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let default_user = DEFAULT_USER.as_bytes();
     match args.rest() {
         // A gateway's client may still have the password that it had for a node.
-        [_] if !context.front.is_gateway
+        [_] if context.front.role.shares_default_password()
             && context.front.users.get(default_user).is_some_and(|it| it.passwords().is_none()) =>
         {
             return Err(CommandError::new(NO_PASSWORD_SET));

@@ -1,5 +1,6 @@
 //! The state of one client that commands see and change, and the kinds of handlers that a row can have.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::Weak;
 use std::task::Waker;
@@ -11,7 +12,9 @@ use oarlock_keyspace::commands::{
     Spec, Table,
 };
 use oarlock_keyspace::users::DEFAULT_USER;
-use oarlock_keyspace::{Bytes, Caller, Level, Protocol, SizeLimits, Watched};
+use oarlock_keyspace::{
+    Answer, Bytes, Caller, ClientFlags, Level, Message, Protocol, SizeLimits, Watched,
+};
 
 use crate::resp::libraries::Need;
 use crate::resp::pipeline::Ops;
@@ -20,11 +23,13 @@ use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::monitor::Monitor;
 use crate::resp::server_state::question::{Findings, Question};
 use crate::resp::server_state::saving::Piece;
-use crate::resp::server_state::slow_log::Word;
-use crate::resp::server_state::subscriptions::Subscriber;
+use crate::resp::server_state::subscriptions::{Subscriber, Topic};
 use crate::resp::server_state::survey::Survey;
 use crate::resp::server_state::tracker::Tracker;
 use crate::resp::server_state::users::Login;
+
+/// A client is a consumer for this long after it has taken elements.
+const CONSUMER_FOR: Duration = Duration::from_secs(60);
 
 /// The row of a command in the front end's table.
 pub(crate) type Command = Spec<Handler>;
@@ -96,7 +101,7 @@ impl Context<'_> {
         self.front.stats.note_spike(took, self.state.latency_threshold);
         if self.front.is_slow(took) {
             let words = words.iter().map(|word| &**word);
-            self.front.log_slow(words.map(Word::whole), took, &self.state.client);
+            self.front.log_slow(words, took, &self.state.client);
         }
         (result, took)
     }
@@ -128,6 +133,17 @@ impl Context<'_> {
     }
 }
 
+/// What the owner of a connection knows about its socket. It is updated before each time slice.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SocketStatus {
+    /// Whether the client has closed its side, or the node has stopped reading.
+    pub(crate) is_ending: bool,
+    /// Whether the client has left while its commands waited for longer than a write may.
+    pub(crate) is_abandoned: bool,
+    /// Whether the client has left more bytes unread than a subscriber may.
+    pub(crate) is_backlogged: bool,
+}
+
 /// The settings of one connection, and its transaction.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct ClientState {
@@ -152,8 +168,7 @@ pub(crate) struct ClientState {
     pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
     pub(in crate::resp) tracker: Option<Box<Tracker>>,
     pub(in crate::resp) monitor: Option<Box<Monitor>>,
-    /// Whether the client has left more bytes unread than a subscriber may.
-    pub(crate) is_backlogged: bool,
+    pub(crate) socket: SocketStatus,
     /// The reply to the last command, if another thread makes it.
     pub(in crate::resp) late_reply: Option<Receiver<Piece>>,
     /// Whether the client expects no stream of commands after the file of `SYNC`.
@@ -162,6 +177,10 @@ pub(crate) struct ClientState {
     pub(crate) has_sent_readonly: bool,
     /// Whether the client's reads protect no key from eviction.
     pub(crate) touches_no_keys: bool,
+    /// Until when the client is a *consumer*, which may use the reserve of a full store because it has recently taken
+    /// elements. So a scheduler may push the job that it has just removed, and a worker may record the job that it has
+    /// just popped.
+    consumes_until: Option<Instant>,
     /// The survey for the present command.
     pub(in crate::resp) survey: Option<Arc<Survey>>,
     /// Whether the last command that may wait found data at once.
@@ -193,11 +212,12 @@ impl ClientState {
             subscriber: None,
             tracker: None,
             monitor: None,
-            is_backlogged: false,
+            socket: SocketStatus::default(),
             late_reply: None,
             wants_only_file: false,
             has_sent_readonly: false,
             touches_no_keys: false,
+            consumes_until: None,
             resends_at_switch,
             awaited_kills: None,
             survey: None,
@@ -226,6 +246,58 @@ impl ClientState {
 
     pub(crate) fn is_authenticated(&self) -> bool {
         self.login.is_some()
+    }
+
+    /// Makes the connection advance.
+    pub(crate) fn waker(&self) -> Waker {
+        Arc::clone(&self.client).into()
+    }
+
+    /// The client's flags for its next request.
+    pub(crate) fn flags(&self, front: &FrontEnd) -> ClientFlags {
+        let mut flags = ClientFlags::default();
+        if front.store.known_level() >= ClientFlags::LEVEL {
+            flags.hears_of_takes = true;
+            flags.is_consumer = self.consumes_until.is_some_and(|until| Instant::now() < until);
+            flags.touches_no_keys = self.touches_no_keys;
+        }
+        flags
+    }
+
+    /// Notes whether the client has taken elements, which only the store knows for a script. Returns the `answers`
+    /// without the store's marks for that.
+    pub(crate) fn note_takes<'a>(&mut self, answers: &'a [Answer]) -> Cow<'a, [Answer]> {
+        let is_marked = |answer: &Answer| matches!(answer, Answer::Taken(_));
+        if !answers.iter().any(|it| is_marked(it) || matches!(it, Answer::Delivered(_))) {
+            return answers.into();
+        }
+
+        self.consumes_until = Some(Instant::now() + CONSUMER_FOR);
+        if !answers.iter().any(is_marked) {
+            return answers.into();
+        }
+        let unmarked = |answer: &Answer| match answer {
+            Answer::Taken(reply) => Answer::Reply(reply.clone()),
+            other => other.clone(),
+        };
+        answers.iter().map(unmarked).collect()
+    }
+
+    /// Whether the client subscribes to `pattern`, or else to the channel of `message`.
+    pub(crate) fn subscribes_to(&self, message: &Message, pattern: Option<&Bytes>) -> bool {
+        let (topic, name) = match pattern {
+            Some(pattern) => (Topic::Pattern, pattern),
+            None => (Topic::of_channel(message.is_sharded), &message.channel),
+        };
+        self.subscriber.as_ref().is_some_and(|it| it.names(topic).contains(name))
+    }
+
+    /// Whether other threads have things for this client besides the store's results and published messages.
+    pub(crate) fn takes_pushes(&self) -> bool {
+        self.tracker.is_some()
+            || self.monitor.is_some()
+            || self.late_reply.is_some()
+            || self.client.redirected.has_any()
     }
 
     /// The client's user, for a request of the commands that are admitted now. The store checks no right

@@ -265,16 +265,13 @@ pub(in crate::resp) fn channel_of<'a>(command: &Command, op: &'a Op) -> Option<&
 }
 
 /// The reply to a `command` that publishes on `channel`. The store does not know it. Matching
-/// patterns uses up `work`. A gateway counts none, since a node puts the number into the store's answer.
+/// patterns uses up `work`.
 pub(in crate::resp) fn receivers(
     front: &FrontEnd,
     command: &Command,
     channel: &[u8],
     work: &mut usize,
 ) -> u32 {
-    if front.is_gateway {
-        return 0;
-    }
     let is_sharded = command.keys != Keys::None;
     front.subscriptions.receivers(channel, is_sharded, work).try_into().unwrap_or(u32::MAX)
 }

@@ -252,7 +252,8 @@ fn trackinginfo(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// The error for a `REDIRECT` to `id`. Its beginning is that of Redis.
 fn no_such_client(id: u64, front: &FrontEnd) -> CommandError {
     let status = front.store.status();
-    let mut others = status.members.iter().filter(|it| it.id != status.id && !front.is_gateway);
+    let mut others =
+        status.members.iter().filter(|it| it.id != status.id && front.role.has_alternatives());
     let hint = others.find(|it| ids_of(it.id.0).contains(&id)).map(|other| {
         format!(" at this node, but is one of node {}; connect both clients to one node, or to a gateway", other.id)
     });

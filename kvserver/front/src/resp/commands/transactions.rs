@@ -3,7 +3,7 @@
 //! The commands between `MULTI` and `EXEC` are queued, and then sent to the store as one request, which
 //! is one entry of the log. If the client watches keys, the request begins with an operation that
 //! checks them, and the store skips the rest if one has changed. A plain transaction may instead join
-//! the client's pipeline (`conversation::pipelining`).
+//! the client's pipeline (`processor::pipelining`).
 
 use std::time::Duration;
 use std::{iter, mem};

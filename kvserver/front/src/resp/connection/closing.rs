@@ -9,14 +9,14 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::backlog::Backlog;
 use super::{ClientSocket, InputCutoff, Phase, SILENCE_MAX, unread_bytes};
 use crate::mistake::NodeMistake;
-use crate::resp::conversation::Conversation;
+use crate::resp::processor::CommandProcessor;
 
 impl ClientSocket {
     /// Limits reading to the bytes that have arrived by now. An earlier cutoff stays in force.
     pub(in crate::resp) fn cut_off_input(&mut self) {
         let unread = self.unread_in_socket();
-        let is_waiting = self.conversation().is_some_and(Conversation::is_waiting);
-        let is_busy = unread > 0 || is_waiting || self.has_replies();
+        let is_in_flight = self.processor().is_some_and(CommandProcessor::is_in_flight);
+        let is_busy = unread > 0 || is_in_flight || self.has_replies();
 
         let mut cutoff = InputCutoff { bytes_left: unread, was_busy: is_busy };
         if let Some(earlier) = self.input.cutoff {
@@ -32,21 +32,21 @@ impl ClientSocket {
         if !self.request.is_killed {
             return;
         }
-        let Phase::Active(conversation) = &mut self.phase else { return };
+        let Phase::Active(processor) = &mut self.phase else { return };
         if self.request.retry.take().is_some() {
-            conversation.abandon_request();
+            processor.abandon_request();
         }
-        conversation.close();
+        processor.close();
     }
 
     /// How many bytes have been read, and have not been parsed.
     pub(in crate::resp) fn unparsed_bytes(&self) -> usize {
-        self.conversation().map_or(0, Conversation::unread_bytes) + self.input.backlog.len()
+        self.processor().map_or(0, |it| it.parser.unread_bytes()) + self.input.backlog.len()
     }
 
     /// Whether the client has sent a part of a further command.
     pub(in crate::resp) fn is_within_command(&self) -> bool {
-        self.conversation().is_some_and(Conversation::is_within_command)
+        self.processor().is_some_and(|it| it.parser.is_within_command())
             || self.tls.as_ref().is_some_and(|tls| tls.is_within_record())
     }
 
@@ -63,6 +63,11 @@ impl ClientSocket {
             && !NodeMistake::WritesForDepartedClients.is_made()
     }
 
+    /// Whether the connection is late, and its client has left.
+    pub(in crate::resp) fn is_abandoned(&self) -> bool {
+        self.lateness.is_late && (self.lateness.is_presumed_gone || self.has_client_left())
+    }
+
     /// Whether the cutoff has been reached on a busy connection, whose client may still be sending.
     pub(in crate::resp) fn was_cut_off_while_busy(&self) -> bool {
         matches!(self.input.cutoff, Some(InputCutoff { bytes_left: 0, was_busy: true }))
@@ -72,7 +77,7 @@ impl ClientSocket {
     pub(in crate::resp) fn linger(&mut self, now: Instant, timeout: Duration) -> io::Result<()> {
         self.phase = Phase::Lingering { until: now + timeout };
         self.input.backlog = Backlog::default();
-        self.input.drain = None;
+        self.lateness.drain = None;
         self.eviction = None;
         self.arrival.login_deadline = None;
         self.end_tls();

@@ -11,13 +11,13 @@ const COUNTED_PIECES_MAX: usize = 8;
 impl ClientSocket {
     /// Frees memory of this client by the next step, and returns that step.
     pub(in crate::resp) fn evict(&mut self, now: Instant) -> EvictionStep {
-        let Phase::Active(conversation) = &mut self.phase else { return EvictionStep::MustClose };
+        let Phase::Active(processor) = &mut self.phase else { return EvictionStep::MustClose };
         match &mut self.eviction {
             None => {
-                let (parser, refused) = conversation.abandon_input(&mut self.out.open);
+                let (parser, refused) = processor.abandon_input(&mut self.out.open);
                 let mut eviction = Eviction::new(parser, refused, now);
                 if self.request.retry.take().is_some() {
-                    eviction.add_unanswered(conversation.abandon_request());
+                    eviction.add_unanswered(processor.abandon_request());
                 }
                 self.eviction = Some(Box::new(eviction));
                 EvictionStep::RefusedCommands
@@ -28,6 +28,13 @@ impl ClientSocket {
                 EvictionStep::DroppedReplies
             }
             Some(_) => EvictionStep::MustClose,
+        }
+    }
+
+    /// Ends the wait after an evicted client's last request, if it is over.
+    pub(in crate::resp) fn end_wait_if_over(&mut self, now: Instant) {
+        if let Phase::Active(processor) = &mut self.phase {
+            processor.end_wait_if_over(now, &mut self.out.open);
         }
     }
 

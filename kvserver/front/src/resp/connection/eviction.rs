@@ -52,7 +52,7 @@ pub(super) struct Eviction {
 }
 
 impl Eviction {
-    /// Begins with the `parser` of the conversation, which had parsed `refused` commands that it
+    /// Begins with the `parser` of the processor, which had parsed `refused` commands that it
     /// had not executed.
     pub(super) fn new(mut parser: Parser, refused: usize, now: Instant) -> Self {
         let refused = refused + usize::from(parser.skip_all());

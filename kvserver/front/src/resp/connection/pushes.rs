@@ -7,25 +7,24 @@ use oarlock_keyspace::{Bytes, Message};
 
 use super::replies::SharedPayload;
 use super::{ClientSocket, Phase};
-use crate::resp::conversation::Conversation;
 use crate::resp::event_queue::CatchUpResult;
 use crate::resp::server_state::subscriptions::BACKLOG_BYTES_MAX;
 
 impl ClientSocket {
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
-        self.conversation().is_some_and(Conversation::is_subscriber)
+        self.processor().is_some_and(|it| it.state.subscriber.is_some())
     }
 
-    /// See [`Conversation::redirect_invalidations`].
+    /// Passes on the invalidations that are redirected to another connection.
     pub(in crate::resp) fn redirect_invalidations(&mut self) {
-        if let Phase::Active(conversation) = &mut self.phase {
-            conversation.redirect_invalidations(&mut self.out.open);
+        if let Phase::Active(processor) = &mut self.phase {
+            processor.redirect_invalidations(&mut self.out.open);
         }
     }
 
-    /// See [`Conversation::takes_pushes`].
+    /// Whether other threads have things for this client besides results and published messages.
     pub(in crate::resp) fn takes_pushes(&self) -> bool {
-        self.conversation().is_some_and(Conversation::takes_pushes)
+        self.processor().is_some_and(|it| it.state.takes_pushes())
     }
 
     /// The bytes of the unsent payloads that this client shares with others.
@@ -41,18 +40,18 @@ impl ClientSocket {
         shared: Option<&Arc<SharedPayload>>,
         pattern: Option<&Bytes>,
     ) -> bool {
-        let Phase::Active(conversation) = &mut self.phase else { return true };
-        conversation.review_login();
-        if !conversation.subscribes_to(message, pattern) {
+        let Phase::Active(processor) = &mut self.phase else { return true };
+        processor.review_login();
+        if !processor.state.subscribes_to(message, pattern) {
             return true;
         }
-        if self.out.unsent_bytes() + conversation.held_message_bytes() > BACKLOG_BYTES_MAX {
+        if self.out.unsent_bytes() + processor.held_message_bytes() > BACKLOG_BYTES_MAX {
             return false;
         }
 
         // A message that must wait for a reply is kept in one piece.
-        let shared = shared.filter(|_| !conversation.holds_messages());
-        conversation.push_message(message, pattern, shared.is_none(), &mut self.out.open);
+        let shared = shared.filter(|_| !processor.holds_pushes());
+        processor.push_message(message, pattern, shared.is_none(), &mut self.out.open);
         match shared {
             Some(payload) => self.out.push_shared(Arc::clone(payload)),
             None => self.out.seal(),
@@ -62,15 +61,15 @@ impl ClientSocket {
 
     /// Begins to close the connection of a subscriber. It still gets the messages that are queued.
     pub(in crate::resp) fn close_subscriber(&mut self) {
-        if let Phase::Active(conversation) = &mut self.phase {
-            conversation.close();
+        if let Phase::Active(processor) = &mut self.phase {
+            processor.close();
             self.cut_off_input();
         }
     }
 
     pub(in crate::resp) fn on_caught_up(&mut self, caught_up: &CatchUpResult, now: Instant) {
-        if let Phase::Active(conversation) = &mut self.phase {
-            conversation.on_caught_up(caught_up.offset, &caught_up.result, now);
+        if let Phase::Active(processor) = &mut self.phase {
+            processor.on_caught_up(caught_up.offset, &caught_up.result, now);
         }
     }
 }

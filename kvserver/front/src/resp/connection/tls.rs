@@ -27,7 +27,7 @@ pub(in crate::resp) struct Tls {
     records: RecordBounds,
     /// How many bytes have been received in all.
     received_bytes: u64,
-    /// `received_bytes` when the conversation last got plaintext.
+    /// `received_bytes` when the processor last got plaintext.
     fed_through: u64,
     /// The received bytes before this offset belong to a rejected pipeline.
     rejected_through: u64,
@@ -164,7 +164,7 @@ impl Tls {
         self.rejected_through = if pending > 0 { self.received_bytes + pending } else { 0 };
     }
 
-    /// Notes that the conversation gets the plaintext so far. Returns whether that belongs to a
+    /// Notes that the processor gets the plaintext so far. Returns whether that belongs to a
     /// rejected pipeline.
     pub(super) fn feed(&mut self) -> bool {
         std::mem::replace(&mut self.fed_through, self.received_bytes) < self.rejected_through

@@ -7,19 +7,17 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use crossbeam_channel::{Sender, bounded};
-use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::Settings;
 use oarlock_keyspace::users::DEFAULT_USER;
-use oarlock_keyspace::{Protocol, Settings};
 use oarlock_rpc::{ReplySlot, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::rights::{GatewayUser, may_subscribe};
-use crate::resp::blocking::Flow;
+use super::role::{HOME_COMMANDS, HomeCommand};
 use crate::resp::commands::table::front_end_command_of;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::gateways::{GatewayProfile, Presence};
-use crate::resp::server_state::home::{HomeCommand, is_for_home};
 use crate::resp::server_state::users::{Login, Proof};
 use crate::resp::visitor::{Claim, NotAllowed};
 use crate::status::NodeStatus;
@@ -117,7 +115,8 @@ impl GatewayLink {
     pub fn execute(&self, user: GatewayUser, args: &[u8], reply: ReplySlot) {
         let Ok(command) = codec::decode::<HomeCommand>(args) else { return };
         if command.words.is_empty()
-            || !front_end_command_of(&command.words).is_some_and(is_for_home)
+            || !front_end_command_of(&command.words)
+                .is_some_and(|name| HOME_COMMANDS.contains(&name))
         {
             return;
         }
@@ -156,7 +155,7 @@ impl Drop for GatewayLink {
     }
 }
 
-/// Gives the command to a conversation of its own, so that it is checked and answered as any client's. A node
+/// Executes the command with the same checks as any client's. A node
 /// that lacks the gateway's subscribers would count wrongly, so `PUBSUB` gets no reply until they are announced.
 fn run_errand(front: &Arc<FrontEnd>, (command, mut login, presence, reply): Errand) {
     let counts_subscribers = command.words[0].eq_ignore_ascii_case(b"pubsub");
@@ -167,14 +166,6 @@ fn run_errand(front: &Arc<FrontEnd>, (command, mut login, presence, reply): Erra
     }
 
     login.confirm();
-    let Some(mut connection) = front.connect_as(login, command.protocol) else { return };
-    let mut input = Vec::new();
-    let mut writer = Writer { out: &mut input, protocol: Protocol::Resp2 };
-    writer.array(command.words.len());
-    command.words.iter().for_each(|word| writer.bulk(word));
-
-    let mut output = Vec::new();
-    connection.feed(&input);
-    while connection.advance(&mut output) == Flow::More {}
-    reply.complete(Some(output).filter(|it| !it.is_empty() && may_answer()));
+    let output = front.execute_as(login, command.protocol, command.words.into());
+    reply.complete(output.filter(|it| !it.is_empty() && may_answer()));
 }

@@ -178,9 +178,14 @@ impl NamedMaster {
         self.state.lock().named_at.is_some_and(|at| connected <= at + NAMED_ELSEWHERE_MAX)
     }
 
-    /// Whether any client of the cluster has asked for the master.
-    pub(in crate::resp) fn is_asked_for(&self) -> bool {
-        !self.state.lock().own.names.is_empty()
+    /// Whether a client that has `connected` at this time may have asked a Sentinel for the master.
+    ///
+    /// The nodes tell each other when any client has asked. But if this node was cut off just before or after the first
+    /// such query, it cannot have heard of it. So a client that has connected at about that time may have asked too.
+    pub(in crate::resp) fn may_be_asked_for(&self, connected: Instant) -> bool {
+        let state = self.state.lock();
+        let is_near = |at: Instant| at.max(connected) - at.min(connected) <= NAMED_ELSEWHERE_MAX;
+        !state.own.names.is_empty() || state.named_at.is_some_and(is_near)
     }
 
     /// When this node has last heard that another replaces it as the master.

@@ -14,7 +14,7 @@ use super::clients::Client;
 const WORDS_MAX: usize = 32;
 
 /// An entry has at most this many bytes of each word, as in Redis.
-pub(in crate::resp) const WORD_BYTES_MAX: usize = 128;
+const WORD_BYTES_MAX: usize = 128;
 
 const REDACTED: &[u8] = b"(redacted)";
 
@@ -36,29 +36,12 @@ pub struct SlowCommand {
     pub client_name: String,
 }
 
-/// A word of a command, of which only the beginning may be at hand.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::resp) struct Word<'a> {
-    pub(in crate::resp) beginning: &'a [u8],
-    pub(in crate::resp) len: usize,
-}
-
-impl<'a> Word<'a> {
-    pub(in crate::resp) fn whole(bytes: &'a [u8]) -> Self {
-        Self { beginning: bytes, len: bytes.len() }
+fn shortened(word: &[u8]) -> Vec<u8> {
+    let mut bytes = word[..word.len().min(WORD_BYTES_MAX)].to_vec();
+    if word.len() > bytes.len() {
+        bytes.extend(format!("... ({} more bytes)", word.len() - bytes.len()).bytes());
     }
-
-    fn is(self, name: &str) -> bool {
-        self.beginning.eq_ignore_ascii_case(name.as_bytes())
-    }
-
-    fn shortened(self) -> Vec<u8> {
-        let mut bytes = self.beginning[..self.beginning.len().min(WORD_BYTES_MAX)].to_vec();
-        if self.len > bytes.len() {
-            bytes.extend(format!("... ({} more bytes)", self.len - bytes.len()).bytes());
-        }
-        bytes
-    }
+    bytes
 }
 
 /// The entries, the newest first.
@@ -73,7 +56,7 @@ impl SlowLog {
     /// Adds the command `words` of `client`, and keeps at most `len_max` entries.
     pub(super) fn add<'a>(
         &self,
-        words: impl Iterator<Item = Word<'a>>,
+        words: impl Iterator<Item = &'a [u8]>,
         took: Duration,
         client: &Client,
         len_max: usize,
@@ -112,16 +95,16 @@ impl SlowLog {
 }
 
 /// The words of a command, as an entry has them.
-fn shown_words<'a>(mut words: impl Iterator<Item = Word<'a>>) -> Vec<Vec<u8>> {
-    let mut first: Vec<Word<'_>> = words.by_ref().take(WORDS_MAX).collect();
+fn shown_words<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
+    let mut first: Vec<&[u8]> = words.by_ref().take(WORDS_MAX).collect();
     let left_out = words.count();
     if left_out > 0 {
         first.pop();
     }
 
     let public = public_word_count(&first);
-    let show = |(nth, word): (usize, &Word<'_>)| {
-        if nth < public { word.shortened() } else { REDACTED.to_vec() }
+    let show = |(nth, word): (usize, &&[u8])| {
+        if nth < public { shortened(word) } else { REDACTED.to_vec() }
     };
     let mut shown: Vec<Vec<u8>> = first.iter().enumerate().map(show).collect();
     if left_out > 0 {
@@ -131,14 +114,18 @@ fn shown_words<'a>(mut words: impl Iterator<Item = Word<'a>>) -> Vec<Vec<u8>> {
 }
 
 /// How many of the first words of a command cannot be a password, even if the command is malformed.
-fn public_word_count(words: &[Word<'_>]) -> usize {
-    let names_secret = |word: &Word<'_>| {
-        ["requirepass", "masterauth", "primaryauth"].iter().any(|name| word.is(name))
+fn public_word_count(words: &[&[u8]]) -> usize {
+    let names_secret = |word: &&[u8]| {
+        ["requirepass", "masterauth", "primaryauth"]
+            .iter()
+            .any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
     };
     match words {
-        [name, ..] if name.is("auth") || name.is("hello") => 1,
-        [name, ..] if name.is("acl") => 2,
-        [name, ..] if name.is("config") => {
+        [name, ..] if name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello") => {
+            1
+        }
+        [name, ..] if name.eq_ignore_ascii_case(b"acl") => 2,
+        [name, ..] if name.eq_ignore_ascii_case(b"config") => {
             words.iter().position(names_secret).map_or(words.len(), |position| position + 1)
         }
         _ => words.len(),

@@ -63,8 +63,9 @@ pub(in crate::resp) struct Subscriptions {
     admission: Mutex<()>,
     pub(in crate::resp) announcer: Announcer,
     pub(in crate::resp) tallies: Tallies,
-    /// Whether these are the subscriptions of a gateway, which announces its channels by their names.
-    is_of_gateway: bool,
+    /// Whether the nodes count these subscribers, and put the number of receivers into the replies to `PUBLISH`. They
+    /// need the channels' names for that, in order to check the subscribers' permissions.
+    is_counted_by_nodes: bool,
 }
 
 /// The subscribers of one channel or pattern.
@@ -112,8 +113,8 @@ impl Topic {
 }
 
 impl Subscriptions {
-    pub(super) fn new(is_of_gateway: bool) -> Self {
-        Self { is_of_gateway, ..Self::default() }
+    pub(in crate::resp) fn counted_by_nodes() -> Self {
+        Self { is_counted_by_nodes: true, ..Self::default() }
     }
 
     /// How many times a message on `channel` would be sent to clients of any node. Once `work` is
@@ -124,6 +125,9 @@ impl Subscriptions {
         is_sharded: bool,
         work: &mut usize,
     ) -> usize {
+        if self.is_counted_by_nodes {
+            return 0;
+        }
         let count = self.subscribers(Topic::of_channel(is_sharded), channel);
         if is_sharded {
             return count;
@@ -265,7 +269,7 @@ impl Subscriptions {
 
     /// How `name` is announced. A name that is longer than any pattern would not fit, so the nodes do not count it.
     fn subject(&self, topic: Topic, name: &Bytes) -> Subject {
-        if self.is_of_gateway && topic != Topic::Pattern && name.len() <= PATTERN_BYTES_MAX {
+        if self.is_counted_by_nodes && topic != Topic::Pattern && name.len() <= PATTERN_BYTES_MAX {
             return Subject::Named { is_sharded: topic == Topic::ShardChannel, name: name.clone() };
         }
         topic.subject(name)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::Instant;
 
@@ -17,16 +18,26 @@ pub(in crate::resp) struct Surveys {
     queue: Sender<Arc<Survey>>,
     pub(in crate::resp) unsent: Receiver<Arc<Survey>>,
     held_bytes: Arc<SharedBytes>,
+    is_served: AtomicBool,
 }
 
 impl Default for Surveys {
     fn default() -> Self {
         let (queue, unsent) = unbounded();
-        Self { queue, unsent, held_bytes: Arc::default() }
+        Self { queue, unsent, held_bytes: Arc::default(), is_served: false.into() }
     }
 }
 
 impl Surveys {
+    /// Notes that an exchange sends the surveys. Without one, this front end asks no other node.
+    pub(in crate::resp) fn serve(&self) {
+        self.is_served.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_served(&self) -> bool {
+        self.is_served.load(Ordering::Acquire)
+    }
+
     /// Begins a survey, which wakes `waker` when all nodes have replied or failed.
     pub(in crate::resp) fn begin(
         &self,

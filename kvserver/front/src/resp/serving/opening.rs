@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use super::{Disposition, Driver, HandshakeTime, LINGER_MAX, LOGIN_TIMEOUT, TOO_MANY_CLIENTS};
 use crate::resp::connection::plaintext::PlaintextRefusal;
 use crate::resp::connection::{ClientSocket, Phase, SILENCE_MAX, is_transient};
-use crate::resp::conversation::Conversation;
 use crate::resp::event_queue::ClientHandle;
+use crate::resp::processor::CommandProcessor;
 use crate::resp::server_state::clients::ClientTls;
 use crate::resp::server_state::drops::DropReason;
 
@@ -201,7 +201,7 @@ impl Driver {
         Ok(Disposition::Keep)
     }
 
-    /// Begins a conversation. If there are too many clients, sends an error and lingers instead.
+    /// Begins to serve a Redis client. If there are too many clients, sends an error and lingers instead.
     fn admit_client(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
         let front = &self.port.front;
         socket.stream.set_nodelay(true)?;
@@ -220,12 +220,12 @@ impl Driver {
         }
 
         front.stats.connections.fetch_add(1, Ordering::Relaxed);
-        let conversation = Conversation::new(Arc::clone(front), client);
+        let processor = CommandProcessor::new(Arc::clone(front), client);
         let login_deadline = socket.arrival.at + LOGIN_TIMEOUT;
         socket.arrival.login_deadline =
-            (!conversation.is_authenticated()).then_some(login_deadline);
+            (!processor.state.is_authenticated()).then_some(login_deadline);
         socket.deadline = None;
-        socket.phase = Phase::Active(Box::new(conversation));
+        socket.phase = Phase::Active(Box::new(processor));
         Ok(())
     }
 }

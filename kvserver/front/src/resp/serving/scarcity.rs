@@ -10,7 +10,7 @@ use super::permits::{Claim, LARGE_BYTES_MIN};
 use super::{Disposition, Driver, LINGER_MAX, READ_BYTES};
 use crate::resp::connection::permit::{Permit, Purpose};
 use crate::resp::connection::{ClientSocket, EvictionStep, unread_bytes};
-use crate::resp::conversation::Conversation;
+use crate::resp::processor::{CommandProcessor, expected_write_bytes, would_await_eviction};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::drops::DropReason;
 
@@ -34,7 +34,7 @@ impl Driver {
         let is_exempt = socket.permit != Permit::None
             || socket.has_replies()
             || socket.is_evicted()
-            || socket.input.drain.is_some();
+            || socket.lateness.drain.is_some();
         if is_exempt || !self.port.front.memory.is_scarce() {
             return true;
         }
@@ -120,6 +120,7 @@ impl Driver {
 
     /// Sends an evicted client the errors that it is owed, and then closes its connection.
     pub(super) fn serve_evicted(&self, socket: &mut ClientSocket) -> io::Result<Disposition> {
+        socket.end_wait_if_over(self.now);
         let has_backlog = socket.count_backlog(self.now);
         for _ in 0..ERROR_WRITES_MAX {
             socket.write(&self.port.front, self.now)?;
@@ -142,7 +143,7 @@ impl Driver {
     /// Leaves a connection that needs input with a permit if a large write or argument is arriving, and
     /// otherwise without one.
     pub(super) fn await_input(&mut self, token: u64, socket: &mut ClientSocket) {
-        match (socket.permit, large_input_of(socket)) {
+        match (socket.permit, large_input_of(socket, &self.port.front)) {
             (Permit::Awaited(_), _) => {}
             (permit, Some((purpose, len))) => {
                 let bytes = ARGUMENT_GROWTH * len;
@@ -159,7 +160,7 @@ impl Driver {
     /// Leaves a connection that sleeps with a parked permit if its large write waits for the eviction of keys,
     /// and otherwise without a permit.
     pub(super) fn park_or_end_permit(&mut self, token: u64, socket: &mut ClientSocket) {
-        let waiting_bytes = socket.conversation().and_then(Conversation::bytes_awaiting_eviction);
+        let waiting_bytes = socket.processor().and_then(CommandProcessor::bytes_awaiting_eviction);
         match (socket.permit, waiting_bytes) {
             (Permit::Parked, _) => {}
             (_, Some(len @ LARGE_BYTES_MIN..)) => {
@@ -175,7 +176,7 @@ impl Driver {
     /// Makes a parked permit an ordinary one, once its write waits no longer.
     pub(super) fn unpark_permit(&mut self, token: u64, socket: &mut ClientSocket) {
         if socket.permit == Permit::Parked
-            && socket.conversation().and_then(Conversation::bytes_awaiting_eviction).is_none()
+            && socket.processor().and_then(CommandProcessor::bytes_awaiting_eviction).is_none()
         {
             self.permits.unpark(token, self.now);
             socket.permit = Permit::Granted(Purpose::Write);
@@ -206,7 +207,6 @@ impl Driver {
         bytes: usize,
     ) {
         socket.permit = Permit::Awaited(purpose);
-        socket.input.is_write_late = purpose == Purpose::Write;
         self.permits.wait(Claim { token, purpose, bytes });
     }
 
@@ -214,30 +214,19 @@ impl Driver {
     pub(in crate::resp) fn end_permit(&mut self, token: u64, socket: &mut ClientSocket) {
         if std::mem::replace(&mut socket.permit, Permit::None) != Permit::None {
             self.permits.end(token, self.now);
-            socket.input.is_write_late = false;
         }
     }
 }
 
 /// The purpose of the permit that the arriving input needs, and the expected length of that input.
-fn large_input_of(socket: &ClientSocket) -> Option<(Purpose, usize)> {
-    let conversation = socket.conversation()?;
-    if let Some(len) = conversation.expected_bytes(LARGE_BYTES_MIN)
-        && (socket.permit == Permit::Granted(Purpose::Write) || conversation.would_await_eviction())
+fn large_input_of(socket: &ClientSocket, front: &FrontEnd) -> Option<(Purpose, usize)> {
+    let CommandProcessor { state, parser, .. } = socket.processor()?;
+    if let Some(len) = expected_write_bytes(state, parser, LARGE_BYTES_MIN)
+        && (socket.permit == Permit::Granted(Purpose::Write)
+            || would_await_eviction(front, state, parser))
     {
         return Some((Purpose::Write, len));
     }
-    let (at, len) = conversation.awaited_argument()?;
+    let (at, len) = parser.awaited_argument()?;
     (len >= LARGE_BYTES_MIN).then_some((Purpose::Argument(at), len))
-}
-
-/// Fails if the client has left while its write stayed in the socket. That write is dropped, because it would
-/// overwrite what the client has since written on another connection.
-pub(super) fn check_write_is_wanted(socket: &ClientSocket) -> io::Result<()> {
-    if socket.input.is_write_late && !socket.is_waiting_for_store() && socket.has_client_left() {
-        return Err(io::Error::other(
-            "the client has left while its write waited for the eviction of keys",
-        ));
-    }
-    Ok(())
 }

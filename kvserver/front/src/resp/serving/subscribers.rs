@@ -11,6 +11,7 @@ use super::{Disposition, Driver};
 use crate::resp::connection::ClientSocket;
 use crate::resp::event_queue::{CatchUpResult, SentinelEvent};
 use crate::resp::pipeline::StoreRequest;
+use crate::resp::processor::sentinel_messages;
 use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::subscriptions::{BACKLOG_BYTES_MAX, queue_bytes_max};
 
@@ -78,8 +79,8 @@ impl Driver {
         socket: &mut ClientSocket,
         event: SentinelEvent,
     ) -> io::Result<Disposition> {
-        let Some(conversation) = socket.conversation() else { return Ok(Disposition::Keep) };
-        let messages = conversation.announcements(event);
+        let Some(processor) = socket.processor() else { return Ok(Disposition::Keep) };
+        let messages = sentinel_messages(&self.port.front, &processor.state, event);
         let has_room =
             messages.iter().all(|(it, pattern)| socket.push_message(it, None, pattern.as_ref()));
         self.after_messages(token, socket, has_room)
@@ -120,7 +121,7 @@ impl Driver {
         socket: &mut ClientSocket,
         caught_up: &CatchUpResult,
     ) -> io::Result<Disposition> {
-        if !socket.is_paused() {
+        if !socket.is_sleeping() {
             return Ok(Disposition::Keep);
         }
         socket.on_caught_up(caught_up, self.now);

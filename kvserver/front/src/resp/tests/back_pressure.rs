@@ -1,12 +1,13 @@
 //! Large writes that wait for the eviction of keys, and the clients' memory meanwhile.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::Write;
 use std::net::Shutdown;
 use std::thread;
 
 use super::memory::{MIB, bulk, connect, set};
 use super::port::{Port, exchange, expect_replies, read_all};
 use super::*;
+use crate::pauses::LATE_AFTER;
 
 /// A port whose writers wait for the eviction of keys. Its key `v` has 1 MiB.
 fn port_with_eviction_behind(threads: usize) -> Port {
@@ -90,12 +91,13 @@ fn a_write_that_its_client_has_abandoned_in_the_socket_does_not_land_later() {
     });
     // The only event loop has now put both writes in line.
     exchange(&mut connect(&port), "PING\r\n", "+PONG\r\n");
+    thread::sleep(LATE_AFTER);
     port.store.state.lock().is_eviction_behind = false;
     expect_replies(&mut parked, "+OK\r\n");
 
-    for mut client in abandoned {
-        let end = client.read(&mut [0]).map_err(|error| error.kind());
-        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+    for client in abandoned {
+        let reply = read_all(client);
+        assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
     }
     exchange(&mut parked, "EXISTS a\r\n", ":0\r\n");
 }

@@ -5,9 +5,9 @@ use std::time::Instant;
 use super::line_client::Client;
 use super::port::Port;
 use super::*;
-use crate::resp::conversation::{Conversation, Next};
 use crate::resp::event_queue::poller::Poller;
 use crate::resp::event_queue::{ClientHandle, EventQueue};
+use crate::resp::processor::{CommandProcessor, Next};
 
 const OF_KEY: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
 const OF_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
@@ -15,7 +15,7 @@ const OF_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 /// A tracker whose requests and time the test controls.
 struct Stepped {
     other: TestClient,
-    conversation: Conversation,
+    processor: CommandProcessor,
     out: Vec<u8>,
     now: Instant,
 }
@@ -27,8 +27,8 @@ impl Stepped {
         let handle =
             ClientHandle { events: EventQueue::new(Poller::new().unwrap()).into(), token: 0 };
         let client = other.front.add_client(None, Some(handle)).unwrap();
-        let conversation = Conversation::new(Arc::clone(&other.front), client);
-        let mut this = Self { other, conversation, out: Vec::new(), now: Instant::now() };
+        let processor = CommandProcessor::new(Arc::clone(&other.front), client);
+        let mut this = Self { other, processor, out: Vec::new(), now: Instant::now() };
         assert!(this.send(&format!("HELLO 3;CLIENT TRACKING ON {options};")).is_none());
         assert!(this.output().ends_with("+OK\r\n"));
         this
@@ -36,8 +36,8 @@ impl Stepped {
 
     /// Sends `commands`, each of which ends with `;`. Returns the store's answers to the next request.
     fn send(&mut self, commands: &str) -> Option<Answers> {
-        self.conversation.feed(commands.replace(';', "\r\n").as_bytes());
-        match self.conversation.advance(self.now, &mut self.out) {
+        self.processor.feed(commands.replace(';', "\r\n").as_bytes());
+        match self.processor.advance(self.now, &mut self.out) {
             Next::Ask(request) => {
                 Some(self.other.store.execute_now(request.ops.into_vec()).unwrap())
             }
@@ -47,7 +47,7 @@ impl Stepped {
     }
 
     fn answer(&mut self, answers: &Answers) {
-        assert!(self.conversation.answer(Ok(answers), Duration::ZERO, &mut self.out).is_none());
+        assert!(self.processor.answer(Ok(answers), Duration::ZERO, &mut self.out).is_none());
     }
 
     fn run(&mut self, mut commands: &str) -> String {
@@ -59,7 +59,7 @@ impl Stepped {
 
     /// What the connection may send by now.
     fn output(&mut self) -> String {
-        if self.conversation.withholds_output() {
+        if self.processor.withholds_output() {
             return String::new();
         }
         String::from_utf8(std::mem::take(&mut self.out)).unwrap()

@@ -11,6 +11,7 @@ use super::line_client::Client;
 use super::other_nodes::Pair;
 use super::port::{Port, exchange, read_all};
 use super::*;
+use crate::pauses::LATE_AFTER;
 
 /// Sends `INCR` without a pause until the node closes the connection. Returns the number of
 /// replies.
@@ -179,7 +180,7 @@ fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
     let one_value = format!("SET n {padding}");
     let reads = format!("EXISTS n\r\nEXISTS {padding}");
     for (has_paused, has_left, commands, reply) in [
-        (true, true, "INCR n", ""),
+        (true, true, "INCR n", "-TRYAGAIN"),
         (true, true, "CLIENT PAUSE 600000", ""),
         (true, false, "INCR n", ":1"),
         (true, false, &socketful, ":1"),
@@ -207,10 +208,11 @@ fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
         // A socket that is closed with unread bytes resets its connection.
         let mut line = String::new();
         _ = client.0.read_line(&mut line);
-        assert_eq!(line.trim_end(), reply, "paused: {has_paused}, left: {has_left}");
+        let first_word = line.split_whitespace().next().unwrap_or_default();
+        assert_eq!(first_word, reply, "paused: {has_paused}, left: {has_left}");
         assert_eq!(
             Client::of(&port).ask("EXISTS n"),
-            if matches!(reply, "" | ":0") { ":0" } else { ":1" }
+            if matches!(reply, "" | "-TRYAGAIN" | ":0") { ":0" } else { ":1" }
         );
     }
 }
@@ -238,8 +240,9 @@ fn after_a_pause_the_end_of_a_pipeline_that_did_not_fit_tells_whether_its_client
         port.store.state.lock().pause_end = Some(Instant::now());
         gate.wait();
 
-        let replies = BufReader::new(client).lines().map_while(Result::ok).take(COMMANDS).count();
-        assert_eq!(replies, if has_left { 0 } else { COMMANDS });
+        let replies = BufReader::new(client).lines().map_while(Result::ok).take(COMMANDS);
+        let executed = replies.filter(|reply| reply.starts_with(':')).count();
+        assert_eq!(executed, if has_left { 0 } else { COMMANDS });
         assert_eq!(Client::of(&port).ask("EXISTS n"), if has_left { ":0" } else { ":1" });
     }
 }
@@ -334,7 +337,7 @@ fn a_client_that_has_left_a_busy_store_takes_no_turn() {
     let postpone_slowly = || {
         let mut state = port.store.state.lock();
         state.needs_turn = true;
-        state.delay = Some(Duration::from_millis(300));
+        state.delay = Some(LATE_AFTER);
     };
 
     postpone_slowly();
@@ -346,4 +349,41 @@ fn a_client_that_has_left_a_busy_store_takes_no_turn() {
 
     postpone_slowly();
     exchange(&mut port.connect(), "INCR n\r\n", ":1\r\n");
+}
+
+#[virtual_time::test]
+fn a_write_behind_a_slow_request_needs_a_connected_client_only_if_it_has_waited_too_long() {
+    let a_little_less = LATE_AFTER - Duration::from_millis(100);
+    for (delay, has_left, value) in
+        [(a_little_less, true, "2"), (LATE_AFTER, false, "2"), (LATE_AFTER, true, "1")]
+    {
+        let port = Port::open(RespOptions::default(), None);
+        port.store.state.lock().delay = Some(delay);
+        let mut client = Client::of(&port);
+        client.send("INCR n\r\nPING\r\nINCR n");
+        if has_left {
+            client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        }
+        thread::sleep(delay / 2);
+        port.store.state.lock().delay = None;
+
+        assert_eq!([client.reply(), client.reply()], [":1", "+PONG"]);
+        assert_eq!(client.reply().starts_with("-TRYAGAIN"), value == "1");
+        assert_eq!(Client::of(&port).ask("GET n"), value, "{delay:?}, left: {has_left}");
+    }
+}
+
+#[virtual_time::test]
+fn a_client_that_has_outlasted_a_long_wait_may_close_its_side_after_a_later_write() {
+    for slow_command in ["INCR other", "GET other"] {
+        let port = Port::open(RespOptions::default(), None);
+        port.store.state.lock().delay = Some(LATE_AFTER);
+        let mut client = Client::of(&port);
+        client.ask(slow_command);
+        port.store.state.lock().delay = None;
+
+        client.send("INCR n");
+        client.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        assert_eq!(client.reply(), ":1", "after {slow_command}");
+    }
 }

@@ -98,10 +98,20 @@ fn a_client_that_names_no_library_is_sent_away_after_its_error_if_sentinels_are_
     for (greeting, flow) in [("SENTINEL MASTERS", Flow::Close), ("PING", Flow::NeedsInput)] {
         let other = client(greeting, true);
         let mut client = TestClient { connection: other.front.connect().unwrap(), ..other };
+        // The node stays the master for long enough to hear of any query that has sent the client here.
+        client.front.master.note_referral(std::time::Instant::now() + Duration::from_secs(3));
         client.fail_next(no_leader());
         let error = "-CLUSTERDOWN no leader: cut off\r\n".to_owned();
         assert_eq!(client.send(b"INCR n\r\n"), (error, flow), "{greeting}");
     }
+}
+
+#[virtual_time::test]
+fn a_master_that_is_cut_off_before_it_hears_of_the_first_sentinel_query_sends_its_client_away() {
+    let mut client = client("PING", true);
+    client.fail_next(no_leader());
+    let error = "-CLUSTERDOWN no leader: cut off\r\n".to_owned();
+    assert_eq!(client.send(b"INCR n\r\n"), (error, Flow::Close));
 }
 
 #[virtual_time::test]

@@ -6,12 +6,12 @@ use oarlock_keyspace::{Answer, OpError};
 use proptest::prelude::*;
 
 use super::*;
-use crate::resp::conversation::{Conversation, Next};
+use crate::resp::processor::{CommandProcessor, Next};
 
-/// A conversation whose store answers only when the test says so.
+/// A processor whose store answers only when the test says so.
 struct Pipeline {
     store: Arc<TestStore>,
-    conversation: Conversation,
+    processor: CommandProcessor,
     in_flight: Option<Result<Answers, ExecuteError>>,
     out: Vec<u8>,
 }
@@ -21,8 +21,8 @@ impl Pipeline {
         let store = Arc::new(TestStore::default());
         let front = FrontEnd::new(Arc::clone(&store) as Arc<dyn Store>, RespOptions::default());
         let client = front.add_client(None, None).unwrap();
-        let conversation = Conversation::new(front, client);
-        Self { store, conversation, in_flight: None, out: Vec::new() }
+        let processor = CommandProcessor::new(front, client);
+        Self { store, processor, in_flight: None, out: Vec::new() }
     }
 
     fn submit(&mut self, request: crate::resp::pipeline::StoreRequest) {
@@ -31,13 +31,13 @@ impl Pipeline {
     }
 
     fn feed(&mut self, bytes: &[u8]) {
-        self.conversation.feed(bytes);
+        self.processor.feed(bytes);
         self.advance();
     }
 
     fn advance(&mut self) {
         loop {
-            match self.conversation.advance(Instant::now(), &mut self.out) {
+            match self.processor.advance(Instant::now(), &mut self.out) {
                 Next::Ask(request) => self.submit(request),
                 Next::More => {}
                 _ => return,
@@ -48,8 +48,7 @@ impl Pipeline {
     /// Delivers the answers to the request in flight. Returns false if there is none.
     fn answer(&mut self) -> bool {
         let Some(result) = self.in_flight.take() else { return false };
-        if let Some(again) =
-            self.conversation.answer(result.as_deref(), Duration::ZERO, &mut self.out)
+        if let Some(again) = self.processor.answer(result.as_deref(), Duration::ZERO, &mut self.out)
         {
             self.submit(again);
         }

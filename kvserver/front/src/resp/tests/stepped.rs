@@ -8,10 +8,10 @@ use std::time::Instant;
 use super::*;
 use crate::resp::connection::permit::{Permit, Purpose};
 use crate::resp::connection::{ClientSocket, Phase, unread_bytes};
-use crate::resp::conversation::{Conversation, Next};
 use crate::resp::event_queue::CatchUpResult;
 use crate::resp::event_queue::poller::{Poller, Ready};
 use crate::resp::event_queue::{ClientHandle, Entrance, EventQueue};
+use crate::resp::processor::{CommandProcessor, Next};
 use crate::resp::serving::memory::LoopHandle;
 use crate::resp::serving::{Driver, PortState};
 
@@ -40,9 +40,9 @@ fn connect(front: &Arc<FrontEnd>) -> (TcpStream, ClientSocket) {
 
 fn connect_with(front: &Arc<FrontEnd>, handle: Option<ClientHandle>) -> (TcpStream, ClientSocket) {
     let (client, mut socket) = socket_pair();
-    let conversation =
-        Conversation::new(Arc::clone(front), front.add_client(None, handle).unwrap());
-    socket.phase = Phase::Active(Box::new(conversation));
+    let processor =
+        CommandProcessor::new(Arc::clone(front), front.add_client(None, handle).unwrap());
+    socket.phase = Phase::Active(Box::new(processor));
     (client, socket)
 }
 
@@ -102,9 +102,9 @@ fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
 
     // The client is far ahead of its first reply, which is unsent.
     socket.feed(&writes(64), &front, now);
-    let unparsed = socket.conversation().unwrap().unread_bytes();
+    let unparsed = socket.processor().unwrap().parser.unread_bytes();
     socket.feed(&writes(2), &front, now);
-    assert_eq!(socket.conversation().unwrap().unread_bytes(), unparsed, "there is a backlog");
+    assert_eq!(socket.processor().unwrap().parser.unread_bytes(), unparsed, "there is a backlog");
 
     assert!(socket.answer(Err(&ExecuteError::Busy), Duration::ZERO, now).is_none());
     let next = advance(&mut socket, now);
@@ -174,4 +174,29 @@ fn a_consumer_waits_on_if_the_write_of_its_idle_time_is_refused() {
     assert!(matches!(advance(&mut socket, late), Next::Ask(probe) if probe.ops[0].is_read()));
     assert!(socket.answer(Ok(&answers), Duration::ZERO, late).is_none());
     assert!(matches!(advance(&mut socket, late), Next::Ask(_)), "the next command is executed");
+}
+
+#[virtual_time::test]
+fn the_fence_after_the_last_write_of_an_evicted_client_ends() {
+    let TestClient { front, store, .. } = TestClient::at_highest_level();
+    let handle = ClientHandle { events: EventQueue::new(Poller::new().unwrap()).into(), token: 0 };
+    let (_tracker_end, mut tracker) = connect_with(&front, Some(handle));
+    let now = Instant::now();
+    tracker.feed(b"HELLO 3\r\nCLIENT TRACKING ON BCAST\r\n", &front, now);
+    assert!(matches!(advance(&mut tracker, now), Next::NeedsInput));
+
+    let (_client, mut socket) = connect(&front);
+    socket.feed(b"SET k v\r\n", &front, now);
+    let Next::Ask(write) = advance(&mut socket, now) else { panic!("there is no write") };
+    let mut driver = driver_of(&front);
+    driver.on_eviction(1, &mut socket);
+    let answers = store.execute_now(write.ops.into_vec()).unwrap();
+    driver.on_answers(1, &mut socket, Ok(&answers), Duration::ZERO).unwrap();
+    assert!(socket.processor().unwrap().withholds_output());
+
+    // A deadline that stays in the past would keep the event loop busy forever.
+    driver.now += Duration::from_secs(2);
+    driver.on_deadline(1, &mut socket).unwrap();
+    assert!(socket.next_deadline().is_none_or(|at| at > driver.now));
+    assert!(socket.written_bytes > 0, "the reply is sent");
 }

@@ -24,8 +24,7 @@ pub(in crate::resp) fn prepare(
     let name = DEFAULT_USER.as_bytes();
     let has_passwords =
         front.users.stored().get(name).is_some_and(|user| user.passwords().is_some());
-    // The password of a gateway's clients is none of the cluster's.
-    let is_kept = *arguments[2] == *name && !has_passwords && !front.is_gateway;
+    let is_kept = *arguments[2] == *name && !has_passwords && front.role.shares_default_password();
     if let Some(hash) = front.users.own_password().filter(|_| is_kept) {
         arguments.insert(3, format!("#{hash}").as_str().into());
     }

@@ -1,8 +1,8 @@
-//! A conversation's part in publish and subscribe.
+//! Keeps a subscriber's messages in order with its replies.
 //!
-//! A node may lag behind the leader. So it *catches up* before it changes a client's subscriptions: a
-//! new subscriber then gets no old message, and one that leaves has got all earlier ones. It also does
-//! so before it answers a subscriber's `PING`, whose reply so proves that no message is missing.
+//! A node may lag behind the leader. So it *catches up* before it changes a client's subscriptions: a new subscriber
+//! then gets no old message, and one that leaves has received all earlier ones. It also catches up before it answers
+//! a subscriber's `PING`, whose reply therefore proves that no message is missing.
 //!
 //! Redis never refuses such a command, and many clients would stay deaf after an error. So the command waits for as
 //! long as it takes, unless its client is better off at another node.
@@ -16,7 +16,6 @@ use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{Bytes, Message};
 
-use crate::error::ExecuteError;
 use crate::resp::commands::context::{ClientState, Command, Handler, Queued};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::event_queue::CatchUpResult;
@@ -27,26 +26,27 @@ use crate::resp::server_state::FrontEnd;
 const DEPARTURE_AFTER: Duration = Duration::from_secs(2);
 
 /// An attempt to catch up is repeated if it has had no result for this long, or so long after it has failed.
-const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a conversation keeps for the sake of subscriptions.
+/// The wait for an announcement ends early when the replies and messages behind it exceed this length.
+const HELD_BYTES_MAX: usize = 1 << 20;
+
+/// The pub/sub state of one connection, apart from its subscriptions.
 #[derive(Default)]
 pub(super) struct Subscribing {
-    /// Present while the held command waits for the node to catch up.
+    /// Present while the pending command waits for the node to catch up.
     catch_up: Option<CatchUp>,
     /// The commands that end at this offset in the input, or before it, need not wait again.
     caught_up_to: u64,
-    /// Messages that came while a request was in flight. Its replies go first, as in Redis.
-    held_messages: Vec<u8>,
-    /// Whether `held_messages` begins with replies that wait for an announcement. No request is in flight then.
-    pub(super) withholds_replies: bool,
+    /// Messages that arrived while a request was in flight. Its replies go first, as in Redis.
+    held: Vec<u8>,
+    /// Whether `held` begins with replies that wait for an announcement. No request is in flight then.
+    withholds_replies: bool,
 }
 
 struct CatchUp {
     began: Instant,
-    /// When the present attempt counts as failed.
-    retries_at: Instant,
     /// How many bytes had arrived when the wait began.
     fed: u64,
     /// Whether a success is in the event loop's queue, where it waits behind all earlier messages.
@@ -83,11 +83,9 @@ impl Subscribing {
         let offset = parser.begun();
         let catch_up = self.catch_up.get_or_insert_with(|| CatchUp {
             began: now,
-            retries_at: now,
             fed: parser.fed(),
             is_reported: Arc::default(),
         });
-        catch_up.retries_at = now + ATTEMPT_MAX;
         let is_reported = Arc::clone(&catch_up.is_reported);
 
         front.store.catch_up(Box::new(move |result| {
@@ -98,31 +96,25 @@ impl Subscribing {
         }));
     }
 
-    /// When the catching up that is under way is tried again.
-    pub(super) fn catch_up_deadline(&self) -> Option<Instant> {
-        self.catch_up.as_ref().map(|catch_up| catch_up.retries_at)
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.catch_up.is_some()
     }
 
-    /// Takes the result of an attempt to catch up. Returns whether the held command may go on.
-    pub(super) fn end_attempt(&mut self, result: &Result<(), ExecuteError>, now: Instant) -> bool {
-        let Some(catch_up) = &mut self.catch_up else { return false };
-        if result.is_err() {
-            catch_up.retries_at = catch_up.retries_at.min(now + RETRY_PAUSE);
-            return false;
-        }
-        self.caught_up_to = catch_up.fed;
-        self.catch_up = None;
-        true
+    /// Whether an attempt has succeeded, and its result is still in the event loop's queue.
+    pub(super) fn has_unhandled_success(&self) -> bool {
+        self.catch_up.as_ref().is_some_and(|it| it.is_reported.load(Ordering::Acquire))
     }
 
-    /// If the attempt to catch up has failed, returns whether the client has waited long enough to leave.
-    pub(super) fn failed_attempt(&mut self, now: Instant) -> Option<bool> {
-        let catch_up = self.catch_up.as_mut().filter(|it| it.retries_at <= now)?;
-        if catch_up.is_reported.load(Ordering::Acquire) {
-            catch_up.retries_at = now + ATTEMPT_MAX;
-            return None;
+    /// Whether the client has waited long enough to try another node.
+    pub(super) fn has_waited_long(&self, now: Instant) -> bool {
+        self.catch_up.as_ref().is_some_and(|it| it.began + DEPARTURE_AFTER <= now)
+    }
+
+    /// Notes that the node has caught up for all commands that had arrived when the wait began.
+    pub(super) fn finish_catch_up(&mut self) {
+        if let Some(catch_up) = self.catch_up.take() {
+            self.caught_up_to = catch_up.fed;
         }
-        Some(catch_up.began + DEPARTURE_AFTER <= now)
     }
 
     pub(super) fn cancel_catch_up(&mut self) {
@@ -135,25 +127,50 @@ impl Subscribing {
         self.caught_up_to = 0;
     }
 
-    /// The buffer for the messages that wait for the replies to a request.
-    pub(super) fn held_messages(&mut self) -> &mut Vec<u8> {
-        &mut self.held_messages
+    /// The buffer for the messages that wait for replies.
+    pub(super) fn held_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.held
     }
 
-    /// The length of those messages.
-    pub(super) fn held_message_bytes(&self) -> usize {
-        self.held_messages.len()
+    pub(super) fn take_held(&mut self) -> Vec<u8> {
+        mem::take(&mut self.held)
     }
 
-    /// The memory that those messages take.
+    /// Puts back what was [taken](Self::take_held), with the reply to a change of subscriptions appended.
+    pub(super) fn withhold_replies(&mut self, held: Vec<u8>) {
+        self.held = held;
+        self.withholds_replies = true;
+    }
+
+    pub(super) fn withholds_replies(&self) -> bool {
+        self.withholds_replies
+    }
+
+    /// Whether the withheld replies must be sent before `command` is executed. Changes of subscriptions that have
+    /// arrived together share one wait for their announcement.
+    pub(super) fn must_release_before(&self, command: &Command) -> bool {
+        self.withholds_replies
+            && !(is_subscription(command) && self.held.len() < HELD_BYTES_MAX / 2)
+    }
+
+    pub(super) fn holds_too_much(&self) -> bool {
+        self.held.len() > HELD_BYTES_MAX
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held.len()
+    }
+
+    /// The memory that the held messages take.
     pub(super) fn kept_bytes(&self) -> usize {
-        self.held_messages.capacity()
+        self.held.capacity()
     }
 
-    /// Appends the messages that have waited for the last replies.
-    pub(super) fn release_messages(&mut self, out: &mut Vec<u8>) {
-        if !self.held_messages.is_empty() {
-            out.extend(mem::take(&mut self.held_messages));
+    /// Appends the held replies and messages to `out`.
+    pub(super) fn release_held(&mut self, out: &mut Vec<u8>) {
+        self.withholds_replies = false;
+        if !self.held.is_empty() {
+            out.extend(self.take_held());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Whether a client may give a command.
 //!
-//! This node's users may lag behind the leader's. So a conversation reads them from the leader before it
+//! This node's users may lag behind the leader's. So a connection reads them from the leader before it
 //! refuses a command, and before it judges a password. A password then works at every node as soon as it is
 //! set, and at none once it is removed.
 
@@ -10,6 +10,7 @@ use oarlock_keyspace::users::{DEFAULT_USER, Denial, PasswordHash};
 use oarlock_keyspace::{Answer, Bytes};
 
 use super::in_flight::{UsersRead, error_reply};
+use super::pipelining::PipelineBuilder;
 use crate::error::ExecuteError;
 use crate::resp::commands::acl;
 use crate::resp::commands::connection::credentials_in;
@@ -18,7 +19,6 @@ use crate::resp::commands::table::COMMANDS;
 use crate::resp::parse::Parser;
 use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{Pipeline, Sharing, StoreRequest};
-use crate::resp::rejection::RejectedPipeline;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::denials::Refusal;
 use crate::resp::server_state::users::{Login, Proof, Read};
@@ -35,11 +35,11 @@ pub(super) enum NotAdmitted {
     Ever(CommandError),
 }
 
-/// What a conversation keeps in order to judge commands by current users.
+/// What a connection keeps in order to judge commands by current users.
 #[derive(Default)]
 pub(super) struct UserCheck {
     /// The commands that end at this offset in the input, or before it, need no further read of the users.
-    read_up_to: u64,
+    read_up_to: Option<u64>,
     /// Why that read has failed, if it has.
     read_error: Option<CommandError>,
     /// Whether the client has given a command that changes users, and the store has not answered it.
@@ -67,7 +67,7 @@ impl UserCheck {
             || (checked.is_none() && applicant.state.client.certificate_name().is_some())
             || (checked.is_some() && (acl::shows_users(command) || reveals_data(command)))
             || applicant.is_failing_login(command, arguments);
-        let follows_change = self.changes_users && !applicant.pipeline.is_empty();
+        let follows_change = self.changes_users && !applicant.pipeline.commands.is_empty();
         if follows_change || (needs_read && !self.has_tried(applicant.parser)) {
             return Err(NotAdmitted::Yet);
         }
@@ -93,7 +93,7 @@ impl UserCheck {
 
     /// Whether a read of the users has begun after the command had arrived that `parser` has parsed last.
     fn has_tried(&self, parser: &Parser) -> bool {
-        parser.next_begins() <= self.read_up_to
+        Some(parser.next_begins()) <= self.read_up_to
     }
 
     /// The error for a command that must not be judged by this node's users, if their read has failed.
@@ -136,8 +136,7 @@ impl UserCheck {
             bytes: READ_BYTES,
             flags: ClientFlags::default(),
             // After a long command, reads of overdue keys wait for the renewals of locks. A login may precede a renewal.
-            // The store of a gateway answers this request itself.
-            sharing: if front.store.is_working_long() || front.is_gateway {
+            sharing: if front.store.is_working_long() || !front.role.batches_reads_of_users() {
                 Sharing::None
             } else {
                 Sharing::Reads
@@ -145,7 +144,7 @@ impl UserCheck {
             transactions: Positions::default(),
             caller: None,
         };
-        self.read_up_to = fed;
+        self.read_up_to = Some(fed);
         UsersRead { read, request }
     }
 
@@ -178,7 +177,7 @@ impl UserCheck {
         let is_denial = |answer: &Answer| matches!(answer, Answer::Error(it) if it.is_denial());
         if self.changes_users || answers.iter().any(is_denial) {
             front.users.doubt();
-            self.read_up_to = 0;
+            self.read_up_to = None;
         }
     }
 
@@ -205,8 +204,7 @@ pub(super) struct Applicant<'a> {
     pub(super) state: &'a ClientState,
     pub(super) parser: &'a Parser,
     /// The client's earlier commands that have not been sent.
-    pub(super) pipeline: &'a Pipeline,
-    pub(super) rejected: Option<&'a RejectedPipeline>,
+    pub(super) pipeline: &'a PipelineBuilder,
 }
 
 impl Applicant<'_> {
@@ -229,8 +227,7 @@ impl Applicant<'_> {
     }
 
     fn is_in_rejected_pipeline(&self) -> bool {
-        let offset = self.parser.begun();
-        self.rejected.is_some_and(|rejected| rejected.error_at(offset, self.state.mute).is_some())
+        self.pipeline.rejection_at(self.parser.begun(), self.state).is_some()
     }
 
     /// Notes a denial for `ACL LOG`, and returns its error.

@@ -1,11 +1,10 @@
 //! A command that waits for data, such as `BLPOP`.
 //!
 //! The command alternates between attempts, each a request of its own, and sleep. The node's
-//! [`Listeners`] say when the next attempt is due. A time-out or `CLIENT UNBLOCK`
+//! [listeners](crate::listeners) say when the next attempt is due. A time-out or `CLIENT UNBLOCK`
 //! takes effect only between attempts, so it never drops an element that was taken. A command that has slept until
 //! its time-out makes one more attempt, so its nil is true whether or not it was woken.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{
@@ -14,10 +13,12 @@ use oarlock_keyspace::commands::{
 use oarlock_keyspace::reply::Reply;
 use oarlock_keyspace::{Answer, ClientFlags, OpError};
 
-use crate::listeners::{Listeners, Waiter};
+use super::failover;
+use crate::listeners::Waiter;
 use crate::resp::commands::context::ClientState;
 use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{Sharing, StoreRequest, error_code_of};
+use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::{Blocking, Client};
 
 /// About how much memory a waiter's place in the line of one key takes.
@@ -30,9 +31,8 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) enum Step {
     /// It sends this request.
     Attempt(StoreRequest),
-    /// It begins its first sleep.
-    FallsAsleep,
-    Sleeps,
+    /// It sleeps until it is woken, or `until` this time.
+    Sleeps { is_first_time: bool, until: Option<Instant> },
     /// It ends without data, with this reply.
     GivesUp(CommandResult),
     /// It times out beside elements that it could not take, for this reason.
@@ -53,7 +53,7 @@ pub(super) enum Outcome<'a> {
     GoesOn,
 }
 
-/// The command that a conversation waits in.
+/// A blocking command that is under way.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Blocked {
     id: CommandId,
@@ -75,10 +75,6 @@ pub(super) struct Blocked {
     /// Whether the command has slept or refreshed its consumer since it last looked.
     is_finding_old: bool,
     deadline: Option<Instant>,
-    /// Until then the command makes no attempt, unless it times out.
-    withheld_until: Option<Instant>,
-    /// Until then it takes nothing. It times out meanwhile only if it finds nothing.
-    paused_until: Option<Instant>,
     has_slept: bool,
     /// Whether the client is evicted, so that the attempt in flight is the last.
     is_abandoned: bool,
@@ -86,17 +82,22 @@ pub(super) struct Blocked {
 
 impl Blocked {
     /// Joins the lines of the keys of `call`, whose arguments take about `bytes` of memory.
-    pub(super) fn new(
+    pub(super) fn begin(
         id: CommandId,
         call: WaitingCall,
         bytes: usize,
-        listeners: Arc<Listeners>,
+        front: &FrontEnd,
         state: &ClientState,
         now: Instant,
-    ) -> Self {
-        let waker = Arc::clone(&state.client).into();
-        let (waiter, attempt) = Waiter::join(listeners, &call, state.expects_data, waker);
-        Self {
+    ) -> CommandResult<Self> {
+        let listeners = front.listeners.clone().ok_or_else(|| {
+            CommandError::new("this store cannot wait; use a command that does not block")
+        })?;
+        let (waiter, attempt) = Waiter::join(listeners, &call, state.expects_data, state.waker());
+        let telling = front.awaited.note_own(call.keys().map(|key| key.position()), now);
+        state.client.update(|details| details.telling = telling);
+
+        Ok(Self {
             id,
             deadline: call.timeout().and_then(|timeout| now.checked_add(timeout)),
             call: call.with_refresh(),
@@ -108,11 +109,9 @@ impl Blocked {
             is_next_owed: true,
             finding: Finding::Nothing,
             is_finding_old: false,
-            withheld_until: None,
-            paused_until: None,
             has_slept: false,
             is_abandoned: false,
-        }
+        })
     }
 
     pub(super) fn id(&self) -> CommandId {
@@ -123,46 +122,38 @@ impl Blocked {
         &self.call
     }
 
-    /// When the command must go on, even if it is not woken.
-    pub(super) fn wakes_at(&self) -> Option<Instant> {
-        let is_held = self.paused_until.is_some() && self.is_about_to_take();
-        let deadline = self.deadline.filter(|_| !is_held);
-        self.repeats_at
-            .or([deadline, self.paused_until, self.withheld_until].into_iter().flatten().min())
-    }
-
     fn is_about_to_take(&self) -> bool {
         self.finding == Finding::Ready || (self.next.is_some() && self.is_next_owed)
     }
 
-    pub(super) fn pause_until(&mut self, until: Option<Instant>) {
-        self.paused_until = until;
-    }
-
-    pub(super) fn withhold_until(&mut self, until: Option<Instant>) {
-        self.withheld_until = until;
-    }
-
-    /// Goes on with the command, which has no attempt in flight. Unless it `may_sleep`, it makes only
-    /// an attempt that it owes.
-    pub(super) fn step(&mut self, client: &Client, may_sleep: bool, now: Instant) -> Step {
+    /// Continues the command, which has no attempt in flight. If its connection is ending, it makes only an attempt
+    /// that it owes.
+    pub(super) fn step(&mut self, front: &FrontEnd, state: &ClientState, now: Instant) -> Step {
+        let may_sleep = !state.socket.is_ending;
         let is_owed = self.next.is_some() && self.is_next_owed;
         if !may_sleep && (self.has_slept || !is_owed) {
             return Step::Closes;
         }
 
+        // During a pause the command takes nothing, and times out only if it has found nothing.
+        let paused_until = front.pause.holds_until(|| self.call.takes() > 0);
+        // During a switch of the master it makes no attempt, unless it times out.
+        let withheld_until = failover::jobs_withheld_until(front, now);
         self.repeats_at.take_if(|at| *at <= now);
         let has_timed_out = self.deadline.is_some_and(|deadline| deadline <= now);
         let is_late = !is_owed && has_timed_out;
-        let is_paused = self.paused_until.is_some() && may_sleep;
-        match client.blocking() {
+        let is_paused = paused_until.is_some() && may_sleep;
+        let is_held = paused_until.is_some() && self.is_about_to_take();
+        let deadlines = [self.deadline.filter(|_| !is_held), paused_until, withheld_until];
+        let until = self.repeats_at.or(deadlines.into_iter().flatten().min());
+        match state.client.blocking() {
             Blocking::Unblocked { is_error: true } => {
                 let message = "client unblocked via CLIENT UNBLOCK";
                 Step::GivesUp(Err(CommandError::with_code("UNBLOCKED", message)))
             }
             Blocking::Unblocked { is_error: false } => Step::GivesUp(Ok(Reply::NullArray)),
-            _ if self.repeats_at.is_some() => self.sleep(),
-            _ if is_paused && (!has_timed_out || self.is_about_to_take()) => self.sleep(),
+            _ if self.repeats_at.is_some() => self.sleep(until),
+            _ if is_paused && (!has_timed_out || self.is_about_to_take()) => self.sleep(until),
             _ if is_late && (self.is_finding_old || self.finding == Finding::Ready) => {
                 self.waiter.take_call();
                 let attempt = self.call.attempt_at_time_out(self.finding);
@@ -172,25 +163,21 @@ impl Blocked {
                 let error = self.call.error_at_time_out();
                 error.map_or(Step::GivesUp(Ok(Reply::NullArray)), Step::IsRefused)
             }
-            _ if self.withheld_until.is_some() && may_sleep && !has_timed_out => self.sleep(),
-            _ => self.attempt_or_sleep(),
+            _ if withheld_until.is_some() && may_sleep && !has_timed_out => self.sleep(until),
+            _ => self.attempt_or_sleep(until),
         }
     }
 
-    fn attempt_or_sleep(&mut self) -> Step {
+    fn attempt_or_sleep(&mut self, until: Option<Instant>) -> Step {
         if let Some(attempt) = self.next.take().or_else(|| self.waiter.take_call()) {
             return Step::Attempt(self.request(attempt));
         }
-        self.sleep()
+        self.sleep(until)
     }
 
-    fn sleep(&mut self) -> Step {
+    fn sleep(&mut self, until: Option<Instant>) -> Step {
         self.is_finding_old = true;
-        if self.has_slept {
-            return Step::Sleeps;
-        }
-        self.has_slept = true;
-        Step::FallsAsleep
+        Step::Sleeps { is_first_time: !std::mem::replace(&mut self.has_slept, true), until }
     }
 
     /// The request for an attempt.
@@ -252,11 +239,12 @@ impl Blocked {
         self.is_abandoned = true;
     }
 
-    /// Notes in the client list that the command waits no more.
-    pub(super) fn end(&self, client: &Client) {
+    /// Notes in the client list that the command has ended, and returns its id.
+    pub(super) fn end(&self, client: &Client) -> CommandId {
         if self.has_slept {
             client.update(|details| details.blocking = Blocking::No);
         }
+        self.id
     }
 
     /// About how much memory the wait takes, in bytes.

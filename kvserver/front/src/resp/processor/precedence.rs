@@ -47,14 +47,14 @@ struct Fed {
 }
 
 impl Precedence {
-    /// Takes the client's next command. Returns whether that must wait for a [barrier](Self::begin_barrier).
+    /// Takes the client's next command. A barrier may then [be due](Self::is_barrier_due).
     pub(super) fn on_command(
         &mut self,
         command: &Command,
         arguments: &[Bytes],
         state: &ClientState,
         front: &FrontEnd,
-    ) -> bool {
+    ) {
         if !self.queued.is_empty() && state.transaction.is_none() {
             for (position, fed) in mem::take(&mut self.queued) {
                 add_feed(&mut self.fed, position, fed);
@@ -62,7 +62,7 @@ impl Precedence {
         }
         let is_feed = front.has_waiters() && may_feed(command) && state.is_authenticated();
         if self.fed.is_empty() && !is_feed {
-            return false;
+            return;
         }
 
         let db = state.transaction.as_ref().map_or(state.db, |transaction| transaction.db);
@@ -84,6 +84,10 @@ impl Precedence {
         {
             add_feed(feeds, position, feed);
         }
+    }
+
+    /// Whether the last command must wait for a barrier.
+    pub(super) fn is_barrier_due(&self) -> bool {
         self.barrier.is_some()
     }
 

@@ -1,4 +1,4 @@
-//! What a conversation keeps while its request is at the store.
+//! What a connection keeps while its request is at the store.
 
 use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::CommandError;
@@ -39,10 +39,21 @@ pub(super) struct TransactionCopy {
     pub(super) request: StoreRequest,
 }
 
-impl TransactionCopy {
-    /// The request to send again, after the store has postponed it with `answer`.
-    pub(super) fn request_after(&self, answer: &Answer) -> StoreRequest {
-        StoreRequest { sharing: self.request.sharing.after(answer), ..self.request.clone() }
+impl Sent {
+    /// The request to send again, if the store has postponed a command that is not in a pipeline. A pipeline may have
+    /// been executed in part, and makes its next request itself.
+    pub(super) fn request_after_postponement(
+        &mut self,
+        answers: &[Answer],
+    ) -> Option<StoreRequest> {
+        let request = match self {
+            Self::Pipeline(_) => return None,
+            Self::Transaction(TransactionCopy { request, .. })
+            | Self::Attempt(request)
+            | Self::Users(UsersRead { request, .. }) => request,
+        };
+        request.sharing = request.sharing.after(answers.first().filter(|it| it.is_postponed())?);
+        Some(request.clone())
     }
 }
 

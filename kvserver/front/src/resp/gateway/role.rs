@@ -1,0 +1,123 @@
+//! What a gateway's front end does differently from that of a node.
+//!
+//! To its clients, a gateway is one standalone server. It cannot answer commands about the whole cluster itself, so it
+//! forwards them to its *home*: one of the nodes, which executes them as the gateway's user.
+
+use std::sync::Arc;
+use std::task::Wake;
+
+use crossbeam_channel::{Receiver, bounded};
+use oarlock_keyspace::commands::{CommandError, CommandResult, Group};
+use oarlock_keyspace::reply::Reply;
+use oarlock_keyspace::{Bytes, Protocol};
+use oarlock_rpc::codec::Wire;
+use serde::{Deserialize, Serialize};
+
+use crate::error::ExecuteError;
+use crate::resp::Store;
+use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::role::Role;
+use crate::resp::server_state::saving::Piece;
+use crate::resp::server_state::subscriptions::Subscriptions;
+use crate::resp::server_state::{FrontEnd, RespOptions, error_reply};
+
+/// The commands for the home. Each may be repeated, because a gateway sends it again when its home fails.
+pub(super) const HOME_COMMANDS: [&str; 15] = [
+    "acl|dryrun",
+    "acl|getuser",
+    "acl|list",
+    "acl|users",
+    "bgrewriteaof",
+    "bgsave",
+    "client|pause",
+    "client|unpause",
+    "lastsave",
+    "pubsub|channels",
+    "pubsub|numpat",
+    "pubsub|numsub",
+    "pubsub|shardchannels",
+    "pubsub|shardnumsub",
+    "save",
+];
+
+/// One such command, with the protocol of its reply.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HomeCommand {
+    pub(super) words: Vec<Bytes>,
+    pub(super) protocol: Protocol,
+}
+
+impl Wire for HomeCommand {
+    const MAX_BYTES: usize = 2 << 20;
+}
+
+/// Takes the encoded reply to a [`HomeCommand`], and must not block.
+type OnHomeReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
+
+/// `F` sends a command to the home.
+struct GatewayRole<F>(F);
+
+impl FrontEnd {
+    /// The front end of a gateway. `send_home` must not block.
+    #[doc(hidden)]
+    pub fn for_gateway(
+        store: Arc<dyn Store>,
+        options: RespOptions,
+        send_home: impl Fn(HomeCommand, OnHomeReply) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let role = Box::new(GatewayRole(send_home));
+        Self::with_role(store, options, role, Subscriptions::counted_by_nodes())
+    }
+}
+
+impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
+    fn check_is_served(&self, group: Group) -> CommandResult<()> {
+        if group == Group::Sentinel {
+            let message =
+                "unknown command 'sentinel' at a gateway; give the client this address alone";
+            return Err(CommandError::new(message));
+        }
+        Ok(())
+    }
+
+    /// A queued command is not forwarded, and a gateway's own pause would hold none of the cluster's other clients.
+    fn may_queue(&self, name: &str) -> bool {
+        !matches!(name, "client|pause" | "client|unpause")
+    }
+
+    fn forward(
+        &self,
+        name: &str,
+        arguments: &[Bytes],
+        protocol: Protocol,
+        client: &Arc<Client>,
+    ) -> Option<Receiver<Piece>> {
+        if !HOME_COMMANDS.contains(&name) {
+            return None;
+        }
+
+        let (sender, receiver) = bounded(1);
+        let client = Arc::clone(client);
+        let on_reply = move |result: Result<Vec<u8>, ExecuteError>| {
+            let reply = result.unwrap_or_else(|it| Reply::from(error_reply(&it)).encode(protocol));
+            // The client may have left.
+            _ = sender.send(Piece::Last(reply));
+            client.wake();
+        };
+        self.0(HomeCommand { words: arguments.to_vec(), protocol }, Box::new(on_reply));
+        Some(receiver)
+    }
+
+    fn has_alternatives(&self) -> bool {
+        false
+    }
+
+    fn shares_default_password(&self) -> bool {
+        false
+    }
+
+    /// The gateway's store answers such a read itself, from the nodes' reports.
+    fn batches_reads_of_users(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,943 @@
+//! [`CommandProcessor`] turns one client's bytes into requests to the store, and the store's results into replies.
+//!
+//! It has no socket and never blocks. Its owner passes the received bytes to [`CommandProcessor::feed`], calls
+//! [`CommandProcessor::advance`], and does what the result says. Each call of `advance` is one short *time slice*,
+//! because an event loop can serve its other connections only between two slices.
+//!
+//! Commands are executed and answered in order, so a client has at most one request in flight. Each command takes the
+//! same path:
+//!
+//! 1. It is parsed, and becomes the [pending](pending) command.
+//! 2. It goes through the ordered list of [checks]. A check may reject it, or make it [wait]. After a wait, it goes
+//!    through the whole list again.
+//! 3. It is executed: it joins the [pipeline](pipelining), [blocks](blocked), or is handled by the front end itself.
+//!
+//! This file has that path, and handles the store's results. Each other module has one feature, with its own state.
+
+mod admission;
+mod back_pressure;
+mod blocked;
+mod burst;
+mod checks;
+mod client_pause;
+mod failover;
+mod fences;
+mod in_flight;
+mod invalidations;
+mod level_note;
+mod login;
+mod lookups;
+mod monitor;
+mod observe;
+mod pending;
+mod pipelining;
+mod precedence;
+mod subscribing;
+mod wait;
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::commands::{
+    Arguments, CommandError, CommandId, CommandResult, DataCommand, Flag, WaitingCall,
+};
+use oarlock_keyspace::reply::{Reply, Writer};
+use oarlock_keyspace::{Answer, Bytes, Message, Protocol};
+
+use self::admission::UserCheck;
+use self::back_pressure::WriteAllowance;
+use self::blocked::{Blocked, Outcome, Step};
+use self::checks::{Checks, Route, Stop};
+use self::failover::Failover;
+use self::fences::Fences;
+use self::in_flight::{InFlight, Sent, TransactionCopy, UsersRead};
+use self::login::LoginVerdict;
+use self::observe::Observer;
+use self::pending::{ParsedCommand, Pending, Rejection};
+use self::pipelining::PipelineBuilder;
+use self::precedence::Precedence;
+use self::subscribing::Subscribing;
+use self::wait::{Activity, Reason};
+use super::commands::context::{ClientState, Command, Context, Handler, Mute, Watching};
+use super::commands::table::COMMANDS;
+use super::commands::transactions::{self, SentTransaction, TransactionStep};
+use super::parse::{ParseLimits, Parser, memory_bytes};
+use super::pipeline::{Sharing, StoreRequest, Unanswered};
+use super::server_state::clients::{Blocking, Client};
+use super::server_state::drops::DropReason;
+use super::server_state::users::Login;
+use super::server_state::{FrontEnd, is_retried_by_clients};
+use crate::error::{ExecuteError, REQUEST_BYTES_MAX};
+use crate::mistake::NodeMistake;
+
+pub(super) use self::back_pressure::{expected_write_bytes, would_await_eviction};
+pub(super) use self::failover::sentinel_messages;
+
+/// A time slice ends once this many bytes of replies are waiting to be sent, even if more commands have arrived.
+const SLICE_REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// A time slice also ends once the commands that the front end executes itself have taken this long.
+const SLICE_TIME_MAX: Duration = Duration::from_millis(1);
+
+/// A longer request asks for the slow-command slot at once, because a fast attempt would put it into the log twice.
+const FAST_ATTEMPT_BYTES_MAX: usize = REQUEST_BYTES_MAX - (64 << 10);
+
+/// What the owner must do after [`CommandProcessor::advance`].
+#[derive(Debug)]
+pub(super) enum Next {
+    /// Send the replies, then feed more bytes.
+    NeedsInput,
+    /// Wait for the result of the request in flight. More bytes may be fed meanwhile.
+    NeedsAnswers,
+    /// Send the replies. Advance again when the client is woken, or at [`CommandProcessor::wakes_at`].
+    Sleeps,
+    /// Send the replies, then advance again.
+    More,
+    /// Send this request to the store, pass its result to [`CommandProcessor::answer`], and advance again. The replies
+    /// so far may be sent at once.
+    Ask(StoreRequest),
+    /// Send the replies, then close the connection.
+    Close,
+}
+
+/// One call of [`CommandProcessor::advance`].
+struct TimeSlice<'a> {
+    now: Instant,
+    /// The buffer for replies.
+    out: &'a mut Vec<u8>,
+    /// How long the commands that the front end executes itself have taken so far.
+    spent: Duration,
+}
+
+/// Processes the commands of one client.
+pub(super) struct CommandProcessor {
+    front: Arc<FrontEnd>,
+    pub(super) parser: Parser,
+    pub(super) state: ClientState,
+    /// Whether the connection is running, waiting, or has a request in flight.
+    activity: Activity,
+    /// The command that has been parsed and cannot finish yet. No later command is parsed meanwhile.
+    pending: Option<Pending>,
+    /// The commands before `pending` that have not been sent to the store.
+    pipeline: PipelineBuilder,
+    users: UserCheck,
+    subscribing: Subscribing,
+    fences: Fences,
+    precedence: Precedence,
+    allowance: WriteAllowance,
+    failover: Failover,
+    observer: Observer,
+}
+
+impl CommandProcessor {
+    /// Begins to serve `client`. Dropping the processor removes it from the client list.
+    pub(super) fn new(front: Arc<FrontEnd>, client: Arc<Client>) -> Self {
+        let state = ClientState::new(client, &front);
+        Self {
+            front,
+            parser: Parser::new(parse_limits(&state)),
+            state,
+            activity: Activity::Running,
+            pending: None,
+            pipeline: PipelineBuilder::default(),
+            users: UserCheck::default(),
+            subscribing: Subscribing::default(),
+            fences: Fences::default(),
+            precedence: Precedence::default(),
+            allowance: WriteAllowance::default(),
+            failover: Failover::default(),
+            observer: Observer::default(),
+        }
+    }
+
+    /// Takes bytes that the client has sent.
+    pub(super) fn feed(&mut self, bytes: &[u8]) {
+        self.front.stats.bytes_in.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.failover.burst.on_bytes(bytes.len());
+        self.parser.feed(bytes);
+    }
+
+    /// Takes the only command of a client that was authenticated and parsed elsewhere.
+    pub(super) fn feed_parsed(&mut self, login: Login, protocol: Protocol, arguments: Arguments) {
+        self.state.set_login(Some(login));
+        self.state.protocol = protocol;
+        self.pending = Some(Pending::look_up(arguments));
+    }
+
+    /// Processes the commands that have been fed, and appends the replies to `out`.
+    pub(super) fn advance(&mut self, now: Instant, out: &mut Vec<u8>) -> Next {
+        self.review_login();
+        if self.state.review_limits(&self.front) {
+            self.parser.set_limits(parse_limits(&self.state));
+        }
+
+        let slice = &mut TimeSlice { now, out, spent: Duration::ZERO };
+        let next = loop {
+            if let Some(next) = self.resume(slice).or_else(|| self.step(slice)) {
+                break next;
+            }
+        };
+        self.observer.update_client_list(&self.state, now, self.parser.unread_bytes());
+        next
+    }
+
+    /// Takes one step while nothing is waiting. Returns `None` if the next step can follow at once.
+    fn step(&mut self, slice: &mut TimeSlice<'_>) -> Option<Next> {
+        self.write_pushes(slice);
+        if self.is_blocked() {
+            return self.step_blocked(slice);
+        }
+        if self.state.is_closing {
+            self.subscribing.release_held(slice.out);
+            return Some(Next::Close);
+        }
+        if slice.out.len() >= SLICE_REPLY_BYTES_MAX || slice.spent >= SLICE_TIME_MAX {
+            return Some(Next::More);
+        }
+
+        match self.pending.take().or_else(|| self.parse()) {
+            Some(Pending::Unchecked(command)) => {
+                return self.process(command, slice).map(Next::Ask);
+            }
+            // An error must not overtake earlier replies, and no command may stay unsent when the input runs out.
+            pending if self.has_unanswered_commands() => {
+                self.pending = pending;
+                return self.finish_earlier_commands(slice).map(Next::Ask);
+            }
+            Some(Pending::Rejected(rejection)) => self.reject(rejection, slice.out),
+            Some(Pending::Failed(id, error)) => self.reply_to_call(id, Err(error), slice.out),
+            Some(Pending::Blocked(_)) => unreachable!("a blocked command takes its own steps"),
+            None => return Some(self.on_idle()),
+        }
+        None
+    }
+
+    fn parse(&mut self) -> Option<Pending> {
+        // These were kept for the previous command.
+        self.state.survey = None;
+        self.fences.demand = None;
+        Pending::parse(&mut self.parser, &self.state)
+    }
+
+    /// Checks `command`, and then executes it, rejects it, or makes it wait.
+    fn process(
+        &mut self,
+        mut command: ParsedCommand,
+        slice: &mut TimeSlice<'_>,
+    ) -> Option<StoreRequest> {
+        // This is read first, so that the login is at least as recent as the users that it calls current.
+        let are_users_current = self.front.users.are_current();
+        self.review_login();
+        if self.state.is_closing {
+            return None;
+        }
+
+        let checks = Checks {
+            front: &self.front,
+            state: &self.state,
+            parser: &self.parser,
+            pipeline: &self.pipeline,
+            subscribing: &self.subscribing,
+            fences: &self.fences,
+            users: &mut self.users,
+            precedence: &mut self.precedence,
+            allowance: &mut self.allowance,
+            failover: &mut self.failover,
+            are_users_current,
+            now: slice.now,
+        };
+        match checks.run(&mut command) {
+            Ok(route) => return self.execute(command, route, slice),
+            Err(Stop::Wait(wait)) => return self.hold(command, wait, slice),
+            Err(Stop::Reject(error)) => self.pending = Some(Pending::rejected(command.row, error)),
+            Err(Stop::Close) => self.state.is_closing = true,
+        }
+        None
+    }
+
+    /// Executes a command that has passed its checks. Each command gets here at most once.
+    fn execute(
+        &mut self,
+        command: ParsedCommand,
+        route: Route,
+        slice: &mut TimeSlice<'_>,
+    ) -> Option<StoreRequest> {
+        let ParsedCommand { row, arguments, .. } = command;
+        self.allowance.spend();
+        self.observer.on_command(&self.front, &self.state, row, &arguments);
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.on_command(row, &arguments, self.state.transaction.is_some());
+        }
+
+        match route {
+            Route::Pipeline(data) => return self.add_to_pipeline(row, data, arguments, slice),
+            Route::PipelinedTransaction => self.add_transaction_step(row, arguments, slice),
+            Route::Blocking(call) => self.block(row.id, *call, memory_bytes(&arguments), slice),
+            Route::Alone => {
+                let request = self.execute_alone(row, arguments, slice);
+                self.parser.set_limits(parse_limits(&self.state));
+                self.observer.note_last_command(row);
+                return request;
+            }
+        }
+        None
+    }
+
+    /// Adds a command on data to the pipeline. If it cannot join the commands there, they are sent first.
+    fn add_to_pipeline(
+        &mut self,
+        row: &'static Command,
+        data: &DataCommand,
+        arguments: Arguments,
+        slice: &mut TimeSlice<'_>,
+    ) -> Option<StoreRequest> {
+        let bytes = memory_bytes(&arguments);
+        let planned = match self.state.plan(data, arguments, self.state.db) {
+            Ok(planned) => planned,
+            Err(error) => {
+                self.pending = Some(Pending::Failed(row.id, error));
+                return None;
+            }
+        };
+
+        let offset = self.parser.begun();
+        let has_room =
+            self.pipeline.has_room_for(&self.front, &self.state, offset, &planned, bytes);
+        let request = if has_room { None } else { self.send_pipeline(slice.out) };
+        slice.spent +=
+            self.pipeline.push(&self.front, &mut self.state, offset, row, planned, bytes);
+        request
+    }
+
+    /// Adds `EXEC` to the pipeline with its queued commands. An earlier step of the transaction adds only its reply.
+    fn add_transaction_step(
+        &mut self,
+        row: &'static Command,
+        arguments: Arguments,
+        slice: &mut TimeSlice<'_>,
+    ) {
+        let is_exec = matches!(row.handler, Handler::Exec);
+        if let Some(transaction) = self.state.transaction.take_if(|_| is_exec) {
+            let offset = self.parser.begun();
+            self.front.stats.count_call(row.id, Duration::ZERO, None);
+            slice.spent +=
+                self.pipeline.push_transaction(&self.front, &mut self.state, offset, transaction);
+            return;
+        }
+
+        let mut reply = Vec::new();
+        let request =
+            self.execute_alone(row, arguments, &mut TimeSlice { out: &mut reply, ..*slice });
+        assert!(request.is_none(), "{} makes a request", row.name);
+        self.pipeline.commands.hold_reply(&reply);
+    }
+
+    fn send_pipeline(&mut self, out: &mut Vec<u8>) -> Option<StoreRequest> {
+        let (request, sent) = self.pipeline.take_request(&self.front, &mut self.state, out)?;
+        Some(self.send(request, Sent::Pipeline(sent)))
+    }
+
+    /// Executes a command that does not join the pipeline, or queues it for `EXEC`.
+    fn execute_alone(
+        &mut self,
+        row: &'static Command,
+        arguments: Arguments,
+        slice: &mut TimeSlice<'_>,
+    ) -> Option<StoreRequest> {
+        let step = match (row.handler, &self.state.transaction) {
+            (Handler::Exec, _) => transactions::exec(&self.front, &mut self.state),
+            (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
+            (Handler::ConfigGet(_), None) => {
+                Ok(transactions::config_get(&self.front, &self.state, &arguments))
+            }
+            (Handler::Subscription(_), None) => {
+                let mut withheld = self.subscribing.take_held();
+                self.run_local(row, &arguments, &mut TimeSlice { out: &mut withheld, ..*slice });
+                self.subscribing.withhold_replies(withheld);
+                return None;
+            }
+            (Handler::Unqueued(_), _) | (_, None) => {
+                self.run_local(row, &arguments, slice);
+                return None;
+            }
+            (_, Some(_)) => {
+                let queued = transactions::queue(&mut self.state, row, arguments);
+                self.reply(queued, slice.out);
+                return None;
+            }
+        };
+
+        let error_code = step.as_ref().err().map(CommandError::code);
+        self.front.stats.count_call(row.id, Duration::ZERO, error_code);
+        match step {
+            Ok(step) => return self.send_transaction(step, slice.out),
+            Err(error) => self.reply(Err(error), slice.out),
+        }
+        None
+    }
+
+    /// Executes a command about the connection or the server.
+    fn run_local(
+        &mut self,
+        row: &'static Command,
+        arguments: &Arguments,
+        slice: &mut TimeSlice<'_>,
+    ) {
+        let Self { front, state, .. } = self;
+        if let Some(reply) = front.role.forward(row.name, arguments, state.protocol, &state.client)
+        {
+            front.stats.count_call(row.id, Duration::ZERO, None);
+            state.late_reply = Some(reply).filter(|_| !state.mute.take());
+            return;
+        }
+
+        // The command may be `CLIENT LIST`, which must show this client as it is now.
+        if !row.has(Flag::Fast) {
+            let query_bytes = (self.parser.fed() - self.parser.begun()).try_into();
+            self.observer.update_client_list(
+                state,
+                Instant::now(),
+                query_bytes.unwrap_or(usize::MAX),
+            );
+        }
+
+        let (result, took) = self.context().run(row, arguments);
+        slice.spent += took;
+        if self.users.has_read(&self.parser) {
+            login::confirm(&mut self.state);
+        }
+
+        if let (Handler::Subscription(_), Ok(confirmations)) = (row.handler, &result) {
+            self.state.mute.take();
+            return Writer { out: slice.out, protocol: self.state.protocol }.reply(confirmations);
+        }
+        self.reply(result, slice.out);
+    }
+
+    /// Returns the request for `WATCH`, `EXEC` or `CONFIG GET`. If the step needs no request, or belongs to a rejected
+    /// pipeline, it is answered at once instead.
+    fn send_transaction(
+        &mut self,
+        step: TransactionStep,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        let TransactionStep { request, sent } = step;
+        let is_muted = self.state.mute.take();
+        let result = match (request, self.pipeline.rejection_at(self.parser.begun(), &self.state)) {
+            (Some(request), None) => {
+                let copy = TransactionCopy { sent, is_muted, request: request.clone() };
+                return Some(self.send_alone(request, Sent::Transaction(copy)));
+            }
+            (Some(_), Some(error)) => Err(error.clone()),
+            (None, _) => Ok(&[][..]),
+        };
+        self.reply_to_transaction(sent, is_muted, result, Duration::ZERO, out);
+        None
+    }
+
+    /// Begins a blocking command, whose arguments take about `bytes` of memory.
+    fn block(&mut self, id: CommandId, call: WaitingCall, bytes: usize, slice: &mut TimeSlice<'_>) {
+        let blocked = match self.pipeline.rejection_at(self.parser.begun(), &self.state) {
+            Some(error) => Err(error.clone()),
+            None => Blocked::begin(id, call, bytes, &self.front, &self.state, slice.now),
+        };
+        match blocked {
+            Ok(blocked) => self.pending = Some(Pending::Blocked(Box::new(blocked))),
+            Err(error) => self.reply_to_call(id, Err(error), slice.out),
+        }
+    }
+
+    /// Lets the blocked command make its next attempt, sleep, or end.
+    fn step_blocked(&mut self, slice: &mut TimeSlice<'_>) -> Option<Next> {
+        let Self { front, state, failover, pending, .. } = self;
+        let blocked = pending.as_mut()?.as_blocked_mut()?;
+        // A client that was told to leave during an attempt may have lost the permission for the next one.
+        let step = if state.is_closing || failover.must_block_elsewhere(front, &state.client) {
+            Step::Closes
+        } else {
+            blocked.step(front, state, slice.now)
+        };
+
+        match step {
+            Step::Attempt(request) => {
+                let request = StoreRequest { caller: state.caller(), ..request };
+                return Some(Next::Ask(self.send_alone(request.clone(), Sent::Attempt(request))));
+            }
+            Step::Sleeps { is_first_time, until } => {
+                if is_first_time {
+                    self.observer.update_client_list(state, slice.now, self.parser.unread_bytes());
+                    state.client.update(|details| details.blocking = Blocking::Yes);
+                }
+                self.activity = Activity::waiting(Reason::Data, until);
+                return Some(Next::Sleeps);
+            }
+            Step::GivesUp(result) => {
+                state.expects_data = false;
+                let id = self.unblock()?;
+                self.reply_to_call(id, result, slice.out);
+            }
+            // Many workers exit at an error. Those that use Sentinels reconnect after a disconnection.
+            Step::IsRefused(error) if !failover.prefers_disconnection(front, &state.client) => {
+                let id = self.unblock()?;
+                self.reply_to_call(id, Err(error.into()), slice.out);
+            }
+            Step::IsRefused(_) | Step::Closes => self.disconnect(),
+        }
+        None
+    }
+
+    /// Ends the blocked command, if there is one, without a reply. Returns its id.
+    fn unblock(&mut self) -> Option<CommandId> {
+        let mut pending = self.pending.take_if(|it| matches!(it, Pending::Blocked(_)))?;
+        Some(pending.as_blocked_mut()?.end(&self.state.client))
+    }
+
+    /// Decides what follows once all commands that have arrived are answered.
+    fn on_idle(&mut self) -> Next {
+        self.precedence.on_idle();
+        let offset = self.parser.next_begins();
+        let expects_more = self.state.transaction.is_some()
+            || offset < self.parser.fed()
+            || self.pipeline.is_rejected_at(offset);
+        self.state.is_closing |= !expects_more && self.failover.on_idle();
+        if self.state.is_closing { Next::Close } else { Next::NeedsInput }
+    }
+}
+
+/// Requests to the store, and their results.
+impl CommandProcessor {
+    /// Records that `request` is in flight for the commands that were `sent`, and returns it.
+    fn send(&mut self, mut request: StoreRequest, sent: Sent) -> StoreRequest {
+        if request.bytes > FAST_ATTEMPT_BYTES_MAX {
+            request.sharing = Sharing::Turn;
+        }
+        request.flags = self.state.flags(&self.front);
+        self.subscribing.on_sent();
+        self.fences.plan_after(&request.ops, &self.front, &mut self.state);
+        let takes_turn = request.sharing == Sharing::Turn;
+        self.activity = Activity::InFlight(InFlight { sent, takes_turn });
+        request
+    }
+
+    /// Like [`send`](Self::send), for the first request of a command or transaction that is not in a pipeline.
+    fn send_alone(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.before_last();
+        }
+        self.send(request, sent)
+    }
+
+    fn take_in_flight(&mut self) -> InFlight {
+        match mem::replace(&mut self.activity, Activity::Running) {
+            Activity::InFlight(in_flight) => in_flight,
+            _ => unreachable!("no request is in flight"),
+        }
+    }
+
+    /// Takes the store's result for the request in flight, and appends the replies to `out`.
+    ///
+    /// If the store has postponed commands, this returns the request for them, which the owner sends next. Otherwise
+    /// the owner calls [`advance`](Self::advance).
+    pub(super) fn answer(
+        &mut self,
+        result: Result<&[Answer], &ExecuteError>,
+        took: Duration,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        let result = result.map(|answers| self.state.note_takes(answers));
+        let result = result.as_deref().map_err(|error| *error);
+        let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
+        let mut result = noted.as_deref().map_or(result, Ok);
+
+        let InFlight { mut sent, takes_turn } = self.take_in_flight();
+        let answers = result.unwrap_or_default();
+        observe::count_request(&sent, answers, took, &self.front, &self.state);
+        if !matches!(sent, Sent::Users(_)) {
+            self.failover.burst.on_result(result.err());
+        }
+        if let Some(request) = sent.request_after_postponement(answers) {
+            // The user may have lost the permission for a further attempt.
+            if self.state.is_closing && self.unblock().is_some() {
+                return None;
+            }
+            return Some(self.send(request, sent));
+        }
+
+        if let Err(error) = result {
+            if self.hides_error(error, &sent) {
+                return None;
+            }
+            if self.blocked().is_some_and(|blocked| blocked.call().is_refreshing()) {
+                // The failed write would only have reset the idle time of a stream's consumer.
+                result = Ok(&[Answer::Nil]);
+            } else {
+                self.failover.on_error_reply(error, &self.front, &self.state.client);
+            }
+        }
+
+        if let Sent::Users(read) = sent {
+            return self.on_users(read, result, out);
+        }
+        self.users.on_answered(&self.front, answers);
+        login::confirm_by(answers, &mut self.state);
+        let result = result.map_err(|error| self.error_reply(error, &sent, takes_turn));
+
+        match (sent, result) {
+            (Sent::Pipeline(sent), Ok(answers)) => {
+                let mut replier = pipelining::replier(&self.front, &self.state, took, out);
+                if let Some((request, sent)) = sent.answer(answers, &mut replier) {
+                    return Some(self.send(request, Sent::Pipeline(sent)));
+                }
+            }
+            (Sent::Pipeline(sent), Err(error)) => {
+                sent.fail(&error, &mut pipelining::replier(&self.front, &self.state, took, out));
+            }
+            (Sent::Attempt(_), result) => self.on_attempt(result.map(|it| &it[0]), took, out),
+            (Sent::Transaction(TransactionCopy { sent, is_muted, .. }), result) => {
+                self.reply_to_transaction(sent, is_muted, result, took, out);
+            }
+            (Sent::Users(_), _) => unreachable!("a read of the users has no reply"),
+        }
+
+        self.users.on_replied(&self.pipeline.commands);
+        self.wait_for_invalidations();
+        self.subscribing.release_held(out);
+        None
+    }
+
+    /// Applies the [failover rules](failover) to a failed request. Returns true if the client gets no error reply,
+    /// because it is disconnected or its blocked command tries again.
+    fn hides_error(&mut self, error: &ExecuteError, sent: &Sent) -> bool {
+        let is_attempt = matches!(sent, Sent::Attempt(_));
+        if self.failover.disconnects_at(error, is_attempt, &self.front, &self.state.client) {
+            self.disconnect();
+            return true;
+        }
+        self.pending.as_mut().and_then(Pending::as_blocked_mut).is_some_and(|blocked| {
+            failover::waits_through(error, Some(blocked.call()), &self.front)
+                && blocked.repeat_attempt(Instant::now())
+        })
+    }
+
+    /// The reply for each command that was `sent`. If clients retry after it, the rest of the pipeline gets it too.
+    fn error_reply(&mut self, error: &ExecuteError, sent: &Sent, takes_turn: bool) -> CommandError {
+        let mut reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
+        if is_retried_by_clients(error) {
+            if matches!(sent, Sent::Pipeline(sent) if sent.has_executed_later_write()) {
+                reply = in_flight::forbidding_a_repeat(&reply);
+            }
+            self.pipeline.reject_rest(reply.clone(), self.parser.fed());
+        }
+        reply
+    }
+
+    /// Takes the result of a read of the users for the pending command. Returns the request if it must be sent again.
+    fn on_users(
+        &mut self,
+        sent: UsersRead,
+        result: Result<&[Answer], &ExecuteError>,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        let row = self.pending.as_ref().and_then(Pending::as_unchecked).map(|it| it.row);
+        let is_subscription = row.is_some_and(subscribing::is_subscription);
+        let has_no_time_limit = is_subscription || row.is_some_and(|it| it.has(Flag::Blocking));
+        if let Err(error @ ExecuteError::NoLeader { .. }) = result
+            && has_no_time_limit
+            && !self.state.socket.is_ending
+            && !self.state.is_closing
+            && failover::waits_through(error, None, &self.front)
+        {
+            return Some(self.send(sent.request.clone(), Sent::Users(sent)));
+        }
+
+        if let Some(error) = self.users.end_read(&self.front, &self.state, sent.read, result) {
+            // Many clients would stay deaf after an error reply to a subscription.
+            if is_subscription
+                && self.failover.burst.may_be_repeated()
+                && !NodeMistake::RefusesSubscriptions.is_made()
+            {
+                self.disconnect();
+                return None;
+            }
+            self.pipeline.reject_rest(error, self.parser.fed());
+        } else if self.users.has_read(&self.parser) {
+            self.confirm_login();
+        }
+        self.subscribing.release_held(out);
+        None
+    }
+
+    fn on_attempt(&mut self, result: CommandResult<&Answer>, took: Duration, out: &mut Vec<u8>) {
+        let blocked = self.pending.as_mut().and_then(Pending::as_blocked_mut);
+        let blocked = blocked.expect("an attempt belongs to a blocked command");
+        let id = blocked.id();
+        match blocked.on_attempt(result, &mut self.state) {
+            Outcome::Answered { answer, error_code } => {
+                self.unblock();
+                self.front.stats.count_call(id, took, error_code);
+                if !self.state.mute.take() {
+                    Writer { out, protocol: self.state.protocol }.answer(answer);
+                }
+            }
+            Outcome::GivesUp(result) => {
+                self.unblock();
+                self.reply_to_call(id, result, out);
+            }
+            Outcome::GoesOn => {}
+        }
+    }
+
+    /// Gives up the request that [`answer`](Self::answer) has returned to be sent again.
+    pub(super) fn abandon_request(&mut self) -> Unanswered {
+        match self.take_in_flight().sent {
+            Sent::Pipeline(sent) => sent.unanswered(),
+            // Its command is still pending, and is counted with the input.
+            Sent::Users(_) => Unanswered { commands: 0, is_any_executed: false },
+            Sent::Transaction(_) | Sent::Attempt(_) => {
+                self.unblock();
+                Unanswered { commands: 1, is_any_executed: false }
+            }
+        }
+    }
+}
+
+/// Replies, and what the server sends unasked.
+impl CommandProcessor {
+    /// Appends a command's reply to `out`, unless the client has turned it off.
+    fn reply(&mut self, result: CommandResult, out: &mut Vec<u8>) {
+        if self.state.mute.take() {
+            self.state.late_reply = None;
+        } else {
+            Writer { out, protocol: self.state.protocol }
+                .reply(&result.unwrap_or_else(Reply::from));
+        }
+    }
+
+    /// Counts a command that the store has not executed, and replies to it.
+    fn reply_to_call(&mut self, id: CommandId, result: CommandResult, out: &mut Vec<u8>) {
+        let error_code = result.as_ref().err().map(CommandError::code);
+        self.front.stats.count_call(id, Duration::ZERO, error_code);
+        self.reply(result, out);
+    }
+
+    /// Replies to a command that has failed a check. Inside `MULTI`, that aborts the transaction.
+    fn reject(&mut self, Rejection { row, error, closes }: Rejection, out: &mut Vec<u8>) {
+        if closes {
+            let why = error.message();
+            self.front.stats.drops.record(
+                DropReason::Protocol,
+                &self.state.client.addr,
+                why.escape_debug(),
+            );
+            self.state.is_closing = true;
+        }
+
+        self.front.stats.count_rejection(row.map(|row| row.id), error.code());
+        let is_exec = row.is_some_and(|row| matches!(row.handler, Handler::Exec));
+        let error = transactions::abort(&mut self.state, error, is_exec);
+        if let Some(tracker) = &mut self.state.tracker {
+            tracker.has_opted &= self.state.transaction.is_some();
+        }
+        self.reply(Err(error), out);
+    }
+
+    fn reply_to_transaction(
+        &mut self,
+        sent: SentTransaction,
+        is_muted: bool,
+        result: CommandResult<&[Answer]>,
+        took: Duration,
+        out: &mut Vec<u8>,
+    ) {
+        // The first operation checks the watched keys. After an error, the transaction may have been executed.
+        let may_be_executed = matches!(result, Ok([Answer::Ok, ..]) | Err(_));
+        self.observer.monitor_feed.show_transaction(&self.front, may_be_executed);
+
+        // Even a muted transaction is answered, because that executes its local commands.
+        let mut discarded = Vec::new();
+        let out = if is_muted { &mut discarded } else { out };
+        let mut writer = Writer { out, protocol: self.state.protocol };
+        sent.answer(result, took, &mut self.context(), &mut writer);
+
+        // A `CLIENT REPLY SKIP` inside the transaction has had its reply, as part of the reply to `EXEC`.
+        if self.state.mute == Mute::ThisAndNext {
+            self.state.mute = Mute::This;
+        }
+    }
+
+    /// Whether messages, invalidations and `MONITOR` lines must wait for replies that go first.
+    pub(super) fn holds_pushes(&self) -> bool {
+        self.is_in_flight() || self.subscribing.withholds_replies()
+    }
+
+    /// Appends the invalidations and the `MONITOR` lines that are due.
+    fn write_pushes(&mut self, slice: &mut TimeSlice<'_>) {
+        self.write_invalidations(slice.out);
+        if self.monitor_due_at().is_some()
+            && let Err(why) =
+                monitor::write_lines(&self.front, &mut self.state, slice.now, slice.out)
+        {
+            let why = format_args!("it is a monitor, and {why}");
+            self.front.stats.drops.record(DropReason::Gap, &self.state.client.addr, why);
+            self.close();
+        }
+    }
+
+    fn write_invalidations(&mut self, out: &mut Vec<u8>) {
+        if !invalidations::may_be_due(&self.state) || self.holds_pushes() {
+            return;
+        }
+        // A sleeping processor advances even if its client does not read. The queues are bounded, but `out` is not.
+        let has_room = !self.state.socket.is_backlogged || !self.is_sleeping();
+        // On another connection, an invalidation would overtake the replies that are withheld.
+        if (has_room || invalidations::are_redirected(&self.state)) && !self.withholds_output() {
+            invalidations::pass_on_own(&self.front, &mut self.state, out);
+        }
+        if has_room {
+            invalidations::write_redirected(&self.state, out);
+        }
+    }
+
+    /// Passes on the invalidations for another connection, which must not wait until this client reads its replies.
+    pub(super) fn redirect_invalidations(&mut self, out: &mut Vec<u8>) {
+        if invalidations::are_redirected(&self.state) && self.state.late_reply.is_none() {
+            self.write_invalidations(out);
+        }
+    }
+
+    /// When this client next fetches lines, if it has sent `MONITOR` and no reply must go first.
+    pub(super) fn monitor_due_at(&self) -> Option<Instant> {
+        let monitor = self.state.monitor.as_ref()?;
+        let is_held =
+            self.holds_pushes() || self.state.late_reply.is_some() || self.state.is_closing;
+        (!is_held).then_some(monitor.due_at)
+    }
+
+    /// Appends a message that has matched a subscription, by `pattern` or else by its channel. Unless it is
+    /// `with_payload`, the caller must append the payload.
+    pub(super) fn push_message(
+        &mut self,
+        message: &Message,
+        pattern: Option<&Bytes>,
+        with_payload: bool,
+        out: &mut Vec<u8>,
+    ) {
+        let out = if self.holds_pushes() { self.subscribing.held_mut() } else { out };
+        let mut writer = Writer { out, protocol: self.state.protocol };
+        subscribing::write_envelope(&mut writer, message, pattern);
+        if with_payload {
+            writer.bulk(&message.payload);
+        }
+    }
+
+    /// The length of the messages that wait for replies.
+    pub(super) fn held_message_bytes(&self) -> usize {
+        self.subscribing.held_bytes()
+    }
+
+    fn context(&mut self) -> Context<'_> {
+        Context { commands: &COMMANDS, front: &self.front, state: &mut self.state }
+    }
+}
+
+/// The client's login and memory, and the end of its connection.
+impl CommandProcessor {
+    /// Applies the changes of the client's user, which may close the connection.
+    pub(super) fn review_login(&mut self) {
+        // The request in flight confirms a new login, and may itself be the change that would end it. But no request
+        // checks a subscriber's messages.
+        let is_new = self.state.login.as_ref().is_some_and(|it| !it.is_confirmed());
+        if is_new && self.is_in_flight() && self.state.subscriber.is_none() {
+            return;
+        }
+
+        let blocked = self.pending.as_ref().and_then(Pending::as_blocked).map(Blocked::call);
+        if login::review(&self.front, &mut self.state, blocked) == LoginVerdict::MustLeave {
+            self.state.late_reply = None;
+            if !self.is_in_flight() {
+                self.unblock();
+            }
+            self.close();
+        }
+    }
+
+    /// Confirms a new login by users that this node has learned after it.
+    fn confirm_login(&mut self) {
+        self.review_login();
+        login::confirm(&mut self.state);
+    }
+
+    /// Ends the subscriptions and `MONITOR`, and closes the connection once its request in flight is answered.
+    pub(super) fn close(&mut self) {
+        self.state.subscriber = None;
+        self.state.monitor = None;
+        self.state.is_closing = true;
+    }
+
+    /// Closes the connection in place of the reply to the present command.
+    fn disconnect(&mut self) {
+        self.unblock();
+        self.state.is_closing = true;
+    }
+
+    /// Whether no command is arriving or being executed, or the connection is closing.
+    pub(super) fn is_idle(&self) -> bool {
+        self.state.is_closing || !(self.is_in_flight() || self.parser.is_within_command())
+    }
+
+    /// Whether bytes that arrive at `now` belong to a rejected pipeline.
+    pub(super) fn is_rejecting(&self, now: Instant) -> bool {
+        self.pipeline.is_rejecting(self.parser.next_begins(), now)
+    }
+
+    /// If a pipeline is rejected, extends it over all bytes fed so far and over `in_socket` more.
+    pub(super) fn extend_rejection(&mut self, in_socket: u64, last_arrival: Instant, now: Instant) {
+        self.pipeline.extend_rejection(self.parser.fed() + in_socket, last_arrival, now);
+    }
+
+    /// About how much memory the processor holds, in bytes, without its request to the store.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.parser.kept_bytes()
+            + self.pipeline.commands.bytes()
+            + self.pending.as_ref().map_or(0, Pending::kept_bytes)
+            + self.state.kept_bytes()
+            + self.subscribing.kept_bytes()
+            + self.observer.monitor_feed.kept_bytes()
+    }
+
+    /// Gives up all commands that have not gone to the store, because the client is evicted. Returns the parser with
+    /// the rest of the input, and the number of parsed commands that have no reply.
+    ///
+    /// Afterwards the owner calls only [`answer`](Self::answer) and [`end_wait_if_over`](Self::end_wait_if_over).
+    pub(super) fn abandon_input(&mut self, out: &mut Vec<u8>) -> (Parser, usize) {
+        self.end_wait(out);
+        self.subscribing.release_held(out);
+        self.state.transaction = None;
+        self.state.watching = Watching::default();
+        self.observer.monitor_feed.clear();
+
+        let mut commands = mem::take(&mut self.pipeline.commands).len();
+        let is_in_flight = self.is_in_flight();
+        match self.pending.as_mut().and_then(Pending::as_blocked_mut) {
+            Some(blocked) if is_in_flight => blocked.abandon(),
+            _ => commands += usize::from(self.unblock().is_some() || self.pending.take().is_some()),
+        }
+        (mem::replace(&mut self.parser, Parser::new(ParseLimits::NORMAL)), commands)
+    }
+}
+
+impl Drop for CommandProcessor {
+    fn drop(&mut self) {
+        self.front.clients.remove(self.state.client.id);
+    }
+}
+
+fn parse_limits(state: &ClientState) -> ParseLimits {
+    if state.is_authenticated() {
+        ParseLimits::of(&state.limits)
+    } else {
+        ParseLimits::UNAUTHENTICATED
+    }
+}

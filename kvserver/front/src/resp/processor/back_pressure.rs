@@ -1,0 +1,154 @@
+//! Makes a command that may add data wait while eviction is behind.
+//!
+//! The command waits before it joins a request, so the reads and deletions of other clients overtake it. So does a
+//! client that writes little, such as one that renews a lock, because each connection has a small allowance.
+
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::commands::Scope;
+use oarlock_keyspace::{Bytes, key_slot, scope_of};
+
+use super::pending::ParsedCommand;
+use crate::resp::commands::context::{ClientState, Command, Handler, Transaction, may_add_data};
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::parse::Parser;
+use crate::resp::server_state::FrontEnd;
+
+/// The rest of an open transaction is assumed to have this size.
+const TRANSACTION_GUESS_BYTES: usize = 1 << 20;
+
+/// The rest of a command is assumed to have at most this size.
+const COMMAND_GUESS_BYTES_MAX: usize = 4 << 20;
+
+/// What a connection may write in each period while eviction is behind.
+const ALLOWANCE_BYTES: usize = 16 << 10;
+const ALLOWANCE_PERIOD: Duration = Duration::from_secs(1);
+
+/// A write counts at least this much, since eviction takes its time for each key.
+const WRITE_BYTES_MIN: usize = 256;
+
+/// What a connection may still write in its present period.
+#[derive(Debug, Default)]
+pub(super) struct WriteAllowance {
+    period_end: Option<Instant>,
+    left_bytes: usize,
+    /// The bytes of the next command, which may be checked several times before it is accepted.
+    reserved_bytes: usize,
+}
+
+impl WriteAllowance {
+    /// Until when `command` must wait. If the allowance lets it pass, its bytes are reserved.
+    pub(super) fn reserve_for(
+        &mut self,
+        front: &FrontEnd,
+        state: &ClientState,
+        command: &ParsedCommand,
+    ) -> Option<Instant> {
+        let until = holds_until(front, state, command)?;
+        let renewal = self.reserve(write_bytes(state, command), Instant::now()).err()?;
+        Some(renewal.min(until))
+    }
+
+    /// Reserves `bytes` for the next command, or returns when to ask again. A command that exceeds the allowance of
+    /// one period saves up those of the periods in which it asks.
+    fn reserve(&mut self, bytes: usize, now: Instant) -> Result<(), Instant> {
+        let bytes = bytes.max(WRITE_BYTES_MIN);
+        self.period_end.take_if(|end| *end <= now);
+        let end = *self.period_end.get_or_insert_with(|| {
+            self.left_bytes = self.left_bytes.min(bytes) + ALLOWANCE_BYTES;
+            now + ALLOWANCE_PERIOD
+        });
+
+        self.reserved_bytes = 0;
+        if bytes > self.left_bytes {
+            return Err(end);
+        }
+        self.reserved_bytes = bytes;
+        Ok(())
+    }
+
+    /// Spends what was reserved for the command that is now accepted.
+    pub(super) fn spend(&mut self) {
+        self.left_bytes -= std::mem::take(&mut self.reserved_bytes);
+    }
+}
+
+/// Until when eviction is behind in the group to which a command may add data.
+pub(super) fn holds_until(
+    front: &FrontEnd,
+    state: &ClientState,
+    ParsedCommand { row, arguments, .. }: &ParsedCommand,
+) -> Option<Instant> {
+    if !state.has_eviction_policy {
+        return None;
+    }
+    let slot = match (row.handler, &state.transaction) {
+        (Handler::Exec, Some(transaction)) => growing_slot(transaction)?,
+        (Handler::Data(_), None) => slot_grown_by(row, arguments)?,
+        _ => return None,
+    };
+    holds_slot_until(front, state, slot)
+}
+
+fn holds_slot_until(front: &FrontEnd, state: &ClientState, slot: u16) -> Option<Instant> {
+    if state.socket.is_ending {
+        return None;
+    }
+    front.store.back_pressure_until(slot, (state.client.id, state.waker()))
+}
+
+/// The size of `command`, or of the transaction that it ends.
+pub(super) fn write_bytes(state: &ClientState, command: &ParsedCommand) -> usize {
+    match &state.transaction {
+        Some(transaction) => transaction.request_bytes,
+        None => command.arguments.iter().map(|argument| argument.len()).sum(),
+    }
+}
+
+/// Under an eviction policy, the expected size of the command or transaction that is arriving, if it is known to have
+/// at least `bytes_min`.
+pub(in crate::resp) fn expected_write_bytes(
+    state: &ClientState,
+    parser: &Parser,
+    bytes_min: usize,
+) -> Option<usize> {
+    if !state.has_eviction_policy {
+        return None;
+    }
+    let partial = parser.partial_command();
+    let transaction = state.transaction.as_ref();
+    let known_bytes =
+        partial.map_or(0, |it| it.bytes) + transaction.map_or(0, |it| it.request_bytes);
+    let of_command = partial.map_or(0, |it| it.guess_further_bytes().min(COMMAND_GUESS_BYTES_MAX));
+    let of_transaction = transaction.map_or(0, |_| TRANSACTION_GUESS_BYTES);
+    (known_bytes >= bytes_min).then_some(known_bytes + of_command + of_transaction)
+}
+
+/// Whether the command or transaction that is arriving would wait for eviction now.
+pub(in crate::resp) fn would_await_eviction(
+    front: &FrontEnd,
+    state: &ClientState,
+    parser: &Parser,
+) -> bool {
+    let of_command = || {
+        let arguments = &parser.partial_command()?.arguments;
+        slot_grown_by(COMMANDS.find(arguments.first()?)?, arguments)
+    };
+    let slot = state.transaction.as_ref().and_then(growing_slot).or_else(of_command);
+    slot.and_then(|slot| holds_slot_until(front, state, slot)).is_some()
+}
+
+/// The slot of a command that may add data. The owner of slot 0 executes commands without a key.
+fn slot_grown_by(command: &Command, arguments: &[Bytes]) -> Option<u16> {
+    may_add_data(command, arguments)
+        .then(|| command.keys_in(arguments).next().map_or(0, |key| key_slot(key)))
+}
+
+/// The same for a transaction.
+fn growing_slot(transaction: &Transaction) -> Option<u16> {
+    let slot = transaction.ops.iter().find_map(|op| match scope_of(op) {
+        Ok(Scope::Slot(slot)) => Some(slot),
+        _ => None,
+    });
+    transaction.may_add_data.then_some(slot.unwrap_or(0))
+}

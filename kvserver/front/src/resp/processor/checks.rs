@@ -1,0 +1,309 @@
+//! The checks that every command passes before it is executed. [`Checks::run`] has them all, in order.
+//!
+//! A check lets the command pass, makes it [wait](super::wait), or rejects it. After a wait the command starts again
+//! at the top, because its client's permissions or the node's state may have changed meanwhile. So a check may run
+//! several times for one command, and does not itself begin the wait that it asks for.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use oarlock_keyspace::Level;
+use oarlock_keyspace::commands::{
+    Args, Arguments, CommandError, DataCommand, Flag, WaitingCall, level_of_change,
+};
+
+use super::admission::{Applicant, NotAdmitted, UserCheck};
+use super::back_pressure::WriteAllowance;
+use super::client_pause;
+use super::failover::{self, Failover};
+use super::fences::Fences;
+use super::pending::ParsedCommand;
+use super::pipelining::PipelineBuilder;
+use super::precedence::Precedence;
+use super::subscribing::{self, ATTEMPT_MAX, Subscribing, is_subscription};
+use super::wait::{Reason, Wait};
+use crate::mistake::NodeMistake;
+use crate::resp::commands::context::{ClientState, Command, Handler, Queued};
+use crate::resp::commands::sentinel;
+use crate::resp::commands::table::{COMMANDS, stand_in_for};
+use crate::resp::parse::Parser;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::announcer::PATIENCE;
+use crate::resp::server_state::awaited::BARRIER_MAX;
+use crate::resp::server_state::question::Question;
+
+/// Why a command does not pass.
+pub(super) enum Stop {
+    Wait(Wait),
+    Reject(CommandError),
+    /// The connection is closed in place of a reply.
+    Close,
+}
+
+impl From<CommandError> for Stop {
+    fn from(error: CommandError) -> Self {
+        Self::Reject(error)
+    }
+}
+
+/// How a command that has passed is executed.
+pub(super) enum Route {
+    /// It is a command on data, and joins the pipeline.
+    Pipeline(&'static DataCommand),
+    /// It is a step of a transaction that joins the pipeline.
+    PipelinedTransaction,
+    /// It is a command on data that blocks if it finds nothing.
+    Blocking(Box<WaitingCall>),
+    /// The front end executes it, queues it for `EXEC`, or sends it in a request of its own.
+    Alone,
+}
+
+type Verdict = Result<(), Stop>;
+
+/// Makes the command wait until `deadline` at the latest, if there is one. Otherwise it passes.
+fn wait_until(deadline: Option<Instant>, reason: Reason) -> Verdict {
+    if deadline.is_some() { Err(Stop::Wait(Wait { reason, deadline })) } else { Ok(()) }
+}
+
+/// Makes the command wait for a request to the store, if `must_wait`. That has the store's deadline.
+fn wait_if(must_wait: bool, reason: Reason) -> Verdict {
+    if must_wait { Err(Stop::Wait(Wait { reason, deadline: None })) } else { Ok(()) }
+}
+
+/// The parts of a connection that its checks use.
+pub(super) struct Checks<'a> {
+    pub(super) front: &'a FrontEnd,
+    pub(super) state: &'a ClientState,
+    /// The command is the last one that this has parsed.
+    pub(super) parser: &'a Parser,
+    pub(super) pipeline: &'a PipelineBuilder,
+    pub(super) subscribing: &'a Subscribing,
+    pub(super) fences: &'a Fences,
+    pub(super) users: &'a mut UserCheck,
+    pub(super) precedence: &'a mut Precedence,
+    pub(super) allowance: &'a mut WriteAllowance,
+    pub(super) failover: &'a mut Failover,
+    /// Whether this node's users were current before the client's login was last reviewed.
+    pub(super) are_users_current: bool,
+    pub(super) now: Instant,
+}
+
+impl Checks<'_> {
+    pub(super) fn run(mut self, command: &mut ParsedCommand) -> Result<Route, Stop> {
+        self.check_is_served(command)?;
+        self.check_arity(command)?;
+        self.note_if_new(command);
+        self.wait_for_subscription_replies(command)?;
+        self.wait_for_master_switch(command)?;
+        self.wait_for_blocked_clients()?;
+        self.check_permissions(command)?;
+        subscribing::check_subscribed_mode(self.state, command.row)?;
+        self.check_feature_level(command)?;
+        self.check_address_space(command)?;
+        self.check_may_be_queued(command)?;
+        self.wait_for_client_pause(command)?;
+        self.wait_for_eviction(command)?;
+        self.wait_for_fence(command)?;
+
+        let route = self.route(command);
+        if matches!(route, Route::Blocking(_) | Route::Alone) {
+            wait_if(!self.pipeline.commands.is_empty(), Reason::EarlierCommands)?;
+        }
+        if matches!(route, Route::Alone) {
+            self.check_is_not_abandoned(command)?;
+            self.wait_for_catch_up(command)?;
+            self.wait_for_survey(command)?;
+            self.wait_for_naming(command)?;
+            self.check_may_act_as_sentinel(command)?;
+        }
+        Ok(route)
+    }
+
+    fn check_is_served(&self, command: &ParsedCommand) -> Verdict {
+        if self.state.client.is_at_sentinel() {
+            sentinel::check_is_served(command.row)?;
+        }
+        Ok(self.front.role.check_is_served(command.row.group)?)
+    }
+
+    #[expect(clippy::unused_self, reason = "all checks have the same form")]
+    fn check_arity(&self, command: &ParsedCommand) -> Verdict {
+        if command.row.accepts(command.arguments.len()) {
+            Ok(())
+        } else {
+            Err(CommandError::WrongArity(command.row.name).into())
+        }
+    }
+
+    /// Shows the command, once, to the two features that follow the sequence of a client's commands.
+    fn note_if_new(&mut self, command: &mut ParsedCommand) {
+        if std::mem::take(&mut command.is_new) {
+            command.may_wait_for_switch = self.failover.on_command(command.row, &command.arguments);
+            self.precedence.on_command(command.row, &command.arguments, self.state, self.front);
+        }
+    }
+
+    fn wait_for_subscription_replies(&self, command: &ParsedCommand) -> Verdict {
+        wait_if(self.subscribing.must_release_before(command.row), Reason::EarlierCommands)
+    }
+
+    fn wait_for_master_switch(&self, command: &ParsedCommand) -> Verdict {
+        let until = || failover::writes_withheld_until(self.front, self.state);
+        wait_until(command.may_wait_for_switch.then(until).flatten(), Reason::MasterSwitch)
+    }
+
+    fn wait_for_blocked_clients(&self) -> Verdict {
+        let deadline = self.precedence.is_barrier_due().then(|| self.now + BARRIER_MAX);
+        wait_until(deadline, Reason::BlockedClients)
+    }
+
+    /// Checks the client's authentication and its user's ACL.
+    fn check_permissions(&mut self, command: &mut ParsedCommand) -> Verdict {
+        let is_subscription = is_subscription(command.row);
+        let refuses_subscription = is_subscription && NodeMistake::RefusesSubscriptions.is_made();
+        let applicant = Applicant {
+            front: self.front,
+            are_users_current: self.are_users_current && !refuses_subscription,
+            state: self.state,
+            parser: self.parser,
+            pipeline: self.pipeline,
+        };
+        match self.users.admit(&applicant, command.row, &mut command.arguments) {
+            Ok(()) => Ok(()),
+            Err(NotAdmitted::Yet) => wait_if(true, Reason::Users),
+            // The read has failed for an earlier command. If it fails for this one too, the connection is closed.
+            Err(NotAdmitted::WithoutUsers(_))
+                if is_subscription
+                    && !refuses_subscription
+                    && self.failover.burst.may_be_repeated() =>
+            {
+                wait_if(true, Reason::Users)
+            }
+            Err(NotAdmitted::WithoutUsers(error) | NotAdmitted::Ever(error)) => Err(error.into()),
+        }
+    }
+
+    /// Fails if the cluster's feature level is too low for the command, unless another row can stand in for it.
+    fn check_feature_level(&self, command: &mut ParsedCommand) -> Verdict {
+        let store = &self.front.store;
+        let is_alone = self.state.transaction.is_none();
+        if command.row.level > Level::ONE
+            && let Err(why) = store.check_level(command.row.level)
+        {
+            let name = command.row.name.replace('|', " ").to_uppercase();
+            let error = CommandError::new(format!("{name} is not available: {why}"));
+            // A node that is cut off may have missed the rise of the level.
+            let is_sure = store.has_leader() && store.is_in_step();
+            command.row = stand_in_for(command.row).filter(|_| is_alone && is_sure).ok_or(error)?;
+        } else if is_alone
+            && command.row.name == "config|set"
+            && let Err(why) = store.check_level(level_of_change(&command.arguments))
+        {
+            return Err(CommandError::new(format!("this setting is not available: {why}")).into());
+        }
+        Ok(())
+    }
+
+    fn check_address_space(&self, command: &ParsedCommand) -> Verdict {
+        if command.row.needs_room_at(Level::HIGHEST, &command.arguments) {
+            self.front.check_address_space()?;
+        }
+        Ok(())
+    }
+
+    fn check_may_be_queued(&self, command: &ParsedCommand) -> Verdict {
+        let name = command.row.name;
+        if self.state.transaction.is_some()
+            && (matches!(name, "monitor" | "save" | "sync") || !self.front.role.may_queue(name))
+        {
+            return Err(CommandError::new("Command not allowed inside a transaction").into());
+        }
+        Ok(())
+    }
+
+    fn wait_for_client_pause(&self, command: &ParsedCommand) -> Verdict {
+        wait_until(client_pause::holds_until(self.front, self.state, command), Reason::ClientPause)
+    }
+
+    fn wait_for_eviction(&mut self, command: &ParsedCommand) -> Verdict {
+        wait_until(self.allowance.reserve_for(self.front, self.state, command), Reason::Eviction)
+    }
+
+    fn wait_for_fence(&self, command: &ParsedCommand) -> Verdict {
+        let point = self.fences.needed_before(command.row, self.state, self.parser);
+        point.map_or(Ok(()), |it| wait_until(Some(self.now + it.wait_max()), Reason::Fence(it)))
+    }
+
+    fn route(&self, ParsedCommand { row, arguments, .. }: &ParsedCommand) -> Route {
+        if let (Handler::Data(data), None) = (row.handler, &self.state.transaction) {
+            let call = WaitingCall::of(data, arguments, self.state.db, self.state.protocol);
+            return call.map_or(Route::Pipeline(data), |call| Route::Blocking(Box::new(call)));
+        }
+        let joins = !self.users.changes_users
+            && self.pipeline.takes_transaction_step(
+                self.front,
+                self.state,
+                self.parser,
+                row,
+                arguments,
+            );
+        if joins { Route::PipelinedTransaction } else { Route::Alone }
+    }
+
+    /// The rule against late writes, for the commands that change this node instead of the store.
+    fn check_is_not_abandoned(&self, command: &ParsedCommand) -> Verdict {
+        let is_dropped = self.state.socket.is_abandoned && command.row.has(Flag::Admin);
+        if is_dropped { Err(Stop::Close) } else { Ok(()) }
+    }
+
+    fn wait_for_catch_up(&self, command: &ParsedCommand) -> Verdict {
+        let must_wait = self.subscribing.must_catch_up(command.row, self.state, self.parser);
+        wait_until(must_wait.then(|| self.now + ATTEMPT_MAX), Reason::CatchUp)
+    }
+
+    fn wait_for_survey(&self, command: &ParsedCommand) -> Verdict {
+        let must_wait = self.state.survey.is_none()
+            && !survey_questions(self.front, self.state, command).is_empty()
+            && self.front.other_node_count() > 0;
+        wait_until(must_wait.then(|| self.now + PATIENCE), Reason::Survey)
+    }
+
+    fn wait_for_naming(&self, command: &ParsedCommand) -> Verdict {
+        let must_wait = command.may_wait_for_naming
+            && failover::needs_naming(self.state, command.row)
+            && !failover::is_naming_settled(self.front, self.state, self.now);
+        wait_until(must_wait.then(|| self.now + PATIENCE), Reason::Naming)
+    }
+
+    fn check_may_act_as_sentinel(&self, command: &ParsedCommand) -> Verdict {
+        if failover::turns_away(self.front, self.state, command.row) {
+            Err(Stop::Close)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// What the other nodes must be asked before `command` is executed. A command with wrong arguments has no question,
+/// and gets its error when it is executed.
+pub(super) fn survey_questions(
+    front: &FrontEnd,
+    state: &ClientState,
+    command: &ParsedCommand,
+) -> BTreeSet<Question> {
+    let question_of = |row: &Command, arguments: &Arguments| {
+        let Handler::Survey(ask, _) = row.handler else { return None };
+        let question = ask(front, &state.client, Args::new(row, arguments));
+        question.ok().filter(|it| !it.is_only_about(&front.clients))
+    };
+    // The transaction may yet fail, so its survey must have no effect.
+    let rehearsal_of = |queued: &Queued| {
+        let Queued::Local(id, arguments) = queued else { return None };
+        question_of(&COMMANDS.rows()[usize::from(*id)], arguments).map(Question::rehearsal)
+    };
+    match (&state.transaction, command.row.handler) {
+        (None, _) => question_of(command.row, &command.arguments).into_iter().collect(),
+        (Some(it), Handler::Exec) => it.commands.iter().filter_map(rehearsal_of).collect(),
+        (Some(_), _) => BTreeSet::new(),
+    }
+}

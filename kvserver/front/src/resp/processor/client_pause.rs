@@ -1,0 +1,56 @@
+//! Which commands `CLIENT PAUSE` holds.
+
+use std::time::Instant;
+
+use oarlock_keyspace::commands::Flag;
+use oarlock_keyspace::{Bytes, Op};
+
+use super::pending::ParsedCommand;
+use crate::resp::commands::context::{ClientState, Command, Handler, Transaction};
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::server_state::FrontEnd;
+
+/// A shebang line with all flags is far shorter.
+const SHEBANG_BYTES_MAX: usize = 256;
+
+/// Until when the pause holds a command. An operator can always log in and end the pause.
+pub(super) fn holds_until(
+    front: &FrontEnd,
+    state: &ClientState,
+    ParsedCommand { row, arguments, .. }: &ParsedCommand,
+) -> Option<Instant> {
+    let writes = || match (row.handler, &state.transaction) {
+        (Handler::Exec, Some(transaction)) => has_write(transaction),
+        _ => may_write(row, arguments) && !row.has(Flag::Admin),
+    };
+    let until = front.pause.holds_until(writes)?;
+    let is_exempt =
+        row.has(Flag::NoAuth) || row.name == "client|unpause" || state.client.is_at_sentinel();
+    (!is_exempt).then_some(until)
+}
+
+/// A tracked script goes through the log even if it only reads, so its words decide.
+fn has_write(transaction: &Transaction) -> bool {
+    transaction.ops.iter().filter(|op| !op.is_read()).any(|op| match op {
+        Op::Command { words, .. } | Op::Restricted { words, .. } => {
+            COMMANDS.resolve(words).ok().is_none_or(|command| may_write(command, words))
+        }
+        _ => true,
+    })
+}
+
+/// Only the store knows the flags of a function, or of a script that is named by its hash.
+fn may_write(command: &Command, arguments: &[Bytes]) -> bool {
+    match (command.name, arguments) {
+        ("eval", [_, script, ..]) => !has_no_writes_flag(script),
+        _ => command.writes(),
+    }
+}
+
+/// A script whose shebang line has that word in any other place is refused, and writes nothing either.
+fn has_no_writes_flag(script: &[u8]) -> bool {
+    let line_len = script.iter().take(SHEBANG_BYTES_MAX).position(|byte| *byte == b'\n');
+    let line = &script[..line_len.unwrap_or(0)];
+    let mut words = line.split(|byte| b"=,".contains(byte) || byte.is_ascii_whitespace());
+    line.starts_with(b"#!") && words.any(|word| word == b"no-writes")
+}

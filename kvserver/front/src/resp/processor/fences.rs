@@ -1,0 +1,171 @@
+//! A *fence* makes a client wait until its node knows all writes that were acknowledged before. Client-side caching
+//! needs fences to keep invalidations in order with replies.
+
+use std::mem;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use oarlock_keyspace::commands::Scope;
+use oarlock_keyspace::{Op, key_slot, keys_of, scope_of};
+
+use super::pending::ParsedCommand;
+use crate::error::CaughtUp;
+use crate::listeners::caches::Demand;
+use crate::mistake::NodeMistake;
+use crate::resp::commands::context::{ClientState, Command};
+use crate::resp::parse::Parser;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::announcer::PATIENCE;
+
+/// Where a fence stands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FencePoint {
+    /// Before a tracked read, so that the writes which the read sees do not invalidate its value.
+    BeforeRead,
+    /// Before a command such as `PING`, whose reply proves that the cache is current.
+    BeforeCheck,
+    /// Before the replies to a write of a key that a client of this node caches, so that the invalidations come no
+    /// later. A program may write on one connection, and read from the cache of another.
+    AfterWrite,
+}
+
+impl FencePoint {
+    pub(super) fn wait_max(self) -> Duration {
+        match self {
+            Self::BeforeRead => PATIENCE / 4,
+            Self::BeforeCheck | Self::AfterWrite => PATIENCE,
+        }
+    }
+}
+
+/// The fences of one client. Commands that arrive together share a fence.
+#[derive(Default)]
+pub(super) struct Fences {
+    /// Whether the node has caught up for the latest fence, once that is known.
+    outcome: Arc<OnceLock<bool>>,
+    /// The reads that end at this offset in the input, or before it, have had their fence.
+    reads_up_to: u64,
+    /// The same for the other commands.
+    checks_up_to: u64,
+    /// Set if the request in flight needs a fence after it. It has the written slots, or none if any may be written.
+    written_slots: Option<Vec<u16>>,
+    /// Kept from the fence before `CLIENT TRACKING` until that command has been executed.
+    pub(super) demand: Option<Demand>,
+}
+
+impl Fences {
+    /// The fence that `command`, which was parsed last, must wait for.
+    pub(super) fn needed_before(
+        &self,
+        command: &Command,
+        state: &ClientState,
+        parser: &Parser,
+    ) -> Option<FencePoint> {
+        let end = parser.next_begins();
+        let is_check = match &state.tracker {
+            Some(tracker) if tracker.tracks_keys_of(command) => {
+                return (end > self.reads_up_to).then_some(FencePoint::BeforeRead);
+            }
+            Some(_) => matches!(command.name, "client|tracking" | "ping" | "info"),
+            None => command.name == "client|tracking" && !state.client.is_at_sentinel(),
+        };
+        (is_check && end > self.checks_up_to).then_some(FencePoint::BeforeCheck)
+    }
+
+    /// Begins that fence.
+    pub(super) fn begin_before(
+        &mut self,
+        command: &ParsedCommand,
+        point: FencePoint,
+        front: &FrontEnd,
+        state: &ClientState,
+        parser: &Parser,
+    ) {
+        self.reads_up_to = parser.fed();
+        if point == FencePoint::BeforeCheck {
+            self.checks_up_to = parser.fed();
+            self.demand = front.listeners.as_ref().map(|it| it.caches.demand());
+        }
+        let keys = command.row.keys_in(&command.arguments);
+        let slots: Vec<u16> = keys.map(|key| key_slot(key)).collect();
+        self.begin(&slots, front, state);
+    }
+
+    /// Notes whether a request with these `ops` needs a fence after it. A request that is sent again keeps its fence.
+    pub(super) fn plan_after(&mut self, ops: &[Op], front: &FrontEnd, state: &mut ClientState) {
+        let caches = front.listeners.as_ref().map(|it| &it.caches);
+        let Some(caches) = caches.filter(|it| it.are_in_use()) else { return };
+
+        let writes = || ops.iter().filter(|op| !op.is_read());
+        let tracker = state.tracker.as_mut();
+        let own_id = tracker.as_ref().map(|it| it.cache.id);
+        let has_own_reason = tracker.is_some_and(|it| mem::take(&mut it.needs_fence));
+        if self.written_slots.is_some() || writes().next().is_none() {
+            return;
+        }
+        if own_id.is_none() && NodeMistake::FencesOnlyForOwnCache.is_made() {
+            return;
+        }
+
+        let keys = writes().flat_map(keys_of);
+        let flushes = || writes().any(|op| scope_of(op) == Ok(Scope::AllKeys));
+        if has_own_reason || caches.would_tell(keys, own_id) || flushes() {
+            let slot_of =
+                |op| if let Ok(Scope::Slot(slot)) = scope_of(op) { Some(slot) } else { None };
+            let slots: Option<Vec<u16>> = writes().map(slot_of).collect();
+            self.written_slots = Some(slots.unwrap_or_default());
+        }
+    }
+
+    /// Begins the fence that was planned for the request just answered. Returns false if it needs none.
+    pub(super) fn begin_after_request(&mut self, front: &FrontEnd, state: &ClientState) -> bool {
+        let Some(slots) = self.written_slots.take() else { return false };
+        self.begin(&slots, front, state);
+        true
+    }
+
+    /// Begins a fence for the keys in `slots`, or for all keys if there is no slot.
+    fn begin(&mut self, slots: &[u16], front: &FrontEnd, state: &ClientState) {
+        let waker = state.waker();
+        // Only this node's replica of the first group knows which groups there are.
+        if slots.is_empty() && !front.store.is_in_step() {
+            self.outcome = Arc::new(false.into());
+            return waker.wake();
+        }
+
+        self.outcome = Arc::default();
+        let outcome = Arc::clone(&self.outcome);
+        let done: CaughtUp = Box::new(move |result| {
+            outcome.get_or_init(|| result.is_ok());
+            waker.wake();
+        });
+        if slots.is_empty() {
+            front.store.catch_up(done);
+        } else {
+            front.store.catch_up_with(slots, done);
+        }
+    }
+
+    /// Whether the node has caught up; `None` while it still tries.
+    pub(super) fn outcome(&self) -> Option<bool> {
+        self.outcome.get().copied()
+    }
+
+    /// Ends a fence. If the node has not caught up, no command fails, but the caches are invalidated.
+    pub(super) fn end(&self, point: FencePoint, front: &FrontEnd, state: &ClientState) {
+        let protects_cache = match point {
+            FencePoint::BeforeRead => return,
+            FencePoint::BeforeCheck => state.tracker.is_some(),
+            FencePoint::AfterWrite => true,
+        };
+        if let Some(listeners) = &front.listeners
+            && protects_cache
+            && self.outcome() != Some(true)
+        {
+            listeners.caches.invalidate_all();
+        }
+        if let Some(tracker) = &state.tracker {
+            tracker.cache.set_awaits_reads(false);
+        }
+    }
+}

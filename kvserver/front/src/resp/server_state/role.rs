@@ -1,0 +1,55 @@
+//! [`Role`]: all that a front end does differently depending on where it runs.
+
+use std::sync::Arc;
+
+use crossbeam_channel::Receiver;
+use oarlock_keyspace::commands::{CommandResult, Group};
+use oarlock_keyspace::{Bytes, Protocol};
+
+use super::clients::Client;
+use super::saving::Piece;
+
+/// The defaults are those of a node. The other implementation is in `gateway::role`. No method may block.
+pub(in crate::resp) trait Role: Send + Sync {
+    /// Fails if the commands of `group` are not offered here.
+    fn check_is_served(&self, _group: Group) -> CommandResult<()> {
+        Ok(())
+    }
+
+    /// Whether the command with this name may be part of a transaction, as far as this role is concerned.
+    fn may_queue(&self, _name: &str) -> bool {
+        true
+    }
+
+    /// Sends the command with this name to the process that must execute it, if that is another one. Returns the
+    /// channel for its reply, whose arrival wakes the client.
+    fn forward(
+        &self,
+        _name: &str,
+        _arguments: &[Bytes],
+        _protocol: Protocol,
+        _client: &Arc<Client>,
+    ) -> Option<Receiver<Piece>> {
+        None
+    }
+
+    /// Whether clients may know other addresses of the cluster, so that disconnecting them can help them.
+    fn has_alternatives(&self) -> bool {
+        true
+    }
+
+    /// Whether the password in the options is one of the cluster's default user, and not only of this front end.
+    fn shares_default_password(&self) -> bool {
+        true
+    }
+
+    /// Whether a read of the users may share a request with the reads of clients.
+    fn batches_reads_of_users(&self) -> bool {
+        true
+    }
+}
+
+/// The role of a node's front end, and of a front end on a store that a program provides.
+pub(super) struct NodeRole;
+
+impl Role for NodeRole {}

@@ -1,0 +1,132 @@
+//! The front end's part of the rule against late writes, and the waits of a request at its socket.
+//!
+//! A client that gives up closes its connection and writes elsewhere. Its abandoned write must not be executed long
+//! afterwards, because it would overwrite the newer one. But a closed side alone proves nothing, since a script may
+//! send its commands, close its side, and read the replies. So the rule is:
+//!
+//! **A write that has waited for [`LATE_AFTER`], for any reason, is sent only if its client is still connected.**
+//! Otherwise it gets `TRYAGAIN`. The store applies the same bound by returning such a write to this front end.
+//!
+//! A connection becomes *late* when it makes no progress for that long. It is also late just after a pause of this
+//! process, because its input may have arrived at any time during the pause.
+//!
+//! The end of a full socket's input is still at the client, behind the bytes that did not fit. So the first write of a
+//! late connection with a full socket waits for a *drain*, in which the node reads on in order to see that end.
+//!
+//! These are all waits between the [processor](crate::resp::processor) and a [batch](crate::resp::batch). A connection
+//! that is reset, killed or evicted during one of them loses its command.
+//!
+//! | the command waits | until |
+//! |---|---|
+//! | in the socket, for a memory [permit](super::permits), if it is large or its pipeline is long | memory is free, or no permit has moved for 2.5 s; a large write that eviction would hold needs free memory |
+//! | for its client to read earlier replies | the client reads, or its write time-out closes the connection |
+//! | for its connection's next time slice | the next round of the event loop |
+//! | for a drain | 0.5 s have passed, 5 MiB have arrived, or the client's close is seen |
+//! | for the subscribers of its event loop, if it publishes | the backlog of messages is below a quarter of its limit |
+
+use std::mem;
+use std::time::{Duration, Instant};
+
+use super::Driver;
+use crate::pauses::LATE_AFTER;
+use crate::resp::connection::ClientSocket;
+use crate::resp::connection::lateness::Drain;
+use crate::resp::connection::permit::Permit;
+use crate::resp::pipeline::{Sharing, StoreRequest};
+use crate::resp::server_state::drops::DropReason;
+
+/// A socket with this many unread bytes may be full. Linux offers a new connection a window of about 64 KiB.
+const WINDOW_BYTES_MIN: usize = 48 << 10;
+
+/// A drain ends after this time at the latest.
+const DRAIN_TIME: Duration = Duration::from_millis(500);
+
+/// By default, Linux keeps at most 4 MiB of a socket's unsent bytes. So a client that sends this many has not left.
+const DRAINED_BYTES_MAX: usize = 5 << 20;
+
+impl Driver {
+    /// Reads the clock for a round of the event loop.
+    pub(in crate::resp) fn begin_round(&mut self) {
+        self.now = Instant::now();
+        let pause_end = self.port.front.store.last_pause_end(self.now);
+        self.has_just_woken = pause_end.is_some_and(|end| self.now < end + LATE_AFTER);
+    }
+
+    /// Notes whether the connection is late. Call this before its socket is read or its commands continue.
+    pub(super) fn note_lateness(&self, socket: &mut ClientSocket) {
+        let waits_since = *socket.lateness.waits_since.get_or_insert(self.now);
+        if self.has_just_woken || waits_since + LATE_AFTER <= self.now {
+            socket.lateness.is_late = true;
+            socket.lateness.needs_drain |= socket.unread_in_socket() >= WINDOW_BYTES_MIN;
+        }
+    }
+
+    /// Whether `request` waits for a drain.
+    pub(super) fn holds_for_drain(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        request: &StoreRequest,
+    ) -> bool {
+        if socket.lateness.needs_drain && !request.only_reads() {
+            socket.lateness.needs_drain = false;
+            let unparsed_bytes = socket.unparsed_bytes();
+            let bytes = unparsed_bytes + socket.unread_in_socket();
+            // If this write is all that the client has sent, nothing hides its close.
+            let has_sent_more = request.ops.len() > 1 || bytes > 0 || socket.is_within_command();
+            // The input of an earlier drain must be executed first, or a long wait would use up the memory.
+            if has_sent_more && unparsed_bytes < DRAINED_BYTES_MAX && self.may_drain(socket) {
+                // A connection that waits for a permit is not read.
+                if matches!(socket.permit, Permit::Awaited(_)) {
+                    self.end_permit(token, socket);
+                }
+                let bytes_max = bytes + DRAINED_BYTES_MAX;
+                socket.lateness.drain = Some(Drain { until: self.now + DRAIN_TIME, bytes_max });
+            }
+        }
+        socket.lateness.drain.is_some()
+    }
+
+    /// Ends the connection's drain if it is over.
+    pub(super) fn tend_drain(&self, socket: &mut ClientSocket) {
+        let Some(Drain { until, bytes_max }) = socket.lateness.drain else { return };
+        // If the node itself has stopped reading, it will never know.
+        socket.lateness.is_presumed_gone = socket.input.has_ended;
+        if until <= self.now || socket.unparsed_bytes() >= bytes_max || !self.may_drain(socket) {
+            socket.lateness.drain = None;
+        }
+    }
+
+    /// Scarce memory makes many connections late, and draining them all would then get clients evicted. After a pause
+    /// that risk is taken, because clients have probably left.
+    fn may_drain(&self, socket: &ClientSocket) -> bool {
+        (self.has_just_woken || !self.port.front.memory.is_scarce())
+            && !socket.input.has_ended
+            && !socket.is_evicted()
+            && !socket.has_client_left()
+    }
+
+    /// Applies the rule to `request`, just before it joins a batch. Returns whether the request must be refused.
+    ///
+    /// The rule also covers long reads, which would take the slow-command slot from connected clients.
+    pub(super) fn refuses_as_late(
+        &self,
+        socket: &mut ClientSocket,
+        request: &StoreRequest,
+    ) -> bool {
+        if !socket.lateness.is_late || (request.only_reads() && request.sharing != Sharing::Turn) {
+            return false;
+        }
+        if !socket.is_abandoned() {
+            // The client still wants its later commands too, unless its close may yet be hidden.
+            socket.lateness.is_late = socket.lateness.needs_drain;
+            return false;
+        }
+
+        if !mem::replace(&mut socket.lateness.has_refused, true) {
+            let why = "it has left while its commands waited, so its writes are not executed";
+            self.port.front.stats.drops.record(DropReason::Lost, &socket.addr, why);
+        }
+        true
+    }
+}
