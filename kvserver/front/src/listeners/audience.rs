@@ -82,8 +82,8 @@ impl Audience {
             let before = before.get(user.name().as_bytes());
             before.is_none_or(|it| !Arc::ptr_eq(it, user) && it.selectors() != user.selectors())
         };
-        let changed = self.users.iter().filter(has_other_permissions);
-        self.markers.extend(changed.map(|user| permissions_marker(user.name())));
+        let affected = self.users.iter().filter(has_other_permissions);
+        self.markers.extend(affected.map(|user| permissions_marker(user.name())));
 
         if !self.is_of_further_group {
             // Every node must learn soon that a user has lost a right, and may withhold messages until then.
