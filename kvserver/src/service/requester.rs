@@ -3,13 +3,16 @@
 //! The caller's thread sends the first attempt. The thread that receives the answers delivers them:
 //! the applier if this node leads, and otherwise the network's reader. A retry thread sends further
 //! attempts and abandons requests that time out.
+//!
+//! A session keeps each answer until a later request acknowledges it, and once all sessions keep 16 MiB, the store
+//! evicts whole sessions. So a large answer is acknowledged promptly, by a request without operations.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use oarlock_front_end::ExecuteError;
-use oarlock_keyspace::{Answers, Batch, Op};
+use oarlock_keyspace::{Answer, Answers, Batch, Op};
 use oarlock_raft::EntryId;
 use oarlock_rpc::Completion;
 use oarlock_sessions::request_ids::RequestIds;
@@ -27,6 +30,10 @@ use crate::service::pending::{
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::workload::{KV_WORKLOAD, LongWork, Workload};
 
+/// The answers to a write are acknowledged promptly from this size on. It takes 256 senders to fill the session
+/// table with smaller ones.
+const LARGE_ANSWER_BYTES: usize = 64 << 10;
+
 /// The handle of the retry thread. Dropping it fails all pending requests.
 pub(super) struct Requester {
     pub(super) attempts: Arc<Attempts>,
@@ -41,6 +48,8 @@ pub(super) struct Attempts {
     /// The level of the first group, to which every other group rises by itself.
     pub(super) level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
+    /// When the latest acknowledgement is due.
+    acknowledges_at: Mutex<Instant>,
 }
 
 impl Requester {
@@ -54,7 +63,14 @@ impl Requester {
     ) -> io::Result<Self> {
         let requests = PendingRequests::new(request_timeout);
         let ids = Arc::new(RequestIds::default());
-        let attempts = Arc::new(Attempts { leader_cache, requests, ids, level, long_work });
+        let attempts = Arc::new(Attempts {
+            leader_cache,
+            requests,
+            ids,
+            level,
+            long_work,
+            acknowledges_at: Mutex::new(Instant::now()),
+        });
         if let Some(supervisor) = ThreadSupervisor::current() {
             supervisor.stop_on_loss(&attempts);
         }
@@ -184,9 +200,33 @@ impl Attempts {
             None | Some(KvReply::Stopped { .. }) => self.leader_cache.on_miss(asked, None),
             Some(_) => false,
         };
+        let is_large = |answers: &Answers| {
+            answers.iter().map(Answer::cost_bytes).sum::<usize>() >= LARGE_ANSWER_BYTES
+        };
+        let must_acknowledge =
+            attempt.has_request_id && matches!(&reply, Some(KvReply::Answers(it)) if is_large(it));
+
         self.requests.on_reply(id, attempt, reply);
         if has_better_route {
             self.requests.retry(id, Duration::ZERO);
+        }
+        if must_acknowledge {
+            self.schedule_acknowledgement();
+        }
+    }
+
+    /// One acknowledgement covers all answers that arrive before it is sent, so a busy sender adds few log entries.
+    fn schedule_acknowledgement(&self) {
+        let now = Instant::now();
+        let mut due = self.acknowledges_at.lock();
+        if now < *due {
+            return;
+        }
+        *due = now + RETRY_PAUSE;
+        drop(due);
+
+        if let Some(id) = self.requests.add(PendingRequest::acknowledgement()) {
+            self.requests.retry(id, RETRY_PAUSE);
         }
     }
 

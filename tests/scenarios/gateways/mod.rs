@@ -5,6 +5,7 @@ mod balancer;
 mod failures;
 mod operating;
 mod permission_changes;
+mod retries;
 mod rights;
 
 use crate::support::commands::execute;

@@ -69,6 +69,7 @@ pub(in crate::service) struct Attempt {
     /// Counted from 1.
     number: u32,
     session: ClientId,
+    pub(in crate::service) has_request_id: bool,
     is_cancellation: bool,
 }
 
@@ -129,6 +130,11 @@ impl PendingRequest {
             request_id: None,
             history: History::default(),
         }
+    }
+
+    /// A request whose only effect is that the session drops the answers that this process has received.
+    pub(in crate::service) fn acknowledgement() -> Self {
+        Self { is_read_only: false, ..Self::new(empty_request(), Box::new(drop)) }
     }
 
     fn is_late(&self, now: Instant) -> bool {
@@ -195,8 +201,7 @@ impl PendingRequest {
 
     fn next_attempt(&mut self, now: Instant) -> (Arc<ServiceRequest>, Attempt) {
         let is_cancellation = self.is_late_write(now);
-        let mut cancellation = is_cancellation
-            .then(|| Arc::new(ServiceRequest::new(Action::Execute(Vec::new()), None)));
+        let mut cancellation = is_cancellation.then(|| Arc::new(empty_request()));
         let shared = cancellation.as_mut().unwrap_or(&mut self.request);
 
         // This also drops an earlier attempt of a read that still waits at this peer.
@@ -209,8 +214,12 @@ impl PendingRequest {
 
         self.history.attempts += 1;
         self.history.in_flight += u32::from(!is_cancellation);
-        let attempt =
-            Attempt { number: self.history.attempts, session: request.client, is_cancellation };
+        let attempt = Attempt {
+            number: self.history.attempts,
+            session: request.client,
+            has_request_id: self.request_id.is_some(),
+            is_cancellation,
+        };
         (Arc::clone(shared), attempt)
     }
 
@@ -353,4 +362,9 @@ impl PendingRequest {
     pub(in crate::service) fn lacks_request_id(&self) -> bool {
         !self.is_read_only && self.request_id.is_none()
     }
+}
+
+/// A request without operations. Every level executes it, in any group, and answers it with an empty list.
+fn empty_request() -> ServiceRequest {
+    ServiceRequest::new(Action::Execute(Vec::new()), None)
 }

@@ -252,3 +252,37 @@ fn a_transaction_over_two_slots_and_a_flush_during_a_move_reach_no_group() {
     let during_move = Routing::of_pipeline(vec![flush], view(true));
     assert_eq!(during_move.finish(), Ok(vec![Answer::Reply(FLUSH_REFUSED.into())]));
 }
+
+fn front_end_routing(ops: Vec<Op>) -> Routing {
+    let mut batch = Batch::default();
+    batch.push(ops.len(), false);
+    let mut routing = Routing::new(ops, Atomicity::Batch(batch), view(false));
+    routing.request.admitted_at = Some(Instant::now());
+    routing
+}
+
+#[test]
+fn a_late_call_postpones_only_the_operations_of_its_group() {
+    let mut routing = front_end_routing(vec![increment(MOVES), increment(STAYS)]);
+    let executed = Ok(answers(&[Answer::Integer(1)]));
+    assert!(!routing.round([(FIRST, &[1], executed), (SECOND, &[0], Ok(answers(&[])))]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred), Answer::Integer(1)]));
+}
+
+#[test]
+fn a_late_flush_goes_back_only_if_no_group_has_executed_it() {
+    let words = vec!["FLUSHALL".into()];
+    let protocol = oarlock_kvserver::resp::Protocol::Resp2;
+    let flush = Op::Command { db: 0, protocol, writes: true, words };
+    let late = || Ok(answers(&[]));
+
+    let mut routing = front_end_routing(vec![flush.clone()]);
+    assert!(!routing.round([(FIRST, &[0], late()), (SECOND, &[0], late())]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred)]));
+
+    let mut routing = front_end_routing(vec![flush]);
+    assert!(routing.round([(FIRST, &[0], Ok(count_in(0..100, 0))), (SECOND, &[0], late())]));
+    assert_eq!(routing.request.admitted_at(), None);
+    assert!(!routing.round([(SECOND, &[0], Ok(count_in(100..crate::slots::SLOTS, 0)))]));
+    assert!(!routing.finish().unwrap()[0].is_postponed());
+}
