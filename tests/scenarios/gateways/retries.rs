@@ -28,6 +28,7 @@ fn after_an_outage_only_the_writes_of_connected_clients_are_executed() {
         execute(&mut staying, "GET {a}kept");
 
         (1..=3).for_each(|id| nodes.kill(id));
+        thread::sleep(OUTAGE);
         leaving.send_packed_command(b"INCR {a}count\r\nINCR {b}count\r\n").unwrap();
         flushing.send_packed_command(b"FLUSHALL\r\n").unwrap();
         staying.send_packed_command(b"INCR {a}count\r\nINCR {b}count\r\n").unwrap();
