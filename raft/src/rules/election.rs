@@ -324,8 +324,7 @@ impl Rules {
 
         // A silent follower is assumed to have no room until it reports otherwise.
         for follower in progress.values_mut().filter(|p| Some(p.last_contact) < silence_limit) {
-            // Reads that wait for an overdue entry may go on now.
-            self.wake.committed |= follower.room.replace(false) != Some(false);
+            follower.room = Some(false);
         }
 
         let Role::Leader { progress } = &self.role else { return };

@@ -111,9 +111,7 @@ impl Rules {
         let Role::Leader { progress } = &mut self.role else { return };
         let Some(follower) = progress.get_mut(&peer) else { return };
         if let Some(reply) = reply {
-            let had_room = follower.room.replace(reply.has_room) != Some(false);
-            // Reads that wait for an overdue entry may go on now.
-            self.wake.committed |= had_room && !reply.has_room;
+            follower.room = Some(reply.has_room);
             // A change of members waits until a majority of the future voters has answered.
             self.wake.members |= !follower.has_answered;
         }
