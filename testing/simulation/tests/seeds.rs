@@ -206,6 +206,24 @@ fn every_invariant_of_whole_nodes_is_checked_and_holds() {
     assert_eq!(unchecked, []);
 }
 
+/// Each of these runs combines the features between which the simulation has found a bug.
+#[test]
+fn the_runs_that_have_found_bugs_pass() {
+    let runs = [
+        (5, "counters,large-messages,gateways,slow-client-links"),
+        (1, "late-writes,long-scripts"),
+        (1, "caches,permissions,gateways"),
+        (16, "large-reads,many-gateways,slow-client-links,small-memory"),
+        (17, "large-writes,pause,many-gateways"),
+        (2, "large-writes,slow-node-links"),
+        (2, "users,cut-link,gateways,groups"),
+        (1, "settings,cut-link,gateways,groups"),
+    ];
+    for (seed, features) in runs {
+        run_passing_seeds(seed..seed + 1, with_features(features));
+    }
+}
+
 /// A fixed bug must leave the list, because its entry would hide other bugs.
 #[test]
 fn each_known_bug_is_found() {
