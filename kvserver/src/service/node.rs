@@ -88,10 +88,15 @@ impl Node {
     /// See [`Workload`].
     pub(crate) fn workload(&self) -> Workload {
         let status = self.replicated.status();
-        if status.leader == Some(self.me) {
-            self.workload.of_leader(&status, self.limits.capacity.state.has_pieces())
-        } else {
+        let is_transferring =
+            || self.replicated.raft().ends().values().any(|end| end.is_transferring());
+        if status.leader != Some(self.me) {
             Workload::NoService
+        } else if status.has_room && status.commit_index < status.last_index && is_transferring() {
+            // The entries are crossing a slow link to a follower.
+            Workload::Working
+        } else {
+            self.workload.of_leader(&status, self.limits.capacity.state.has_pieces())
         }
     }
 

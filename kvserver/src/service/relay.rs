@@ -165,6 +165,7 @@ impl Relay {
     pub(super) fn tend(self: &Arc<Self>, now: Instant) {
         let own = self.own_member();
         let is_own_complete = own.is_some_and(|node| node.replicated.raft().hears_leader());
+        let may_give_up = !self.may_be_receiving_answer(now);
 
         let mut state = self.state.lock();
         let waits = self.listeners.waits();
@@ -182,12 +183,24 @@ impl Relay {
         if let Some(withholding) = &mut reading.withholding {
             withholding.advance(now);
         }
-        if let Some((source, _)) = reading.question.take_if(|(_, at)| *at + QUESTION_TIMEOUT <= now)
+        if let Some((source, _)) =
+            reading.question.take_if(|(_, at)| may_give_up && *at + QUESTION_TIMEOUT <= now)
         {
             reading.search.asked.insert(source);
         }
         drop(state);
         self.follow(now);
+    }
+
+    /// Whether the open question is overdue, but bytes are moving on the link to its member. Asking again would only
+    /// put another copy of a long answer on a slow link.
+    fn may_be_receiving_answer(&self, now: Instant) -> bool {
+        let question = self.state.lock().open_reading().and_then(|reading| reading.question);
+        let Some((Source::Replica(asked), at)) = question else { return false };
+        let is_transferring = |(replica, route): &(PeerId, Route)| {
+            *replica == asked && matches!(route, Route::Peer(end) if end.is_transferring())
+        };
+        at + QUESTION_TIMEOUT <= now && self.leader_cache.replicas().iter().any(is_transferring)
     }
 
     fn mind_silence(&self, silence: &mut Stopwatch, now: Instant) {
