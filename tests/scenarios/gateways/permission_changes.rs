@@ -112,3 +112,14 @@ fn a_revocation_and_changes_of_other_users_leave_the_other_clients_of_a_gateway_
     let popped = Vec::<String>::from_redis_value(worker.recv_response().unwrap());
     assert_eq!(popped.unwrap(), ["own", "job"]);
 }
+
+#[virtual_time::test]
+fn a_subscriber_at_a_gateway_is_disconnected_when_its_user_loses_the_commands_that_subscribe() {
+    let (_nodes, mut admin, gateway) = cluster();
+    let mut affected = subscriber(&gateway, "lent");
+    execute(&mut admin, "ACL SETUSER app -subscribe -psubscribe");
+    execute(&mut admin, "PUBLISH lent withheld");
+
+    let error = next_payload(&mut affected).unwrap_err();
+    assert!(error.is_io_error() && !error.is_timeout(), "{error}");
+}

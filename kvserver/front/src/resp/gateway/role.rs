@@ -13,12 +13,14 @@ use oarlock_keyspace::{Bytes, Protocol};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
+use super::rights::may_subscribe;
 use crate::error::ExecuteError;
 use crate::resp::Store;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::role::Role;
 use crate::resp::server_state::saving::Piece;
-use crate::resp::server_state::subscriptions::Subscriptions;
+use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
+use crate::resp::server_state::users::Login;
 use crate::resp::server_state::{FrontEnd, RespOptions, error_reply};
 
 /// The commands for the home. Each may be repeated, because a gateway sends it again when its home fails.
@@ -106,6 +108,11 @@ impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
         };
         self.0(HomeCommand { words: arguments.to_vec(), protocol }, Box::new(on_reply));
         Some(receiver)
+    }
+
+    /// The gateway must apply the very rule by which the nodes filter its messages.
+    fn may_keep_subscription(&self, login: &Login, topic: Topic, name: &[u8]) -> bool {
+        may_subscribe(login, topic, name)
     }
 
     fn has_alternatives(&self) -> bool {

@@ -53,7 +53,7 @@ pub(super) fn review(
         || state.late_reply.is_some()
         || blocked.is_some();
     let why = match review {
-        Review::OtherRights if may_go_on_waiting(&user, state, blocked) => {
+        Review::OtherRights if may_go_on_waiting(front, state, blocked) => {
             if let Some(transaction) = &mut state.transaction {
                 transaction.is_aborted |= authorize_queued(transaction, &user).is_err();
             }
@@ -105,10 +105,12 @@ pub(super) fn confirm(state: &mut ClientState) {
     state.login.iter_mut().for_each(Login::confirm);
 }
 
-fn may_go_on_waiting(user: &User, state: &ClientState, blocked: Option<&WaitingCall>) -> bool {
+fn may_go_on_waiting(front: &FrontEnd, state: &ClientState, blocked: Option<&WaitingCall>) -> bool {
+    let Some(login) = &state.login else { return false };
+    let user = &login.user;
     let may_get = |topic| {
         let mut names = state.subscriber.iter().flat_map(|subscriber| subscriber.names(topic));
-        names.all(|name| user.may_subscribe(name, topic == Topic::Pattern))
+        names.all(|name| front.role.may_keep_subscription(login, topic, name))
     };
     let may_give = |name: &[u8]| COMMANDS.find(name).is_some_and(|it| user.check(it, &[]).is_ok());
     let awaits_file = state.wants_only_file && state.late_reply.is_some();

@@ -8,6 +8,8 @@ use oarlock_keyspace::{Bytes, Protocol};
 
 use super::clients::Client;
 use super::saving::Piece;
+use super::subscriptions::Topic;
+use super::users::Login;
 
 /// The defaults are those of a node. The other implementation is in `gateway::role`. No method may block.
 pub(in crate::resp) trait Role: Send + Sync {
@@ -31,6 +33,11 @@ pub(in crate::resp) trait Role: Send + Sync {
         _client: &Arc<Client>,
     ) -> Option<Receiver<Piece>> {
         None
+    }
+
+    /// Whether a client may keep its subscription to `name` after its permissions have changed.
+    fn may_keep_subscription(&self, login: &Login, topic: Topic, name: &[u8]) -> bool {
+        login.user.may_subscribe(name, topic == Topic::Pattern)
     }
 
     /// Whether clients may know other addresses of the cluster, so that disconnecting them can help them.
