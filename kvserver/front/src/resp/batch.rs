@@ -10,6 +10,11 @@
 //! never waits. Neither do the commands of 32 clients: the store then works on their request while
 //! the event loop reads the next one.
 //!
+//! Commands also wait, without a time limit of their own, while 256 requests of their kind are in flight, or while the
+//! results of the requests in flight could [fill the memory](answer_room). The result of an earlier request ends both
+//! waits. If that request has timed out, the commands that have waited for memory behind it fail too. A command stays in
+//! its batch if its client disconnects, but this time counts towards the 2 s after which the sender returns a write.
+//!
 //! An operation that fails does so alone, and a group that fails does so only for its own clients. The
 //! pipelines that need several groups share their requests, and wait for the slowest of these. So commands
 //! for a group without a leader go with the postponed ones.

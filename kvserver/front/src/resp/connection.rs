@@ -25,7 +25,7 @@ use socket2::{SockRef, TcpKeepalive};
 use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::lateness::Lateness;
-use self::permit::Permit;
+use self::permit::{Permit, Purpose};
 use self::plaintext::PlaintextRefusal;
 use self::replies::{Replies, count_replies};
 use self::tls::Tls;
@@ -117,7 +117,7 @@ pub(super) struct RequestState {
 pub(super) struct Arrival {
     pub(super) entrance: Entrance,
     pub(super) at: Instant,
-    /// Set from the beginning of a processor that needs a password until it has got one.
+    /// Set while a client that needs a password has not given one.
     pub(super) login_deadline: Option<Instant>,
 }
 
@@ -253,7 +253,11 @@ impl ClientSocket {
         }
 
         processor.state.socket = status;
+        let parsed_bytes = processor.parser.parsed_bytes();
         let next = processor.advance(now, &mut self.out.open);
+        if processor.parser.parsed_bytes() > parsed_bytes {
+            self.lateness.waits_since = Some(now);
+        }
         self.arrival.login_deadline.take_if(|_| processor.state.is_authenticated());
         if matches!(next, Next::NeedsInput)
             && let Some(piece) = self.input.backlog.pop()
@@ -348,7 +352,7 @@ impl ClientSocket {
         self.input.silent_since = Some(now);
         let was_rejected_unread = self.tls.as_mut().is_some_and(|tls| tls.feed());
         let is_rejecting = was_rejected_unread || processor.is_rejecting(now);
-        let reads_on = is_blocked || self.lateness.drain.is_some();
+        let reads_on = is_blocked || self.lateness.is_draining();
         let is_far_ahead = reads_on && processor.parser.unread_bytes() >= READ_AHEAD_BYTES;
         match &mut self.eviction {
             _ if is_far_ahead || !self.input.backlog.is_empty() => self.input.backlog.push(bytes),
@@ -404,8 +408,7 @@ impl ClientSocket {
 
     /// Whether a command or a reply is under way, and no drop of the client has been recorded.
     pub(super) fn has_unfinished_work(&self) -> bool {
-        let is_dropped =
-            self.is_evicted() || self.input.cutoff.is_some() || self.lateness.has_refused;
+        let is_dropped = self.is_evicted() || self.input.cutoff.is_some() || self.lateness.is_gone;
         let is_busy = |processor: &CommandProcessor| !processor.is_idle() || self.has_replies();
         !is_dropped && self.processor().is_some_and(is_busy)
     }
@@ -413,7 +416,7 @@ impl ClientSocket {
     /// The earliest time at which the connection needs attention.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let wakes_at = self.processor().and_then(CommandProcessor::wakes_at);
-        let drained_at = self.lateness.drain.map(|it| it.until);
+        let drained_at = self.lateness.drains_until();
         let all = [
             self.deadline,
             self.write_deadline,
@@ -498,7 +501,7 @@ impl ClientSocket {
         let may_read = match &self.phase {
             _ if matches!(self.permit, Permit::Awaited(_)) => false,
             _ if self.is_evicted() => self.input.backlog.is_empty(),
-            _ if self.lateness.drain.is_some() => true,
+            _ if self.lateness.is_draining() => true,
             Phase::Active(processor) if write || processor.is_in_flight() || is_sleeping => {
                 // Only the client can end this wait, and it may read only after it has sent all.
                 let waits_for_client = self.has_replies() && !self.is_waiting_for_store();
@@ -507,7 +510,8 @@ impl ClientSocket {
             }
             _ => true,
         };
-        let watches_end = is_sleeping && !may_read;
+        let watches_end =
+            (is_sleeping && !may_read) || self.permit == Permit::Awaited(Purpose::Write);
         let end = watches_end && !self.input.has_ended && !self.input.will_end;
         Interest { read: may_read && !self.input.has_ended, write, end }
     }

@@ -189,6 +189,11 @@ impl CommandProcessor {
         if self.is_blocked() {
             return self.step_blocked(slice);
         }
+        if self.pending.is_none() {
+            // These were kept for the previous command.
+            self.state.survey = None;
+            self.fences.demand = None;
+        }
         if self.state.is_closing {
             self.subscribing.release_held(slice.out);
             return Some(Next::Close);
@@ -197,7 +202,7 @@ impl CommandProcessor {
             return Some(Next::More);
         }
 
-        match self.pending.take().or_else(|| self.parse()) {
+        match self.pending.take().or_else(|| Pending::parse(&mut self.parser, &self.state)) {
             Some(Pending::Unchecked(command)) => {
                 return self.process(command, slice).map(Next::Ask);
             }
@@ -212,13 +217,6 @@ impl CommandProcessor {
             None => return Some(self.on_idle()),
         }
         None
-    }
-
-    fn parse(&mut self) -> Option<Pending> {
-        // These were kept for the previous command.
-        self.state.survey = None;
-        self.fences.demand = None;
-        Pending::parse(&mut self.parser, &self.state)
     }
 
     /// Checks `command`, and then executes it, rejects it, or makes it wait.
@@ -354,12 +352,12 @@ impl CommandProcessor {
             }
             (Handler::Subscription(_), None) => {
                 let mut withheld = self.subscribing.take_held();
-                self.run_local(row, &arguments, &mut TimeSlice { out: &mut withheld, ..*slice });
+                slice.spent += self.run_local(row, &arguments, &mut withheld);
                 self.subscribing.withhold_replies(withheld);
                 return None;
             }
             (Handler::Unqueued(_), _) | (_, None) => {
-                self.run_local(row, &arguments, slice);
+                slice.spent += self.run_local(row, &arguments, slice.out);
                 return None;
             }
             (_, Some(_)) => {
@@ -378,19 +376,19 @@ impl CommandProcessor {
         None
     }
 
-    /// Executes a command about the connection or the server.
+    /// Executes a command about the connection or the server. Returns how long it took.
     fn run_local(
         &mut self,
         row: &'static Command,
         arguments: &Arguments,
-        slice: &mut TimeSlice<'_>,
-    ) {
+        out: &mut Vec<u8>,
+    ) -> Duration {
         let Self { front, state, .. } = self;
         if let Some(reply) = front.role.forward(row.name, arguments, state.protocol, &state.client)
         {
             front.stats.count_call(row.id, Duration::ZERO, None);
-            state.late_reply = Some(reply).filter(|_| !state.mute.take());
-            return;
+            state.background_reply = Some(reply).filter(|_| !state.mute.take());
+            return Duration::ZERO;
         }
 
         // The command may be `CLIENT LIST`, which must show this client as it is now.
@@ -404,16 +402,17 @@ impl CommandProcessor {
         }
 
         let (result, took) = self.context().run(row, arguments);
-        slice.spent += took;
         if self.users.has_read(&self.parser) {
             login::confirm(&mut self.state);
         }
 
         if let (Handler::Subscription(_), Ok(confirmations)) = (row.handler, &result) {
             self.state.mute.take();
-            return Writer { out: slice.out, protocol: self.state.protocol }.reply(confirmations);
+            Writer { out, protocol: self.state.protocol }.reply(confirmations);
+        } else {
+            self.reply(result, out);
         }
-        self.reply(result, slice.out);
+        took
     }
 
     /// Returns the request for `WATCH`, `EXEC` or `CONFIG GET`. If the step needs no request, or belongs to a rejected
@@ -602,7 +601,7 @@ impl CommandProcessor {
         }
 
         self.users.on_replied(&self.pipeline.commands);
-        self.wait_for_invalidations();
+        self.begin_fence_after_request();
         self.subscribing.release_held(out);
         None
     }
@@ -623,7 +622,11 @@ impl CommandProcessor {
 
     /// The reply for each command that was `sent`. If clients retry after it, the rest of the pipeline gets it too.
     fn error_reply(&mut self, error: &ExecuteError, sent: &Sent, takes_turn: bool) -> CommandError {
-        let mut reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
+        let mut reply = if self.state.socket.is_abandoned && *error == ExecuteError::Busy {
+            in_flight::abandoned_reply()
+        } else {
+            in_flight::error_reply(error, takes_turn, &*self.front.store)
+        };
         if is_retried_by_clients(error) {
             if matches!(sent, Sent::Pipeline(sent) if sent.has_executed_later_write()) {
                 reply = in_flight::forbidding_a_repeat(&reply);
@@ -708,7 +711,7 @@ impl CommandProcessor {
     /// Appends a command's reply to `out`, unless the client has turned it off.
     fn reply(&mut self, result: CommandResult, out: &mut Vec<u8>) {
         if self.state.mute.take() {
-            self.state.late_reply = None;
+            self.state.background_reply = None;
         } else {
             Writer { out, protocol: self.state.protocol }
                 .reply(&result.unwrap_or_else(Reply::from));
@@ -802,7 +805,7 @@ impl CommandProcessor {
 
     /// Passes on the invalidations for another connection, which must not wait until this client reads its replies.
     pub(super) fn redirect_invalidations(&mut self, out: &mut Vec<u8>) {
-        if invalidations::are_redirected(&self.state) && self.state.late_reply.is_none() {
+        if invalidations::are_redirected(&self.state) && self.state.background_reply.is_none() {
             self.write_invalidations(out);
         }
     }
@@ -811,7 +814,7 @@ impl CommandProcessor {
     pub(super) fn monitor_due_at(&self) -> Option<Instant> {
         let monitor = self.state.monitor.as_ref()?;
         let is_held =
-            self.holds_pushes() || self.state.late_reply.is_some() || self.state.is_closing;
+            self.holds_pushes() || self.state.background_reply.is_some() || self.state.is_closing;
         (!is_held).then_some(monitor.due_at)
     }
 
@@ -855,7 +858,7 @@ impl CommandProcessor {
 
         let blocked = self.pending.as_ref().and_then(Pending::as_blocked).map(Blocked::call);
         if login::review(&self.front, &mut self.state, blocked) == LoginVerdict::MustLeave {
-            self.state.late_reply = None;
+            self.state.background_reply = None;
             if !self.is_in_flight() {
                 self.unblock();
             }
@@ -921,7 +924,7 @@ impl CommandProcessor {
         let mut commands = mem::take(&mut self.pipeline.commands).len();
         let is_in_flight = self.is_in_flight();
         match self.pending.as_mut().and_then(Pending::as_blocked_mut) {
-            Some(blocked) if is_in_flight => blocked.abandon(),
+            Some(blocked) if is_in_flight => blocked.note_eviction(),
             _ => commands += usize::from(self.unblock().is_some() || self.pending.take().is_some()),
         }
         (mem::replace(&mut self.parser, Parser::new(ParseLimits::NORMAL)), commands)

@@ -75,6 +75,9 @@ use crate::listeners::caches::{CacheCounts, TableLimits};
 use crate::listeners::taps::Taps;
 use crate::status::NodeStatus;
 
+/// How long the front end waits before it repeats a failed request of its own accord.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
 /// The clients' memory always allows this many clients.
 const CLIENTS_MIN: usize = 1000;
 /// The tracked keys may take this fraction of the clients' memory in addition.

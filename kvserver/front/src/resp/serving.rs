@@ -24,7 +24,6 @@ use oarlock_rpc::tcp::{Stream, TlsAcceptor};
 use self::memory::{ClientMemory, LoopHandle};
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
-use super::connection::lateness::Lateness;
 use super::connection::permit::{Permit, Purpose};
 use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, request_bytes};
 use super::event_queue::Hold;
@@ -128,8 +127,8 @@ pub(super) struct Driver {
     pub(super) permits: Permits,
     /// When the current round of the event loop began.
     pub(super) now: Instant,
-    /// Whether input that is read in this round may have arrived during a pause of the process.
-    has_just_woken: bool,
+    /// The end of a pause of the process, if the input that is read in this round may have arrived during it.
+    recent_pause_end: Option<Instant>,
     /// While the loop is far behind with messages, the connections whose requests wait for that.
     held_publishers: Option<BTreeSet<u64>>,
     /// The buffer that all connections read into.
@@ -150,7 +149,7 @@ impl Driver {
             permits: Permits::new(Arc::clone(account), now),
             port,
             now,
-            has_just_woken: false,
+            recent_pause_end: None,
             held_publishers: None,
             read_buffer: vec![0; READ_BYTES],
             clear_buffer: Vec::new(),
@@ -174,6 +173,10 @@ impl Driver {
             Phase::Refusing(_) => self.refuse_plaintext(socket),
             Phase::Active(_) => {
                 socket.input.will_end |= ready.has_ended;
+                // That wait has no bound, and clients that have left must not pile up in it.
+                if ready.has_ended && socket.permit == Permit::Awaited(Purpose::Write) {
+                    self.end_permit(ready.token, socket);
+                }
                 if (ready.is_readable || ready.is_gone) && may_read {
                     self.read(ready.token, socket)?;
                 }
@@ -208,8 +211,8 @@ impl Driver {
             self.port.has_workers.store(true, Ordering::Relaxed);
         }
 
-        let is_blocked = socket.processor().is_some_and(CommandProcessor::is_blocked);
-        if !is_blocked && !answers.first().is_some_and(Answer::is_postponed) {
+        // The store may execute a long pipeline in portions.
+        if retry.is_some() && answers.first().is_some_and(|first| !first.is_postponed()) {
             socket.lateness.waits_since = Some(self.now);
         }
         if let Some(retry) = retry {
@@ -269,8 +272,8 @@ impl Driver {
             return Ok(Disposition::Close);
         }
 
-        let is_late = socket.arrival.login_deadline.take_if(|at| *at <= self.now).is_some();
-        if is_late && !socket.is_authenticated() {
+        let is_overdue = socket.arrival.login_deadline.take_if(|at| *at <= self.now).is_some();
+        if is_overdue && !socket.is_authenticated() {
             let why = format_args!("it has not authenticated within {LOGIN_TIMEOUT:?}");
             self.port.front.stats.drops.record(DropReason::Unauthenticated, &socket.addr, why);
             return Ok(Disposition::Close);
@@ -413,15 +416,8 @@ impl Driver {
 
     fn need_input(&mut self, token: u64, socket: &mut ClientSocket) {
         self.await_input(token, socket);
-        if matches!(socket.permit, Permit::Awaited(_)) {
-            return;
-        }
-
-        socket.lateness.waits_since = None;
-        // Once no input is left, no command that has waited is left either.
-        if socket.lateness.is_late && !socket.is_within_command() && socket.unread_in_socket() == 0
-        {
-            socket.lateness = Lateness::default();
+        if !matches!(socket.permit, Permit::Awaited(_)) {
+            late_writes::on_waiting_for_input(socket);
         }
     }
 

@@ -170,7 +170,7 @@ pub(crate) struct ClientState {
     pub(in crate::resp) monitor: Option<Box<Monitor>>,
     pub(crate) socket: SocketStatus,
     /// The reply to the last command, if another thread makes it.
-    pub(in crate::resp) late_reply: Option<Receiver<Piece>>,
+    pub(in crate::resp) background_reply: Option<Receiver<Piece>>,
     /// Whether the client expects no stream of commands after the file of `SYNC`.
     pub(crate) wants_only_file: bool,
     /// Only a cluster client sends `READONLY`.
@@ -213,7 +213,7 @@ impl ClientState {
             tracker: None,
             monitor: None,
             socket: SocketStatus::default(),
-            late_reply: None,
+            background_reply: None,
             wants_only_file: false,
             has_sent_readonly: false,
             touches_no_keys: false,
@@ -296,7 +296,7 @@ impl ClientState {
     pub(crate) fn takes_pushes(&self) -> bool {
         self.tracker.is_some()
             || self.monitor.is_some()
-            || self.late_reply.is_some()
+            || self.background_reply.is_some()
             || self.client.redirected.has_any()
     }
 

@@ -71,7 +71,7 @@ pub(super) static COMMANDS: &[Command] = &[
 
 /// `SAVE`
 fn save(Context { front, state, .. }: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    state.late_reply = Some(front.saving.snapshot(Arc::clone(&state.client).into())?);
+    state.background_reply = Some(front.saving.snapshot(Arc::clone(&state.client).into())?);
     Ok(Reply::Encoded(Vec::new()))
 }
 
@@ -114,7 +114,7 @@ fn sync(Context { front, state, .. }: &mut Context<'_>, _: Args<'_>) -> CommandR
     if !state.wants_only_file {
         return Err(no_replication());
     }
-    state.late_reply = Some(front.saving.export(Arc::clone(&state.client).into())?);
+    state.background_reply = Some(front.saving.export(Arc::clone(&state.client).into())?);
     state.is_closing = true;
     front.audit.record(
         &state.client.details().user,

@@ -253,7 +253,7 @@ fn trackinginfo(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn no_such_client(id: u64, front: &FrontEnd) -> CommandError {
     let status = front.store.status();
     let mut others =
-        status.members.iter().filter(|it| it.id != status.id && front.role.has_alternatives());
+        status.members.iter().filter(|it| it.id != status.id && front.other_node_count() > 0);
     let hint = others.find(|it| ids_of(it.id.0).contains(&id)).map(|other| {
         format!(" at this node, but is one of node {}; connect both clients to one node, or to a gateway", other.id)
     });

@@ -65,7 +65,7 @@ impl ClientSocket {
 
     /// Whether the connection is late, and its client has left.
     pub(in crate::resp) fn is_abandoned(&self) -> bool {
-        self.lateness.is_late && (self.lateness.is_presumed_gone || self.has_client_left())
+        self.lateness.is_late && (self.lateness.is_gone || self.has_client_left())
     }
 
     /// Whether the cutoff has been reached on a busy connection, whose client may still be sending.

@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hold_of_a_late_reply_begins_at_its_arrival() {
+    fn the_hold_of_a_background_reply_begins_at_its_arrival() {
         let mut keyspace = Keyspace::default();
         keyspace.raise_level(Level::HIGHEST);
         let ops: [Op; 2] = ["RPUSH jobs 1", "BLPOP jobs 0"].map(|line| {

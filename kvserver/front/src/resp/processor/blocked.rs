@@ -5,7 +5,7 @@
 //! takes effect only between attempts, so it never drops an element that was taken. A command that has slept until
 //! its time-out makes one more attempt, so its nil is true whether or not it was woken.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_keyspace::commands::{
     Attempt, CommandError, CommandId, CommandResult, Finding, WaitingCall,
@@ -18,14 +18,11 @@ use crate::listeners::Waiter;
 use crate::resp::commands::context::ClientState;
 use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{Sharing, StoreRequest, error_code_of};
-use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::{Blocking, Client};
+use crate::resp::server_state::{FrontEnd, RETRY_PAUSE};
 
 /// About how much memory a waiter's place in the line of one key takes.
 const LINE_BYTES: usize = 512;
-
-/// The time from a failed attempt to its repetition.
-const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a blocked command does next, while it has no attempt in flight.
 pub(super) enum Step {
@@ -77,7 +74,7 @@ pub(super) struct Blocked {
     deadline: Option<Instant>,
     has_slept: bool,
     /// Whether the client is evicted, so that the attempt in flight is the last.
-    is_abandoned: bool,
+    is_evicted: bool,
 }
 
 impl Blocked {
@@ -110,7 +107,7 @@ impl Blocked {
             finding: Finding::Nothing,
             is_finding_old: false,
             has_slept: false,
-            is_abandoned: false,
+            is_evicted: false,
         })
     }
 
@@ -141,7 +138,7 @@ impl Blocked {
         let withheld_until = failover::jobs_withheld_until(front, now);
         self.repeats_at.take_if(|at| *at <= now);
         let has_timed_out = self.deadline.is_some_and(|deadline| deadline <= now);
-        let is_late = !is_owed && has_timed_out;
+        let must_end = !is_owed && has_timed_out;
         let is_paused = paused_until.is_some() && may_sleep;
         let is_held = paused_until.is_some() && self.is_about_to_take();
         let deadlines = [self.deadline.filter(|_| !is_held), paused_until, withheld_until];
@@ -154,12 +151,12 @@ impl Blocked {
             Blocking::Unblocked { is_error: false } => Step::GivesUp(Ok(Reply::NullArray)),
             _ if self.repeats_at.is_some() => self.sleep(until),
             _ if is_paused && (!has_timed_out || self.is_about_to_take()) => self.sleep(until),
-            _ if is_late && (self.is_finding_old || self.finding == Finding::Ready) => {
+            _ if must_end && (self.is_finding_old || self.finding == Finding::Ready) => {
                 self.waiter.take_call();
                 let attempt = self.call.attempt_at_time_out(self.finding);
                 Step::Attempt(self.request(attempt))
             }
-            _ if is_late => {
+            _ if must_end => {
                 let error = self.call.error_at_time_out();
                 error.map_or(Step::GivesUp(Ok(Reply::NullArray)), Step::IsRefused)
             }
@@ -215,7 +212,7 @@ impl Blocked {
                 state.expects_data = error_code.is_none() && !self.has_slept;
                 Outcome::Answered { answer, error_code }
             }
-            _ if self.is_abandoned => Outcome::GivesUp(Ok(Reply::NullArray)),
+            _ if self.is_evicted => Outcome::GivesUp(Ok(Reply::NullArray)),
             finding => {
                 self.next = self.waiter.next_attempt(finding);
                 self.finding = finding;
@@ -230,13 +227,13 @@ impl Blocked {
     pub(super) fn repeat_attempt(&mut self, now: Instant) -> bool {
         self.next = self.last;
         self.is_next_owed = true;
-        self.repeats_at = Some(now + REPEAT_PAUSE);
-        !self.is_abandoned
+        self.repeats_at = Some(now + RETRY_PAUSE);
+        !self.is_evicted
     }
 
     /// Makes the attempt in flight the last one, because the client is evicted.
-    pub(super) fn abandon(&mut self) {
-        self.is_abandoned = true;
+    pub(super) fn note_eviction(&mut self) {
+        self.is_evicted = true;
     }
 
     /// Notes in the client list that the command has ended, and returns its id.

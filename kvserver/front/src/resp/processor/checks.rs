@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use oarlock_keyspace::Level;
 use oarlock_keyspace::commands::{
-    Args, Arguments, CommandError, DataCommand, Flag, WaitingCall, level_of_change,
+    Args, Arguments, CommandError, DataCommand, WaitingCall, level_of_change,
 };
 
 use super::admission::{Applicant, NotAdmitted, UserCheck};
@@ -17,6 +17,7 @@ use super::back_pressure::WriteAllowance;
 use super::client_pause;
 use super::failover::{self, Failover};
 use super::fences::Fences;
+use super::in_flight::abandoned_reply;
 use super::pending::ParsedCommand;
 use super::pipelining::PipelineBuilder;
 use super::precedence::Precedence;
@@ -60,12 +61,12 @@ pub(super) enum Route {
 
 type Verdict = Result<(), Stop>;
 
-/// Makes the command wait until `deadline` at the latest, if there is one. Otherwise it passes.
-fn wait_until(deadline: Option<Instant>, reason: Reason) -> Verdict {
+/// Makes the command wait if there is a `deadline`, and until then at the latest. Otherwise it passes.
+fn wait_if_some(deadline: Option<Instant>, reason: Reason) -> Verdict {
     if deadline.is_some() { Err(Stop::Wait(Wait { reason, deadline })) } else { Ok(()) }
 }
 
-/// Makes the command wait for a request to the store, if `must_wait`. That has the store's deadline.
+/// Makes the command wait if `must_wait`, for a reason whose wait brings its own deadline.
 fn wait_if(must_wait: bool, reason: Reason) -> Verdict {
     if must_wait { Err(Stop::Wait(Wait { reason, deadline: None })) } else { Ok(()) }
 }
@@ -94,7 +95,7 @@ impl Checks<'_> {
         self.check_arity(command)?;
         self.note_if_new(command);
         self.wait_for_subscription_replies(command)?;
-        self.wait_for_master_switch(command)?;
+        wait_if_some(command.withheld_until, Reason::MasterSwitch)?;
         self.wait_for_blocked_clients()?;
         self.check_permissions(command)?;
         subscribing::check_subscribed_mode(self.state, command.row)?;
@@ -138,7 +139,9 @@ impl Checks<'_> {
     /// Shows the command, once, to the two features that follow the sequence of a client's commands.
     fn note_if_new(&mut self, command: &mut ParsedCommand) {
         if std::mem::take(&mut command.is_new) {
-            command.may_wait_for_switch = self.failover.on_command(command.row, &command.arguments);
+            if self.failover.on_command(command.row, &command.arguments) {
+                command.withheld_until = failover::writes_withheld_until(self.front, self.state);
+            }
             self.precedence.on_command(command.row, &command.arguments, self.state, self.front);
         }
     }
@@ -147,14 +150,9 @@ impl Checks<'_> {
         wait_if(self.subscribing.must_release_before(command.row), Reason::EarlierCommands)
     }
 
-    fn wait_for_master_switch(&self, command: &ParsedCommand) -> Verdict {
-        let until = || failover::writes_withheld_until(self.front, self.state);
-        wait_until(command.may_wait_for_switch.then(until).flatten(), Reason::MasterSwitch)
-    }
-
     fn wait_for_blocked_clients(&self) -> Verdict {
         let deadline = self.precedence.is_barrier_due().then(|| self.now + BARRIER_MAX);
-        wait_until(deadline, Reason::BlockedClients)
+        wait_if_some(deadline, Reason::BlockedClients)
     }
 
     /// Checks the client's authentication and its user's ACL.
@@ -222,16 +220,22 @@ impl Checks<'_> {
     }
 
     fn wait_for_client_pause(&self, command: &ParsedCommand) -> Verdict {
-        wait_until(client_pause::holds_until(self.front, self.state, command), Reason::ClientPause)
+        wait_if_some(
+            client_pause::holds_until(self.front, self.state, command),
+            Reason::ClientPause,
+        )
     }
 
     fn wait_for_eviction(&mut self, command: &ParsedCommand) -> Verdict {
-        wait_until(self.allowance.reserve_for(self.front, self.state, command), Reason::Eviction)
+        wait_if_some(
+            self.allowance.reserve_for(self.front, self.state, command),
+            Reason::KeyEviction,
+        )
     }
 
     fn wait_for_fence(&self, command: &ParsedCommand) -> Verdict {
         let point = self.fences.needed_before(command.row, self.state, self.parser);
-        point.map_or(Ok(()), |it| wait_until(Some(self.now + it.wait_max()), Reason::Fence(it)))
+        point.map_or(Ok(()), |it| wait_if_some(Some(self.now + it.wait_max()), Reason::Fence(it)))
     }
 
     fn route(&self, ParsedCommand { row, arguments, .. }: &ParsedCommand) -> Route {
@@ -250,29 +254,38 @@ impl Checks<'_> {
         if joins { Route::PipelinedTransaction } else { Route::Alone }
     }
 
-    /// The rule against late writes, for the commands that change this node instead of the store.
+    /// The rule against late writes, for the commands that act on other clients instead of the store.
     fn check_is_not_abandoned(&self, command: &ParsedCommand) -> Verdict {
-        let is_dropped = self.state.socket.is_abandoned && command.row.has(Flag::Admin);
-        if is_dropped { Err(Stop::Close) } else { Ok(()) }
+        const ACTING: [&str; 5] = [
+            "client|kill",
+            "client|pause",
+            "client|unblock",
+            "client|unpause",
+            "sentinel|failover",
+        ];
+        if self.state.socket.is_abandoned && ACTING.contains(&command.row.name) {
+            return Err(abandoned_reply().into());
+        }
+        Ok(())
     }
 
     fn wait_for_catch_up(&self, command: &ParsedCommand) -> Verdict {
         let must_wait = self.subscribing.must_catch_up(command.row, self.state, self.parser);
-        wait_until(must_wait.then(|| self.now + ATTEMPT_MAX), Reason::CatchUp)
+        wait_if_some(must_wait.then(|| self.now + ATTEMPT_MAX), Reason::CatchUp)
     }
 
     fn wait_for_survey(&self, command: &ParsedCommand) -> Verdict {
         let must_wait = self.state.survey.is_none()
             && !survey_questions(self.front, self.state, command).is_empty()
             && self.front.other_node_count() > 0;
-        wait_until(must_wait.then(|| self.now + PATIENCE), Reason::Survey)
+        wait_if_some(must_wait.then(|| self.now + PATIENCE), Reason::Survey)
     }
 
     fn wait_for_naming(&self, command: &ParsedCommand) -> Verdict {
         let must_wait = command.may_wait_for_naming
             && failover::needs_naming(self.state, command.row)
             && !failover::is_naming_settled(self.front, self.state, self.now);
-        wait_until(must_wait.then(|| self.now + PATIENCE), Reason::Naming)
+        wait_if_some(must_wait.then(|| self.now + PATIENCE), Reason::Naming)
     }
 
     fn check_may_act_as_sentinel(&self, command: &ParsedCommand) -> Verdict {

@@ -94,6 +94,13 @@ pub(super) fn error_reply(
     }
 }
 
+/// The reply to a command that the rule against late writes has refused.
+pub(super) fn abandoned_reply() -> CommandError {
+    let message = "the command has waited too long, and its client has closed its side of the connection; \
+                   nothing was done. Keep the connection open until all replies have arrived";
+    CommandError::with_code("TRYAGAIN", message)
+}
+
 /// Replaces a `refusal` after which clients would repeat a pipeline that has partly been executed.
 pub(super) fn forbidding_a_repeat(refusal: &CommandError) -> CommandError {
     let message = format!(

@@ -50,7 +50,7 @@ pub(super) fn review(
     let is_waiting = state.subscriber.is_some()
         || state.monitor.is_some()
         || state.tracker.is_some()
-        || state.late_reply.is_some()
+        || state.background_reply.is_some()
         || blocked.is_some();
     let why = match review {
         Review::OtherRights if may_go_on_waiting(front, state, blocked) => {
@@ -113,7 +113,7 @@ fn may_go_on_waiting(front: &FrontEnd, state: &ClientState, blocked: Option<&Wai
         names.all(|name| front.role.may_keep_subscription(login, topic, name))
     };
     let may_give = |name: &[u8]| COMMANDS.find(name).is_some_and(|it| user.check(it, &[]).is_ok());
-    let awaits_file = state.wants_only_file && state.late_reply.is_some();
+    let awaits_file = state.wants_only_file && state.background_reply.is_some();
 
     [Topic::Channel, Topic::Pattern, Topic::ShardChannel].into_iter().all(may_get)
         && (state.monitor.is_none() || may_give(b"monitor"))

@@ -1,5 +1,7 @@
 //! [`Pending`]: the command that a connection has parsed, and has not finished.
 
+use std::time::Instant;
+
 use oarlock_keyspace::OpError;
 use oarlock_keyspace::commands::{Arguments, CommandError, CommandId};
 
@@ -10,7 +12,7 @@ use crate::resp::commands::table::COMMANDS;
 use crate::resp::parse::{Parsed, Parser, TooLarge, memory_bytes};
 
 pub(super) enum Pending {
-    /// The command has yet to pass its checks.
+    /// The command has yet to pass all its checks in one run. It may be waiting between two runs.
     Unchecked(ParsedCommand),
     /// The command has failed a check, or the input is not a command. The error follows the earlier replies.
     Rejected(Rejection),
@@ -28,8 +30,9 @@ pub(super) struct ParsedCommand {
     pub(super) arguments: Arguments,
     /// Whether the checks have not seen the command before.
     pub(super) is_new: bool,
-    /// A command waits at most once for a switch of the Sentinels' master, and once for the naming of a master.
-    pub(super) may_wait_for_switch: bool,
+    /// Until when the command waits for a switch of the Sentinels' master, if it has yet to.
+    pub(super) withheld_until: Option<Instant>,
+    /// Whether it has not yet waited for the naming of a master.
     pub(super) may_wait_for_naming: bool,
 }
 
@@ -57,7 +60,7 @@ impl Pending {
                 row,
                 arguments,
                 is_new: true,
-                may_wait_for_switch: false,
+                withheld_until: None,
                 may_wait_for_naming: true,
             }),
             Err(error) => {

@@ -25,9 +25,8 @@ use crate::resp::server_state::FrontEnd;
 /// A client that has waited this long leaves a node that is unfit. A request waits as long for a leader.
 const DEPARTURE_AFTER: Duration = Duration::from_secs(2);
 
-/// An attempt to catch up is repeated if it has had no result for this long, or so long after it has failed.
+/// An attempt to catch up is repeated if it has had no result for this long.
 pub(super) const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The wait for an announcement ends early when the replies and messages behind it exceed this length.
 const HELD_BYTES_MAX: usize = 1 << 20;

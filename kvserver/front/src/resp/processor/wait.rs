@@ -15,14 +15,15 @@ use std::time::Instant;
 
 use crossbeam_channel::TryRecvError;
 
+use super::blocked::Blocked;
 use super::fences::FencePoint;
 use super::in_flight::{InFlight, Sent};
 use super::pending::{ParsedCommand, Pending};
+use super::subscribing::ATTEMPT_MAX;
 use super::{CommandProcessor, Next, TimeSlice, back_pressure, checks, client_pause, failover};
 use crate::error::ExecuteError;
 use crate::resp::pipeline::StoreRequest;
-use crate::resp::processor::blocked::Blocked;
-use crate::resp::processor::subscribing::{ATTEMPT_MAX, RETRY_PAUSE};
+use crate::resp::server_state::RETRY_PAUSE;
 use crate::resp::server_state::announcer::{PATIENCE, Version};
 use crate::resp::server_state::kills::KILL_WAIT_MAX;
 use crate::resp::server_state::saving::Piece;
@@ -72,7 +73,7 @@ pub(super) enum Reason {
     ClientPause,
     /// The command may add data while eviction is behind, and its client has used up its allowance. It ends when
     /// eviction has caught up or the allowance is renewed. After a disconnection, the command does not wait.
-    Eviction,
+    KeyEviction,
     /// Client-side caching needs this node to know all earlier writes. It ends when the node has caught up, and times
     /// out within 1 s, which may invalidate all caches. After a write, it is the reply that waits.
     Fence(FencePoint),
@@ -89,14 +90,14 @@ pub(super) enum Reason {
     /// The reply to `CLIENT KILL` waits until the killed clients have no request in flight, and times out after 10 s.
     Kills,
     /// Another thread or node makes the reply, as for `SAVE` and `SYNC`. It ends with the last piece of that reply.
-    LateReply,
+    BackgroundReply,
 }
 
 impl Reason {
     /// Whether the connection closes, without executing the command, once no more input can come. [`Blocked`] does the
     /// same for [`Data`](Self::Data), after the attempts that it owes.
     fn ends_with_client(self) -> bool {
-        matches!(self, Self::MasterSwitch | Self::ClientPause | Self::LateReply)
+        matches!(self, Self::MasterSwitch | Self::ClientPause | Self::BackgroundReply)
     }
 }
 
@@ -115,11 +116,11 @@ impl CommandProcessor {
 
         let Self { front, state, parser, .. } = self;
         match wait.reason {
-            Reason::MasterSwitch => command.may_wait_for_switch = false,
+            Reason::MasterSwitch => command.withheld_until = None,
             Reason::Naming => command.may_wait_for_naming = false,
             Reason::BlockedClients => self.precedence.begin_barrier(front, state.waker()),
             Reason::ClientPause => state.client.update(|details| details.is_postponed = true),
-            Reason::Eviction => {
+            Reason::KeyEviction => {
                 state.client.update(|details| details.is_postponed = true);
                 self.observer.note_last_command(command.row);
             }
@@ -164,7 +165,7 @@ impl CommandProcessor {
     }
 
     /// Begins the fence after the request that has just been answered, if it needs one.
-    pub(super) fn wait_for_invalidations(&mut self) {
+    pub(super) fn begin_fence_after_request(&mut self) {
         if self.fences.begin_after_request(&self.front, &self.state) {
             let point = FencePoint::AfterWrite;
             let deadline = Instant::now() + point.wait_max();
@@ -178,8 +179,8 @@ impl CommandProcessor {
             match self.activity {
                 Activity::InFlight(_) => return Some(Next::NeedsAnswers),
                 // The last command may have asked that its reply wait.
-                Activity::Running if self.state.late_reply.is_some() => {
-                    self.activity = Activity::waiting(Reason::LateReply, None);
+                Activity::Running if self.state.background_reply.is_some() => {
+                    self.activity = Activity::waiting(Reason::BackgroundReply, None);
                 }
                 Activity::Running if self.state.awaited_kills.is_some() => {
                     self.activity =
@@ -190,8 +191,8 @@ impl CommandProcessor {
                     if self.end_wait_if_over(slice.now, slice.out) {
                         continue;
                     }
-                    if reason == Reason::LateReply {
-                        match self.write_late_reply(slice.out) {
+                    if reason == Reason::BackgroundReply {
+                        match self.write_background_reply(slice.out) {
                             None => continue,
                             next => return next,
                         }
@@ -213,7 +214,7 @@ impl CommandProcessor {
 
         // `SYNC` closes its connection, but only after the file.
         let has_ended = is_dropped
-            || (self.state.is_closing && reason != Reason::LateReply)
+            || (self.state.is_closing && reason != Reason::BackgroundReply)
             || self.is_over(reason, now)
             || (deadline.is_some_and(|at| at <= now) && self.time_out(reason, now));
         if has_ended {
@@ -227,7 +228,9 @@ impl CommandProcessor {
         let Self { front, state, .. } = self;
         let command = self.pending.as_ref().and_then(Pending::as_unchecked);
         match reason {
-            Reason::EarlierCommands | Reason::Users => unreachable!("these begin a request"),
+            Reason::EarlierCommands | Reason::Users => {
+                unreachable!("these become a request or another wait")
+            }
             Reason::Announcement(version) => {
                 let client: (u64, Waker) = (state.client.id, state.waker());
                 self.subscribing.holds_too_much()
@@ -238,7 +241,7 @@ impl CommandProcessor {
             Reason::ClientPause => {
                 command.and_then(|it| client_pause::holds_until(front, state, it)).is_none()
             }
-            Reason::Eviction => {
+            Reason::KeyEviction => {
                 command.and_then(|it| back_pressure::holds_until(front, state, it)).is_none()
             }
             Reason::Fence(_) => self.fences.outcome().is_some(),
@@ -248,7 +251,7 @@ impl CommandProcessor {
             // The blocked command decides in its next step whether it sleeps again.
             Reason::Data => true,
             Reason::Kills => state.awaited_kills.as_ref().is_none_or(|it| it.strong_count() == 0),
-            Reason::LateReply => state.late_reply.is_none(),
+            Reason::BackgroundReply => state.background_reply.is_none(),
         }
     }
 
@@ -278,13 +281,13 @@ impl CommandProcessor {
         match reason {
             Reason::Announcement(_) => self.subscribing.release_held(out),
             Reason::BlockedClients => self.precedence.end_barrier(),
-            Reason::ClientPause | Reason::Eviction => {
+            Reason::ClientPause | Reason::KeyEviction => {
                 self.state.client.update(|details| details.is_postponed = false);
             }
             Reason::Fence(point) => self.fences.end(point, &self.front, &self.state),
             Reason::CatchUp => self.subscribing.cancel_catch_up(),
             Reason::Kills => self.state.awaited_kills = None,
-            Reason::LateReply => self.state.late_reply = None,
+            Reason::BackgroundReply => self.state.background_reply = None,
             _ => {}
         }
     }
@@ -313,8 +316,8 @@ impl CommandProcessor {
     }
 
     /// Appends the next piece of the reply that another thread makes. Returns `None` after the last piece.
-    fn write_late_reply(&mut self, out: &mut Vec<u8>) -> Option<Next> {
-        match self.state.late_reply.as_ref()?.try_recv() {
+    fn write_background_reply(&mut self, out: &mut Vec<u8>) -> Option<Next> {
+        match self.state.background_reply.as_ref()?.try_recv() {
             Err(TryRecvError::Empty) => return Some(Next::Sleeps),
             Err(TryRecvError::Disconnected) => self.state.is_closing = true,
             Ok(Piece::More(bytes)) => {
@@ -323,7 +326,7 @@ impl CommandProcessor {
             }
             Ok(Piece::Last(bytes)) => out.extend(bytes),
         }
-        self.state.late_reply = None;
+        self.state.background_reply = None;
         None
     }
 }
@@ -348,9 +351,9 @@ impl CommandProcessor {
     }
 
     /// Whether the processor must advance when it is woken, even if its client reads no replies. That does not apply
-    /// to a late reply, which is fetched only as fast as the client reads it.
+    /// to a background reply, which is fetched only as fast as the client reads it.
     pub(in crate::resp) fn is_sleeping(&self) -> bool {
-        self.is_blocked() || self.reason().is_some_and(|reason| reason != Reason::LateReply)
+        self.is_blocked() || self.reason().is_some_and(|reason| reason != Reason::BackgroundReply)
     }
 
     /// Whether the replies so far must not be sent yet.
@@ -360,7 +363,7 @@ impl CommandProcessor {
 
     /// The size of the write that waits for eviction, if one does.
     pub(in crate::resp) fn bytes_awaiting_eviction(&self) -> Option<usize> {
-        self.reason().filter(|reason| *reason == Reason::Eviction)?;
+        self.reason().filter(|reason| *reason == Reason::KeyEviction)?;
         Some(back_pressure::write_bytes(&self.state, self.pending.as_ref()?.as_unchecked()?))
     }
 

@@ -41,9 +41,9 @@ pub(crate) struct Client {
     pub(in crate::resp) connected: Instant,
     /// Reaches the client's connection; `None` if the embedding program owns the socket.
     pub(in crate::resp) handle: Option<ClientHandle>,
-    /// Set before the processor begins, if the connection uses TLS.
+    /// Set before the first command, if the connection uses TLS.
     pub(in crate::resp) tls: OnceLock<ClientTls>,
-    /// Set before the processor begins, if the client has a handle.
+    /// Set before the first command, if the client has a handle.
     pub(in crate::resp) entrance: OnceLock<Entrance>,
     /// The invalidations that other clients have redirected to this one.
     pub(in crate::resp) redirected: Invalidations,
@@ -62,7 +62,7 @@ pub(in crate::resp) struct ClientTls {
     pub(in crate::resp) certificate_name: Option<String>,
 }
 
-/// The changing part of a client's entry: its own description, and the state of its processor.
+/// The changing part of a client's entry: its own description, and the state of its connection.
 #[derive(Clone, Debug)]
 pub(in crate::resp) struct ClientDetails {
     pub(in crate::resp) name: String,

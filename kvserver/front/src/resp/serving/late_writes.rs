@@ -5,9 +5,10 @@
 //! send its commands, close its side, and read the replies. So the rule is:
 //!
 //! **A write that has waited for [`LATE_AFTER`], for any reason, is sent only if its client is still connected.**
-//! Otherwise it gets `TRYAGAIN`. The store applies the same bound by returning such a write to this front end.
+//! Otherwise it gets `TRYAGAIN`. The sender applies the same bound to the time after that, by returning such a write
+//! to this front end. So an abandoned write may wait for up to 2 s here, 2 s at the sender, and 1 s at the leader.
 //!
-//! A connection becomes *late* when it makes no progress for that long. It is also late just after a pause of this
+//! A connection becomes *late* when none of its commands is parsed or executed for that long. It is also late just after a pause of this
 //! process, because its input may have arrived at any time during the pause.
 //!
 //! The end of a full socket's input is still at the client, behind the bytes that did not fit. So the first write of a
@@ -29,10 +30,11 @@ use std::time::{Duration, Instant};
 
 use super::Driver;
 use crate::pauses::LATE_AFTER;
-use crate::resp::connection::ClientSocket;
 use crate::resp::connection::lateness::Drain;
 use crate::resp::connection::permit::Permit;
+use crate::resp::connection::{ClientSocket, Phase};
 use crate::resp::pipeline::{Sharing, StoreRequest};
+use crate::resp::processor::CommandProcessor;
 use crate::resp::server_state::drops::DropReason;
 
 /// A socket with this many unread bytes may be full. Linux offers a new connection a window of about 64 KiB.
@@ -49,58 +51,79 @@ impl Driver {
     pub(in crate::resp) fn begin_round(&mut self) {
         self.now = Instant::now();
         let pause_end = self.port.front.store.last_pause_end(self.now);
-        self.has_just_woken = pause_end.is_some_and(|end| self.now < end + LATE_AFTER);
+        self.recent_pause_end = pause_end.filter(|end| self.now < *end + LATE_AFTER);
     }
 
     /// Notes whether the connection is late. Call this before its socket is read or its commands continue.
     pub(super) fn note_lateness(&self, socket: &mut ClientSocket) {
-        let waits_since = *socket.lateness.waits_since.get_or_insert(self.now);
-        if self.has_just_woken || waits_since + LATE_AFTER <= self.now {
-            socket.lateness.is_late = true;
-            socket.lateness.needs_drain |= socket.unread_in_socket() >= WINDOW_BYTES_MIN;
+        let has_waited =
+            *socket.lateness.waits_since.get_or_insert(self.now) + LATE_AFTER <= self.now;
+        if !has_waited && self.recent_pause_end.is_none() {
+            return;
+        }
+        socket.lateness.is_late = true;
+
+        // A socket that fills up only after the pause has a client that is still sending.
+        let is_new_pause = self.recent_pause_end > socket.lateness.examined_after;
+        socket.lateness.examined_after = socket.lateness.examined_after.max(self.recent_pause_end);
+        if (has_waited || is_new_pause) && socket.unread_in_socket() >= WINDOW_BYTES_MIN {
+            // Scarce memory itself makes many connections late, and draining them all would get clients evicted.
+            // That risk is taken only after the two waits that have no bound, when clients have probably left.
+            let is_blocked = socket.processor().is_some_and(CommandProcessor::is_blocked);
+            socket.lateness.drain.get_or_insert_default().ignores_scarcity |=
+                is_new_pause || is_blocked;
         }
     }
 
-    /// Whether `request` waits for a drain.
+    /// Whether `request` waits for a drain. The first write begins the drain that is needed.
     pub(super) fn holds_for_drain(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
         request: &StoreRequest,
     ) -> bool {
-        if socket.lateness.needs_drain && !request.only_reads() {
-            socket.lateness.needs_drain = false;
+        let is_due = |drain: &mut Drain| drain.limits.is_none() && !request.only_reads();
+        if let Some(drain) = socket.lateness.drain.take_if(is_due) {
             let unparsed_bytes = socket.unparsed_bytes();
             let bytes = unparsed_bytes + socket.unread_in_socket();
             // If this write is all that the client has sent, nothing hides its close.
             let has_sent_more = request.ops.len() > 1 || bytes > 0 || socket.is_within_command();
             // The input of an earlier drain must be executed first, or a long wait would use up the memory.
-            if has_sent_more && unparsed_bytes < DRAINED_BYTES_MAX && self.may_drain(socket) {
+            if has_sent_more
+                && unparsed_bytes < DRAINED_BYTES_MAX
+                && self.may_read_on(socket, drain)
+            {
                 // A connection that waits for a permit is not read.
                 if matches!(socket.permit, Permit::Awaited(_)) {
                     self.end_permit(token, socket);
                 }
-                let bytes_max = bytes + DRAINED_BYTES_MAX;
-                socket.lateness.drain = Some(Drain { until: self.now + DRAIN_TIME, bytes_max });
+                let limits = Some((self.now + DRAIN_TIME, bytes + DRAINED_BYTES_MAX));
+                socket.lateness.drain = Some(Drain { limits, ..drain });
             }
         }
-        socket.lateness.drain.is_some()
+        socket.lateness.is_draining()
     }
 
     /// Ends the connection's drain if it is over.
     pub(super) fn tend_drain(&self, socket: &mut ClientSocket) {
-        let Some(Drain { until, bytes_max }) = socket.lateness.drain else { return };
-        // If the node itself has stopped reading, it will never know.
-        socket.lateness.is_presumed_gone = socket.input.has_ended;
-        if until <= self.now || socket.unparsed_bytes() >= bytes_max || !self.may_drain(socket) {
+        let Some(drain @ Drain { limits: Some((until, bytes_max)), .. }) = socket.lateness.drain
+        else {
+            return;
+        };
+        if until <= self.now
+            || socket.unparsed_bytes() >= bytes_max
+            || !self.may_read_on(socket, drain)
+        {
             socket.lateness.drain = None;
+            // If the node itself has stopped reading, it will never see the close.
+            if socket.input.has_ended {
+                self.count_as_gone(socket);
+            }
         }
     }
 
-    /// Scarce memory makes many connections late, and draining them all would then get clients evicted. After a pause
-    /// that risk is taken, because clients have probably left.
-    fn may_drain(&self, socket: &ClientSocket) -> bool {
-        (self.has_just_woken || !self.port.front.memory.is_scarce())
+    fn may_read_on(&self, socket: &ClientSocket, drain: Drain) -> bool {
+        (drain.ignores_scarcity || !self.port.front.memory.is_scarce())
             && !socket.input.has_ended
             && !socket.is_evicted()
             && !socket.has_client_left()
@@ -114,19 +137,44 @@ impl Driver {
         socket: &mut ClientSocket,
         request: &StoreRequest,
     ) -> bool {
-        if !socket.lateness.is_late || (request.only_reads() && request.sharing != Sharing::Turn) {
+        if !socket.lateness.is_late {
             return false;
         }
         if !socket.is_abandoned() {
             // The client still wants its later commands too, unless its close may yet be hidden.
-            socket.lateness.is_late = socket.lateness.needs_drain;
+            socket.lateness.is_late = socket.lateness.drain.is_some();
+            socket.lateness.waits_since = Some(self.now);
             return false;
         }
 
-        if !mem::replace(&mut socket.lateness.has_refused, true) {
+        let is_refused = !request.only_reads() || request.sharing == Sharing::Turn;
+        if is_refused {
+            self.count_as_gone(socket);
+        }
+        is_refused
+    }
+
+    fn count_as_gone(&self, socket: &mut ClientSocket) {
+        if let Phase::Active(processor) = &mut socket.phase {
+            processor.state.socket.is_abandoned = true;
+        }
+        if !mem::replace(&mut socket.lateness.is_gone, true) {
             let why = "it has left while its commands waited, so its writes are not executed";
             self.port.front.stats.drops.record(DropReason::Lost, &socket.addr, why);
         }
-        true
+    }
+}
+
+/// Notes that the connection waits for input. Once none is left, no command that has waited is left either.
+pub(super) fn on_waiting_for_input(socket: &mut ClientSocket) {
+    socket.lateness.waits_since = None;
+    let is_in_transaction = || socket.processor().is_some_and(|it| it.state.transaction.is_some());
+    if socket.lateness.is_late
+        && !socket.is_within_command()
+        && !is_in_transaction()
+        && socket.unread_in_socket() == 0
+    {
+        socket.lateness.is_late = false;
+        socket.lateness.drain = None;
     }
 }

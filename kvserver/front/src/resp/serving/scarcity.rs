@@ -34,7 +34,7 @@ impl Driver {
         let is_exempt = socket.permit != Permit::None
             || socket.has_replies()
             || socket.is_evicted()
-            || socket.lateness.drain.is_some();
+            || socket.lateness.is_draining();
         if is_exempt || !self.port.front.memory.is_scarce() {
             return true;
         }
@@ -122,6 +122,11 @@ impl Driver {
     pub(super) fn serve_evicted(&self, socket: &mut ClientSocket) -> io::Result<Disposition> {
         socket.end_wait_if_over(self.now);
         let has_backlog = socket.count_backlog(self.now);
+        if socket.processor().is_some_and(CommandProcessor::withholds_output) {
+            socket.deadline = has_backlog.then(|| self.now + NEXT_ROUND);
+            return Ok(Disposition::Keep);
+        }
+
         for _ in 0..ERROR_WRITES_MAX {
             socket.write(&self.port.front, self.now)?;
             if !socket.push_errors(self.now) {

@@ -18,11 +18,10 @@ use crate::resp::batch::Batches;
 use crate::resp::batch::closed_loop::Forecast;
 use crate::resp::pipeline::positions::Positions;
 use crate::resp::pipeline::{COMMANDS_MAX, Sharing, StoreRequest};
+use crate::resp::server_state::RETRY_PAUSE;
 
 /// How long a settlement waits for a request that it can join.
 const WAIT_MAX: Duration = Duration::from_millis(20);
-
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A settlement is not sent again after this time, since the store has returned its elements by then.
 const RETRY_MAX: Duration = Duration::from_secs(10);

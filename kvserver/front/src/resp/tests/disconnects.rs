@@ -181,7 +181,7 @@ fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
     let reads = format!("EXISTS n\r\nEXISTS {padding}");
     for (has_paused, has_left, commands, reply) in [
         (true, true, "INCR n", "-TRYAGAIN"),
-        (true, true, "CLIENT PAUSE 600000", ""),
+        (true, true, "CLIENT PAUSE 600000", "-TRYAGAIN"),
         (true, false, "INCR n", ":1"),
         (true, false, &socketful, ":1"),
         (true, false, &one_value, "+OK"),
@@ -212,7 +212,7 @@ fn after_a_pause_of_the_node_only_clients_that_still_wait_may_write() {
         assert_eq!(first_word, reply, "paused: {has_paused}, left: {has_left}");
         assert_eq!(
             Client::of(&port).ask("EXISTS n"),
-            if matches!(reply, "" | "-TRYAGAIN" | ":0") { ":0" } else { ":1" }
+            if matches!(reply, "-TRYAGAIN" | ":0") { ":0" } else { ":1" }
         );
     }
 }
@@ -345,7 +345,7 @@ fn a_client_that_has_left_a_busy_store_takes_no_turn() {
     leaving.write_all(b"INCR n\r\n").unwrap();
     leaving.shutdown(Shutdown::Write).unwrap();
     let reply = read_all(leaving);
-    assert!(reply.starts_with("-TRYAGAIN this is a long"), "{reply}");
+    assert!(reply.starts_with("-TRYAGAIN the command has waited too long"), "{reply}");
 
     postpone_slowly();
     exchange(&mut port.connect(), "INCR n\r\n", ":1\r\n");
@@ -386,4 +386,27 @@ fn a_client_that_has_outlasted_a_long_wait_may_close_its_side_after_a_later_writ
         client.0.get_ref().shutdown(Shutdown::Write).unwrap();
         assert_eq!(client.reply(), ":1", "after {slow_command}");
     }
+}
+
+#[virtual_time::test]
+fn a_script_that_has_closed_its_side_is_executed_as_long_as_each_command_is_prompt() {
+    let port = Port::open(RespOptions::default(), None);
+    port.store.state.lock().delay = Some(LATE_AFTER / 2);
+    let mut script = port.connect();
+    script.write_all("INCR n\r\nPING\r\n".repeat(5).as_bytes()).unwrap();
+    script.shutdown(Shutdown::Write).unwrap();
+
+    let replies = read_all(script);
+    assert!(replies.ends_with(":5\r\n+PONG\r\n"), "{replies}");
+}
+
+#[virtual_time::test]
+fn a_script_that_has_closed_its_side_still_gets_its_reads_after_a_long_wait() {
+    let port = Port::open(RespOptions::default(), None);
+    port.store.state.lock().delay = Some(LATE_AFTER);
+    let mut script = port.connect();
+    script.write_all(b"INCR n\r\nSLOWLOG RESET\r\nEXISTS n\r\n").unwrap();
+    script.shutdown(Shutdown::Write).unwrap();
+
+    assert_eq!(read_all(script), ":1\r\n+OK\r\n:1\r\n");
 }
