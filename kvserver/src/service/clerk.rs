@@ -14,6 +14,7 @@ use oarlock_rpc::{Call, Denial, End, codec};
 use oarlock_sessions::table::{ClientId, Refused};
 
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
+use crate::service::pending::RETRY_PAUSE;
 
 /// How long the clerk waits for one server before it tries the next. A server that has lost its
 /// majority may never answer.
@@ -24,9 +25,6 @@ const SLOW_READ_FACTOR_MAX: u32 = 8;
 
 /// How long the clerk retries one request of a Redis command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The pause after a round in which no server answered.
-const ROUND_PAUSE: Duration = Duration::from_millis(30);
 
 /// A client of the store.
 ///
@@ -356,7 +354,7 @@ impl Clerk {
                 if self.denial.is_some() {
                     break;
                 }
-                pause_until(earlier(Instant::now() + ROUND_PAUSE, deadline));
+                pause_until(earlier(Instant::now() + RETRY_PAUSE, deadline));
             }
         }
 

@@ -9,14 +9,11 @@ use std::time::{Duration, Instant};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_raft::{Index, PeerId, Term};
+use oarlock_rpc::SILENT_AFTER;
 use parking_lot::Mutex;
 
 use crate::service::node::{EndTo, Node, Route};
 use crate::service::pending::Leader;
-
-/// An error message calls a member silent if it has not answered the leader for this long, or for
-/// half of the request time-out.
-const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 /// One cut link leaves at least one of two other nodes in touch with both its ends.
 const DETOURS_MAX: usize = 2;
@@ -50,6 +47,9 @@ pub struct LeaderHint {
     pub replicas: Vec<PeerId>,
     /// An index that the group has applied.
     pub applied: Index,
+    /// Whether the leader's node knows no leader of some other group, although other nodes do.
+    #[doc(hidden)]
+    pub is_cut_off: bool,
 }
 
 /// No method blocks.
@@ -120,6 +120,11 @@ impl LeaderCache {
         }
         let others = self.replicas().into_iter().filter(|(node, _)| Some(*node) != asked);
         others.take(DETOURS_MAX).collect()
+    }
+
+    /// See [`LeaderHint::is_cut_off`].
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.state.lock().leader_hint.is_cut_off
     }
 
     /// The way to `replica`, unless a call would be lost. The caller of a lost call cannot know that it

@@ -9,7 +9,7 @@
 //!
 //! While the oldest request is slow, the thread *probes* the leader ten times per second, by asking for its [`Workload`].
 //! The [`DeadlineClock`] stands while the leader is working on a long command, and while a long request or reply is being
-//! transferred. If a probe gets no answer, the link may be cut, and a gateway *hedges*: it also sends its requests through
+//! transferred or decoded. If the probes get no answer, the link may be cut, and a gateway *hedges*: it also sends its requests through
 //! another node. A leader that answers is merely busy, and hedges would add to its load.
 
 mod request;
@@ -41,7 +41,8 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(30);
 /// The time between two probes is this fraction of [`LATE_AFTER`], or of a shorter time-out.
 const PROBE_DIVISOR: u32 = 20;
 
-/// A request is hedged after this many probe intervals: one until the first probe, and one for its answer.
+/// A request is hedged after this many probe intervals without an answer: one until the first probe, and one for its
+/// answer. A single interval without one is common under load.
 const HEDGE_AFTER_PROBES: u32 = 2;
 
 /// A request that involves other groups is hedged after this many, even if the leader answers the probes.
@@ -61,6 +62,18 @@ pub(super) type PendingId = u64;
 
 /// The callback that receives the outcome of a request.
 pub(super) type OnOutcome = Box<dyn FnOnce(Result<RequestOutcome, ExecuteError>) + Send>;
+
+/// What this process knows of the way to the leader when it sends a probe.
+#[derive(Clone, Copy)]
+pub(super) struct PathStatus {
+    pub(super) leader: Leader,
+    /// The transport's verdict on the link to that leader.
+    pub(super) is_transferring: bool,
+    /// See [`LeaderHint::is_cut_off`](crate::service::leader_cache::LeaderHint::is_cut_off).
+    pub(super) is_cut_off: bool,
+    /// The number of other nodes that pass requests on.
+    pub(super) detours: usize,
+}
 
 /// An attempt that goes through another node than the leader's.
 pub(super) struct Hedge {
@@ -102,8 +115,8 @@ struct State {
     wakes_at: Option<Instant>,
     /// The leader is not probed again before this time.
     probes_at: Option<Instant>,
-    /// The leader's answer, if one has arrived since the latest probe was sent.
-    workload: Option<Workload>,
+    /// The latest answer to a probe, and when it arrived.
+    workload: Option<(Workload, Instant)>,
     clock: DeadlineClock,
     is_closed: bool,
 }
@@ -173,19 +186,14 @@ impl PendingRequests {
         Some(step)
     }
 
-    /// Notes that a probe is sent to `leader`, and returns the hedges that are due. `is_transferring` is the
-    /// transport's verdict on the link to that leader, and `detours` is the number of other nodes that pass requests on.
-    pub(super) fn begin_probe(
-        &self,
-        (_, leader): Leader,
-        is_transferring: bool,
-        detours: usize,
-    ) -> Vec<Hedge> {
+    /// Notes that a probe is sent, and returns the hedges that are due.
+    pub(super) fn begin_probe(&self, path: PathStatus) -> Vec<Hedge> {
+        let PathStatus { leader: (_, leader), is_transferring, is_cut_off, detours } = path;
         let mut state = self.state.lock();
         let State { requests, workload, clock, .. } = &mut *state;
         let now = Instant::now();
-        let workload = workload.take();
         let hedge_delay = self.probe_interval * HEDGE_AFTER_PROBES;
+        let workload = workload.filter(|(_, at)| now < *at + hedge_delay).map(|(it, _)| it);
 
         // The bytes may be those of another group, so they do not excuse a leader that says it cannot serve.
         let is_awaited = || requests.values().any(|it| it.awaited_leader() == leader);
@@ -198,6 +206,8 @@ impl PendingRequests {
 
         let hedge = |(&id, request): (&PendingId, &mut PendingRequest)| {
             let delay = match workload {
+                // Such a request is executed again by a hedge, so slowness alone is no reason for one.
+                _ if !request.is_deduplicated => is_cut_off.then_some(hedge_delay)?,
                 None => hedge_delay,
                 Some(_) if request.involves_other_groups => {
                     self.probe_interval * HEDGE_ANYWAY_AFTER_PROBES
@@ -228,13 +238,21 @@ impl PendingRequests {
         }
     }
 
-    /// Handles the leader's answer to a probe.
-    pub(super) fn on_workload(&self, workload: Workload) {
+    /// Handles the answer of `leader` to a probe. Returns whether it is working on a long command.
+    pub(super) fn on_workload(&self, leader: Leader, workload: Workload) -> bool {
         let mut state = self.state.lock();
-        state.workload = Some(workload);
-        if workload == Workload::Working {
-            state.clock.stop_for(self.timeout / WORD_DIVISOR, Instant::now());
+        let now = Instant::now();
+        let is_working = match workload {
+            Workload::NoService => false,
+            // Neither the leader nor the transport knows of a long request or reply that is being decoded.
+            Workload::Usual => state.requests.values().any(|it| it.is_slow_command_at(leader)),
+            Workload::Working => true,
+        };
+        state.workload = Some((workload, now));
+        if is_working {
+            state.clock.stop_for(self.timeout / WORD_DIVISOR, now);
         }
+        is_working
     }
 
     /// Schedules a retry of a request after `pause`.

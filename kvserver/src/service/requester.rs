@@ -24,11 +24,11 @@ use crate::service::level::known::KnownLevel;
 use crate::service::messages::KvReply;
 use crate::service::node::{Node, Route, decode};
 use crate::service::pending::{
-    Attempt, DueRequest, Hedge, Leader, NextStep, OnOutcome, PendingId, PendingRequest,
+    Attempt, DueRequest, Hedge, Leader, NextStep, OnOutcome, PathStatus, PendingId, PendingRequest,
     PendingRequests, RETRY_PAUSE,
 };
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
-use crate::service::workload::{KV_WORKLOAD, LongWork, Workload};
+use crate::service::workload::{KV_WORKLOAD, LongWork};
 
 /// The answers to a write are acknowledged promptly from this size on. It takes 256 senders to fill the session
 /// table with smaller ones.
@@ -235,19 +235,19 @@ impl Attempts {
         let (leader @ (term, asked), route) = self.leader_cache.route();
         let is_transferring = matches!(&route, Route::Peer(end) if end.is_transferring());
         let detours = self.leader_cache.detours(asked);
-        for hedge in self.requests.begin_probe(leader, is_transferring, detours.len()) {
-            let Hedge { id, detour, request, attempt } = hedge;
+        let is_cut_off = self.leader_cache.is_cut_off();
+        let path = PathStatus { leader, is_transferring, is_cut_off, detours: detours.len() };
+        for Hedge { id, detour, request, attempt } in self.requests.begin_probe(path) {
             let (node, route) = &detours[detour];
             self.send(id, attempt, request, (term, Some(*node)), route);
         }
 
         let attempts = Arc::downgrade(self);
-        let hear = move |workload: Option<Workload>| {
-            if let Some((attempts, workload)) = attempts.upgrade().zip(workload) {
-                attempts.requests.on_workload(workload);
-                if workload == Workload::Working {
-                    attempts.long_work.note_working_leader();
-                }
+        let hear = move |workload| {
+            if let Some((attempts, workload)) = attempts.upgrade().zip(workload)
+                && attempts.requests.on_workload(leader, workload)
+            {
+                attempts.long_work.note_working_leader();
             }
         };
         match route {

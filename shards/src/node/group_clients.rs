@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::resp::CaughtUp;
@@ -35,6 +36,9 @@ pub(super) struct GroupClients {
     /// The clients of groups that have left, and when they did. That thread moves a client here while it
     /// holds the lock of `others`.
     pub(super) departed: Mutex<Vec<(Instant, Client)>>,
+    /// Whether this is a gateway with a restricted user. A node gives each attempt of that user's change of settings a
+    /// new session, because the session's answer holds the password hashes.
+    pub(super) is_restricted: AtomicBool,
 }
 
 /// The way to a group.
@@ -50,7 +54,8 @@ pub(super) struct Client {
 
 impl GroupClients {
     pub(super) fn new(view: Arc<SharedView>, first: Arc<GroupClient>) -> Arc<Self> {
-        Arc::new(Self { view, first, others: RwLock::default(), departed: Mutex::default() })
+        let (others, departed, is_restricted) = Default::default();
+        Arc::new(Self { view, first, others, departed, is_restricted })
     }
 
     pub(super) fn context(&self) -> &ClientContext {
@@ -264,9 +269,11 @@ impl GroupClients {
         let mut request = ServiceRequest::new(action, batch).on_behalf_of(callers);
         request.admitted_at = admitted_at;
 
-        let changes_settings = matches!(command, ShardCommand::Broadcast(op) if !op.is_read() && scope_of(op) == Ok(Scope::Settings));
         match self.client(group) {
-            Some(client) if changes_settings => client.submit_for_all_groups(request, done),
+            Some(client) if changes_settings(command) => {
+                let is_deduplicated = !self.is_restricted.load(Ordering::Relaxed);
+                client.submit_for_all_groups(request, is_deduplicated, done);
+            }
             Some(client) => client.submit(request, done),
             None => done(Err(ExecuteError::Stopped)),
         }
@@ -281,6 +288,11 @@ impl GroupClients {
         self.call(FIRST, command, |result| promise.keep(result));
         awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
+}
+
+fn changes_settings(command: &ShardCommand) -> bool {
+    let ShardCommand::Broadcast(op) = command else { return false };
+    !op.is_read() && scope_of(op) == Ok(Scope::Settings)
 }
 
 fn drain_in_turn(mut clients: Vec<Arc<GroupClient>>, done: Box<dyn FnOnce() + Send>) {

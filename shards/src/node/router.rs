@@ -140,7 +140,7 @@ impl Router {
             return self.route(ops, Atomicity::Batch(batch), origin);
         }
         let mut request = ServiceRequest::new(Action::Execute(ops), Some(batch));
-        request.admitted_at = origin.remote_admission();
+        request.admitted_at = origin.admitted_at;
         let done = self.route_if_handed_back(Vec::new(), origin.done);
         self.clients.first.submit(request.on_behalf_of(origin.callers), done);
     }
@@ -160,7 +160,6 @@ impl Router {
             Ok(RequestOutcome::HandedBack(request)) => {
                 let ServiceRequest { action, batch, callers, admitted_at, .. } =
                     Arc::unwrap_or_clone(request);
-                let admitted_at = admitted_at.unwrap_or_else(Instant::now);
                 let atomicity =
                     batch.map_or(Atomicity::Transactions(transactions), Atomicity::Batch);
                 router.route(

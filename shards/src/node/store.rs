@@ -55,7 +55,7 @@ impl Store for NodeStore {
         let origin = Origin {
             id: None,
             callers: Some(callers),
-            admitted_at,
+            admitted_at: Some(admitted_at),
             done: OnResult::ByClient(done),
         };
         self.router.execute_in_batch(ops, batch, origin);

@@ -7,8 +7,10 @@ use oarlock_kvserver::Op;
 use oarlock_processes::Signal;
 use redis::{Commands as _, Value};
 
+use super::as_app;
+use crate::links::Links;
 use crate::support::commands::{clerk, execute, run_at};
-use crate::support::gateway::Gateway;
+use crate::support::gateway::{Gateway, addrs_of};
 use crate::support::processes::{Nodes, PATIENCE, info_number};
 
 /// Longer than a write may wait before it counts as late.
@@ -116,4 +118,45 @@ fn large_replies_to_gateways_evict_no_session() {
     }
     let sessions = info_number(&mut at_leader, "raft_sessions");
     assert!(sessions > Some(GATEWAYS), "{sessions:?}");
+}
+
+/// Each execution of such a change has a session of its own in the first group.
+#[virtual_time::test]
+fn a_restricted_users_change_of_settings_is_not_repeated_because_it_is_slow() {
+    let (nodes, links) = Links::start();
+    run_at(&nodes, 1, "group add");
+    let mut admin = nodes.redis(nodes.leader());
+    let flags = as_app(&nodes, &mut admin, "~own* +@all");
+    let gateway = Gateway::to(&nodes, &flags);
+    let mut client = gateway.redis();
+    execute(&mut client, "CONFIG SET notify-keyspace-events Ex");
+    thread::sleep(OUTAGE);
+    let sessions = info_number(&mut admin, "raft_sessions").unwrap();
+
+    for (from, to) in [(1, 2), (1, 3), (2, 3)] {
+        links.slow(from, to, Duration::from_millis(130));
+        links.slow(to, from, Duration::from_millis(130));
+    }
+    let began = Instant::now();
+    execute(&mut client, "CONFIG SET notify-keyspace-events Eg");
+    assert!(began.elapsed() > Duration::from_millis(600), "it took {:?}", began.elapsed());
+    thread::sleep(OUTAGE);
+    assert_eq!(info_number(&mut admin, "raft_sessions"), Some(sessions + 1));
+}
+
+#[virtual_time::test]
+fn a_restricted_users_change_of_settings_goes_around_a_cut_link() {
+    let (nodes, links) = Links::start();
+    run_at(&nodes, 1, "group add");
+    let flags = as_app(&nodes, &mut nodes.redis(1), "~own* +@all");
+    let gateway = Gateway::start(&addrs_of(&nodes), &flags);
+    let mut client = gateway.redis();
+
+    // One of these links is between the leaders of the two groups.
+    for (one, other) in [(1, 2), (1, 3), (2, 3)] {
+        thread::sleep(OUTAGE * 3);
+        links.cut(one, other);
+        execute(&mut client, "CONFIG SET notify-keyspace-events Ex");
+        links.mend(one, other);
+    }
 }

@@ -126,11 +126,15 @@ impl GroupClient {
         }
     }
 
-    /// Answers `Kv.Workload` for the leader. A node that `holds_requests` on purpose counts as working.
+    /// Answers `Kv.Workload` for the leader. A node that `holds_requests` on purpose counts as working. So does one
+    /// that is exchanging a long request or reply with the leader, because the gateway cannot see that link.
     pub fn tell_workload(&self, holds_requests: bool, reply: ReplySlot) {
         match self.leader_cache.route().1 {
             _ if holds_requests => reply.complete(codec::encode(&Workload::Working).ok()),
             Route::Here(node) => reply.complete(codec::encode(&node.workload()).ok()),
+            Route::Peer(end) if end.is_transferring() => {
+                reply.complete(codec::encode(&Workload::Working).ok());
+            }
             Route::Peer(end) => end.start(KV_WORKLOAD, Vec::new(), reply),
             Route::Nowhere => {}
         }

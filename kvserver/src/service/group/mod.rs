@@ -29,8 +29,6 @@ use super::workload::LongWork;
 #[derive(Clone)]
 pub struct ClientContext {
     request_timeout: Duration,
-    /// See [`Relay::new`].
-    relay_timeout: Option<Duration>,
     followers: Followers,
     level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
@@ -44,7 +42,6 @@ impl ClientContext {
         let (long_work, pauses, listeners) = Default::default();
         Self {
             request_timeout,
-            relay_timeout: None,
             followers: Followers::Forward,
             level: KnownLevel::new(Arc::default()),
             long_work,
@@ -104,7 +101,6 @@ impl GroupClient {
     pub(super) fn of_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let context = ClientContext {
             request_timeout,
-            relay_timeout: Some(request_timeout),
             followers: Followers::Redirect,
             level: Arc::clone(&member.level_keeper.known),
             long_work: Arc::clone(&member.workload.long_work),
@@ -119,11 +115,12 @@ impl GroupClient {
         leader_cache: LeaderCache,
         context: ClientContext,
     ) -> io::Result<Self> {
-        let ClientContext { request_timeout, relay_timeout, level, long_work, listeners, .. } =
+        let ClientContext { request_timeout, followers, level, long_work, listeners, .. } =
             context.clone();
         let leader_cache = Arc::new(leader_cache);
         let cache = || Arc::clone(&leader_cache);
         let requester = Requester::start(thread_name, cache(), level, long_work, request_timeout)?;
+        let relay_timeout = (followers == Followers::Redirect).then_some(request_timeout);
         let relay = Relay::new(cache(), listeners, relay_timeout);
         Ok(Self { context, leader_cache, requester, relay })
     }
@@ -184,13 +181,19 @@ impl GroupClient {
 
     /// Like [`submit`](Self::submit), for a request that the node of a gateway answers only after it has reached all
     /// other groups. That node may be cut off from one of them, so a slow request is also sent through other nodes.
+    ///
+    /// If the request is not deduplicated, each of those nodes executes it. It is then sent through them only if the
+    /// [hint](LeaderHint::is_cut_off) shows a cut link.
+    #[doc(hidden)]
     pub fn submit_for_all_groups(
         &self,
         request: ServiceRequest,
+        is_deduplicated: bool,
         done: impl FnOnce(Result<RequestOutcome, ExecuteError>) + Send + 'static,
     ) {
         let mut request = PendingRequest::new(request, Box::new(done));
         request.involves_other_groups = true;
+        request.is_deduplicated = is_deduplicated;
         self.requester.attempts.add(request);
     }
 
@@ -224,5 +227,7 @@ impl GroupClient {
     }
 }
 
+#[cfg(test)]
+mod deadline_tests;
 #[cfg(test)]
 mod tests;

@@ -109,6 +109,8 @@ pub(in crate::service) struct PendingRequest {
     pub(in crate::service) is_read_only: bool,
     /// See [`GroupClient::submit_for_all_groups`](crate::service::group::GroupClient::submit_for_all_groups).
     pub(in crate::service) involves_other_groups: bool,
+    /// False if the node that serves a gateway replaces the request id, so that every attempt may be executed.
+    pub(in crate::service) is_deduplicated: bool,
     /// An index that the group had applied before the first attempt.
     pub(in crate::service) applied_before: Index,
     request_id: Option<RequestId>,
@@ -126,6 +128,7 @@ impl PendingRequest {
             added_at: Instant::now(),
             deadline: Duration::ZERO,
             involves_other_groups: false,
+            is_deduplicated: true,
             applied_before: 0,
             request_id: None,
             history: History::default(),
@@ -265,7 +268,11 @@ impl PendingRequest {
     fn on_answers(&mut self, attempt: Attempt, answers: Answers) -> AfterReply {
         // A write has at least one answer, so these are a cancellation's, whichever attempt has received them.
         if answers.is_empty() && self.is_late_write(Instant::now()) {
-            return AfterReply::End(Ok(self.deferred()));
+            return if self.is_deduplicated {
+                AfterReply::End(Ok(self.deferred()))
+            } else {
+                self.on_forgotten()
+            };
         }
         // The write was executed, so its operations are harmless from here on. They are sent once more, because the node
         // that serves a gateway needs them to complete the answers: it counts subscribers, and passes settings on.
@@ -356,6 +363,11 @@ impl PendingRequest {
     /// The leader that has not answered the last attempt yet, if there is one.
     pub(in crate::service) fn awaited_leader(&self) -> Option<PeerId> {
         self.history.last_leader.1.filter(|_| self.history.awaited.is_some())
+    }
+
+    /// Whether this is a slow command that `leader` has not answered yet.
+    pub(super) fn is_slow_command_at(&self, (_, leader): Leader) -> bool {
+        self.request.takes_turn() && self.awaited_leader() == leader
     }
 
     /// Whether the request needs a request id and has none.

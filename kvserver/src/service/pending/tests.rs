@@ -8,6 +8,9 @@ use crate::service::request::Action;
 
 const LEADER: Option<PeerId> = Some(PeerId(1));
 
+const PATH: PathStatus =
+    PathStatus { leader: (1, LEADER), is_transferring: false, is_cut_off: false, detours: 2 };
+
 /// A front end's write, which is sent to the leader of another term each time.
 struct Write {
     request: PendingRequest,
@@ -46,6 +49,12 @@ fn deferred() -> Answers {
 
 fn goes_back() -> AfterReply {
     AfterReply::End(Ok(RequestOutcome::Answered(deferred())))
+}
+
+/// The detours that are taken after the delay of a hedge.
+fn hedges_in_a_while(requests: &PendingRequests, path: PathStatus) -> Vec<usize> {
+    std::thread::sleep(requests.probe_interval * HEDGE_AFTER_PROBES);
+    requests.begin_probe(path).iter().map(|it| it.detour).collect()
 }
 
 fn no_session(renew_at: u64) -> KvReply {
@@ -176,18 +185,37 @@ fn a_write_in_doubt_continues_only_in_a_session_born_before_its_first_attempt() 
 fn a_request_is_hedged_only_if_the_leader_answers_no_probe_and_no_bytes_move() {
     let requests = PendingRequests::new(LATE_AFTER);
     let Write { request, ids, .. } = Write::new();
-    let leader = (1, LEADER);
-    let id = requests.add(request).unwrap();
-    requests.begin_attempt(id, leader, &ids);
-    let hedges = |is_transferring| -> Vec<_> {
-        std::thread::sleep(requests.probe_interval * HEDGE_AFTER_PROBES);
-        requests.begin_probe(leader, is_transferring, 2).iter().map(|it| it.detour).collect()
-    };
+    requests.begin_attempt(requests.add(request).unwrap(), PATH.leader, &ids);
 
-    assert!(hedges(true).is_empty());
+    assert!(hedges_in_a_while(&requests, PathStatus { is_transferring: true, ..PATH }).is_empty());
     for workload in [Workload::Usual, Workload::Working] {
-        requests.on_workload(workload);
-        assert!(hedges(false).is_empty());
+        requests.on_workload(PATH.leader, workload);
+        assert!(requests.begin_probe(PATH).is_empty());
+        std::thread::sleep(requests.probe_interval);
+        assert!(requests.begin_probe(PATH).is_empty(), "one probe without an answer is no silence");
     }
-    assert_eq!([(); 3].map(|()| hedges(false)), [vec![0], vec![1], vec![]]);
+    assert_eq!([(); 3].map(|()| hedges_in_a_while(&requests, PATH)), [vec![0], vec![1], vec![]]);
+}
+
+#[virtual_time::test]
+fn a_request_that_is_not_deduplicated_is_hedged_only_if_a_link_is_cut() {
+    let requests = PendingRequests::new(LATE_AFTER);
+    let Write { mut request, ids, .. } = Write::new();
+    request.is_deduplicated = false;
+    requests.begin_attempt(requests.add(request).unwrap(), PATH.leader, &ids);
+
+    assert!(hedges_in_a_while(&requests, PATH).is_empty());
+    assert_eq!(hedges_in_a_while(&requests, PathStatus { is_cut_off: true, ..PATH }), [0]);
+}
+
+#[virtual_time::test]
+fn a_cancellation_proves_nothing_about_a_write_that_is_not_deduplicated() {
+    let mut write = Write::new();
+    write.request.is_deduplicated = false;
+    write.exchange(None);
+    std::thread::sleep(LATE_AFTER);
+
+    let unknown = ExecuteError::UnknownResult { id: None, term: 2 };
+    let cancelled = Some(KvReply::Answers(Vec::new().into()));
+    assert_eq!(write.exchange(cancelled), AfterReply::End(Err(unknown)));
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::users::PasswordHash;
+use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash};
 use oarlock_kvserver::heartbeat::{self, BEAT, Heartbeat, Section};
 use oarlock_kvserver::resp::gateway::GatewayProfile;
 use oarlock_kvserver::resp::{CaughtUp, FrontEnd};
@@ -158,7 +158,10 @@ impl Keeper {
         let mut known = self.known.settings.lock();
         let is_newer = |it: &&Settings| Some(it.changes()) > known.as_ref().map(Settings::changes);
         if let Some(settings) = report.settings.as_ref().filter(is_newer) {
-            *known = Some(settings.clone().at_gateway(self.password));
+            let settings = known.insert(settings.clone().at_gateway(self.password));
+            let user = settings.users().get(DEFAULT_USER.as_bytes());
+            let is_restricted = !user.is_some_and(|user| user.is_unrestricted());
+            self.clients.is_restricted.store(is_restricted, Ordering::Relaxed);
             drop(known);
             self.known.settings_version.fetch_add(1, Ordering::AcqRel);
             self.front().iter().for_each(|front| front.on_new_settings());
@@ -326,5 +329,16 @@ fn hint_of(group: GroupId, reports: &[Arc<Report>]) -> LeaderHint {
     });
     hint.applied = of_group().map(|(_, report)| report.applied).max().unwrap_or(0);
     hint.replicas = nodes.into_iter().collect();
+    hint.is_cut_off = hint.leader.is_some_and(|(_, node)| is_cut_off(node, reports));
     hint
+}
+
+/// Whether `node` knows no leader of some group, although another node does.
+fn is_cut_off(node: PeerId, reports: &[Arc<Report>]) -> bool {
+    let has_leader = |group| {
+        let mut groups = reports.iter().flat_map(|report| &report.groups);
+        groups.any(|it| it.group == group && it.leader.is_some())
+    };
+    let own = reports.iter().filter(|report| report.status.id == node);
+    own.flat_map(|report| &report.groups).any(|it| it.leader.is_none() && has_leader(it.group))
 }

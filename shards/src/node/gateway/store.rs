@@ -239,7 +239,7 @@ impl Store for GatewayStore {
         self.router.execute_in_batch(
             ops,
             batch,
-            Origin { id: None, callers: Some(callers), admitted_at, done },
+            Origin { id: None, callers: Some(callers), admitted_at: Some(admitted_at), done },
         );
     }
 

@@ -90,6 +90,11 @@ fn route(
     router.route(
         ops,
         atomicity,
-        Origin { id: Some(request_id), callers: request.callers, admitted_at, done },
+        Origin {
+            id: Some(request_id),
+            callers: request.callers,
+            admitted_at: Some(admitted_at),
+            done,
+        },
     );
 }

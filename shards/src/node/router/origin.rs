@@ -18,21 +18,16 @@ pub(in crate::node) struct Origin {
     /// Set for the request of a clerk.
     pub(in crate::node) id: Option<RequestId>,
     pub(in crate::node) callers: Option<Callers>,
-    /// See [`ServiceRequest::admitted_at`](oarlock_kvserver::sharding::ServiceRequest::admitted_at).
-    pub(in crate::node) admitted_at: Instant,
+    /// See [`ServiceRequest::admitted_at`](oarlock_kvserver::sharding::ServiceRequest::admitted_at). `None` for a thread of
+    /// this process, which cannot have left.
+    pub(in crate::node) admitted_at: Option<Instant>,
     pub(in crate::node) done: OnResult,
 }
 
 impl Origin {
     /// A thread of this node, whose operations need no right.
     pub(in crate::node) fn of_program(done: Done) -> Self {
-        Self { id: None, callers: None, admitted_at: Instant::now(), done: OnResult::Whole(done) }
-    }
-
-    /// When a client or a clerk was last known to wait. `None` for a thread of this process, which cannot have left.
-    pub(super) fn remote_admission(&self) -> Option<Instant> {
-        let is_remote = self.id.is_some() || matches!(self.done, OnResult::ByClient(_));
-        is_remote.then_some(self.admitted_at)
+        Self { id: None, callers: None, admitted_at: None, done: OnResult::Whole(done) }
     }
 }
 

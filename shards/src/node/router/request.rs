@@ -142,8 +142,7 @@ pub(super) fn slot_of(scope: Scope) -> Option<u16> {
 impl PendingRequest {
     /// A request for `ops`. A flush is refused while any slot `is_moving`.
     pub(super) fn new(ops: Vec<Op>, atomicity: Atomicity, origin: Origin, is_moving: bool) -> Self {
-        let admitted_at = origin.remote_admission();
-        let Origin { id, callers, done, .. } = origin;
+        let Origin { id, callers, admitted_at, done } = origin;
         let (transactions, batch) = match atomicity {
             Atomicity::Transactions(transactions) => (transactions, None),
             Atomicity::Batch(batch) => (batch.transactions().collect(), Some(batch)),

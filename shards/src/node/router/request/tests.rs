@@ -181,7 +181,7 @@ fn a_group_that_fails_takes_no_answer_from_the_commands_for_another() {
         }
         let (sender, result) = mpsc::channel();
         let done = OnResult::ByClient(Box::new(move |result| sender.send(result).unwrap()));
-        let origin = Origin { id: None, callers: None, admitted_at: Instant::now(), done };
+        let origin = Origin { id: None, callers: None, admitted_at: None, done };
         let request = PendingRequest::new(clients.concat(), Atomicity::Batch(batch), origin, false);
 
         let mut routing = Routing { request, view: view(false), result: mpsc::channel().1 };
