@@ -32,6 +32,9 @@ const OVERLOAD_ERRORS: [&str; 4] = [
     "TRYAGAIN this is a long",
 ];
 
+/// What a command gets in place of its group's refusal, if another group has executed a write of the same pipeline.
+const PARTLY_EXECUTED: &str = "UNKNOWNRESULT the command may or may not take effect (term 0)";
+
 const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
 
 /// What a client has got in place of its reply.
@@ -110,6 +113,8 @@ fn excuse_for(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Op
         Failure::Error(error) if OVERLOAD_ERRORS.iter().any(|words| error.contains(words)) => {
             overload
         }
+        Failure::Error(error) if error.starts_with(PARTLY_EXECUTED) => overload
+            .filter(|_| world.plan.has(Feature::Groups) || world.plan.has(Feature::GroupChanges)),
         // A command that is refused while it is queued aborts its transaction.
         Failure::Error(error) if error.starts_with("OOM") || error.starts_with("EXECABORT") => {
             world.excuse(Excuse::Maxmemory, time)
