@@ -84,6 +84,8 @@ pub mod sharding {
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
     pub use crate::service::workload::KV_WORKLOAD;
     pub use oarlock_front_end::listeners::interest::Interest;
+    #[doc(hidden)]
+    pub use oarlock_front_end::listeners::journal::AGE_MAX as FEED_AGE_MAX;
     pub use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
     pub use oarlock_front_end::{BatchDone, BatchResult};
     pub use oarlock_keyspace::commands::{Merge, Scope};

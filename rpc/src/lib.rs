@@ -24,4 +24,4 @@ pub use oarlock_rpc_core::{
     UnknownMethod, promise,
 };
 #[doc(hidden)]
-pub use oarlock_rpc_core::{Reception, ReceptionWatcher, SILENT_AFTER};
+pub use oarlock_rpc_core::{Reception, ReceptionWatcher, SILENT_AFTER, URGENT_BYTES_MAX};

@@ -11,7 +11,7 @@ use oarlock_front_end::pauses::Pauses;
 use oarlock_keyspace::Level;
 use oarlock_raft::{PeerId, Raft, Replicated};
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::{Completion, End, promise};
+use oarlock_rpc::{Completion, End, Method, URGENT_BYTES_MAX, promise};
 use oarlock_sync::large_work::TRANSFER_BYTES_MIN;
 use oarlock_sync::simulated_process::ProcessLocal;
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use crate::machine::KvMachine;
 use crate::service::level::keeper::LevelKeeper;
 use crate::service::limits::LimitKeeper;
 use crate::service::maintenance::Maintenance;
-use crate::service::messages::{KV_LONG_REQUEST, KvCall, KvReply};
+use crate::service::messages::{KV_LONG_REQUEST, KV_REQUEST, KvCall, KvReply};
 use crate::service::queue::RequestQueue;
 use crate::service::request::ServiceRequest;
 use crate::service::status::StatusReporter;
@@ -131,7 +131,8 @@ impl Node {
         done: impl FnOnce(Option<KvReply>) + Send + 'static,
     ) {
         let (method, args) = match request.encode_forwarded(level) {
-            Ok(args) if args.len() <= KvCall::MAX_BYTES => (request.method(), args),
+            Ok(args) if args.len() <= URGENT_BYTES_MAX => (request.method(), args),
+            Ok(args) if args.len() <= KvCall::MAX_BYTES => (Method::bulk(KV_REQUEST.name), args),
             Ok(args) if level >= Maintenance::LEVEL => (KV_LONG_REQUEST, args),
             _ => return done(Some(KvReply::TooLarge)),
         };

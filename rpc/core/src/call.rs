@@ -8,8 +8,11 @@ use crate::denial::Denial;
 use crate::promise::{Awaited, promise};
 use crate::reception::ReceptionWatcher;
 
-/// A server that owes an answer, and has sent no byte for this long, is [silent](End::is_silent).
+/// A server that owes an answer, and has sent no byte for this long, is *silent*: it hangs, or is cut off.
 pub const SILENT_AFTER: Duration = Duration::from_secs(1);
+
+/// A longer message should take the bulk lane, so that it delays no short call.
+pub const URGENT_BYTES_MAX: usize = 128 << 10;
 
 /// The lane of a connection that a method uses.
 ///
@@ -75,14 +78,6 @@ pub trait End: Send + Sync + 'static {
     /// Default: false.
     #[doc(hidden)]
     fn is_transferring(&self) -> bool {
-        false
-    }
-
-    /// Whether the server owes this end an answer, and has sent no byte for [`SILENT_AFTER`]. It hangs, or is cut off.
-    ///
-    /// Default: false.
-    #[doc(hidden)]
-    fn is_silent(&self) -> bool {
         false
     }
 

@@ -14,9 +14,9 @@ mod promise;
 mod reception;
 mod router;
 
-#[doc(hidden)]
-pub use call::SILENT_AFTER;
 pub use call::{Call, Completion, End, Lane, Method, ReplySlot, Service, UnknownMethod};
+#[doc(hidden)]
+pub use call::{SILENT_AFTER, URGENT_BYTES_MAX};
 pub use denial::Denial;
 #[doc(inline)]
 pub use oarlock_codec as codec;

@@ -75,12 +75,11 @@
 //! call with "no reply" until a ping has those bytes as its arguments. So a call that a pause or a
 //! cut link has held up never reaches its service.
 //!
-//! # Probes and receipts
+//! # Receipts
 //!
-//! A peer or a gateway that has open calls and receives nothing sends a probe: `Link.Ping` with the
-//! highest call id. The listener answers it with "no reply". While a long request arrives, the listener
-//! sends receipts: empty replies with the call id 0. So a listener that sends no byte for a second
-//! hangs or is cut off, however slow the link is.
+//! While a long request of a peer or a gateway arrives, the listener sends receipts: empty replies with
+//! the call id 0. So a listener that owes an answer and sends no byte for a second hangs or is cut off,
+//! however slow the link is.
 //!
 //! # Threads
 //!

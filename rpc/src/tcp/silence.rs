@@ -20,19 +20,12 @@ pub(crate) const PINGS_PER_SILENCE: u32 = 3;
 
 /// The call id of pings and challenges. The ids of calls begin at 1.
 pub(crate) const PING_ID: u64 = 0;
-/// The call id of probes. A listener of 0.4.0 takes a probe for a call of an unknown method, and so answers it too.
-pub(crate) const PROBE_ID: u64 = u64::MAX;
 /// A listener of an earlier release lacks this method. It logs that once for each connection.
 const PING_METHOD: &str = "Link.Ping";
 
 /// The frame of a ping, which echoes `challenge` unless that is empty.
 pub(crate) fn ping(challenge: &[u8]) -> Vec<u8> {
     frame::request(PING_ID, PING_METHOD, challenge).expect("a ping is not too long")
-}
-
-/// The frame of a probe: a ping that the listener answers with "no reply".
-pub(crate) fn probe() -> Vec<u8> {
-    frame::request(PROBE_ID, PING_METHOD, &[]).expect("a probe is not too long")
 }
 
 /// The frame by which a listener says that it is receiving a long request. A dialer of 0.4.0 ignores it.

@@ -30,12 +30,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use oarlock_kvserver::NodeMistake;
+use oarlock_rpc::SILENT_AFTER;
 
 use super::report::{Answers, DirectoryId, Place, Report, peer_of};
-
-/// A member that has not replied to Raft for this long, nor to the round, is silent. It is as long as
-/// the other groups take to notice that they have lost their majority.
-pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 /// A member of the committed configuration.
 #[derive(Clone, Debug)]

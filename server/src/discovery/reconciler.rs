@@ -12,10 +12,11 @@ use oarlock_raft::{
     Change, ChangeError, ChangeState, Configuration, HealthIssue, PeerId, Raft, Status, Stopped,
     Term,
 };
+use oarlock_rpc::SILENT_AFTER;
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
 
-use super::leader::{Decision, SILENT_AFTER, Seat, Situation};
+use super::leader::{Decision, Seat, Situation};
 use super::notice::Notice;
 use super::redirect::Redirects;
 use super::report::{Answers, DirectoryId, Place, Report, Rulings, peer_of};

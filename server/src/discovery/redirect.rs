@@ -70,8 +70,4 @@ impl End for MovableEnd {
     fn is_transferring(&self) -> bool {
         self.0.lock().is_transferring()
     }
-
-    fn is_silent(&self) -> bool {
-        self.0.lock().is_silent()
-    }
 }

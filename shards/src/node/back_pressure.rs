@@ -16,7 +16,7 @@ use crate::config::GroupId;
 pub(super) const BACK_PRESSURE: Method = Method::urgent("Census.BackPressure");
 
 /// An answer is renewed after this time.
-const ASK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What the leader of one group has said.
 #[derive(Clone, Default)]

@@ -146,10 +146,6 @@ impl End for GroupEnd {
     fn is_transferring(&self) -> bool {
         self.link.lock().is_transferring()
     }
-
-    fn is_silent(&self) -> bool {
-        self.link.lock().is_silent()
-    }
 }
 
 fn append_trailer(args: &mut Vec<u8>, (group, generation): (GroupId, u16), method: &str) {

@@ -206,7 +206,7 @@ impl ShardedNode {
         &self,
         link: Arc<GatewayLink>,
         cluster_id: u64,
-        reply_bytes_max: usize,
+        reply_bytes_max: Option<usize>,
     ) -> Arc<dyn Service> {
         Arc::new(GatewayService::new(
             link,

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crossbeam_channel::{Receiver, after, never, select};
+use oarlock_kvserver::heartbeat::BEAT;
 use oarlock_kvserver::resp::Store as _;
 use oarlock_kvserver::sharding::{LeaderHint, Soundness};
 use oarlock_raft::PeerId;
@@ -17,9 +18,6 @@ use super::local_groups::{LocalGroups, Member};
 use super::router::UnstartedRouter;
 use super::view::{Pace, View};
 use crate::config::GroupId;
-
-/// How often the clients are tended. The first waiter on a node may be woken this much later.
-const TEND_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Surveyor {
     groups: Arc<LocalGroups>,
@@ -55,7 +53,8 @@ impl Surveyor {
             self.tend_groups(&view);
 
             let has_work = is_sharded || !self.groups.clients.departed.lock().is_empty();
-            let next = if has_work { after(interval.min(TEND_INTERVAL)) } else { never() };
+            // The first waiter on a node may be woken up to one beat late.
+            let next = if has_work { after(interval.min(BEAT)) } else { never() };
             let rounds = router.as_ref().map_or_else(never, |it| it.next_rounds.clone());
             select! {
                 recv(wakeups) -> _ => {}

@@ -98,6 +98,32 @@ fn new_groups_placed_groups_and_a_replaced_node_go_unnoticed() {
     });
 }
 
+#[virtual_time::test]
+fn a_subscriber_gets_the_messages_of_a_group_that_opens_and_leaves_between_two_reports() {
+    // One of them moves to the new group.
+    const CHANNELS: [&str; 2] = ["a", "b"];
+    let nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "");
+    let mut subscribers = CHANNELS.map(|channel| {
+        let mut subscriber = gateway.redis();
+        execute(&mut subscriber, &format!("SSUBSCRIBE {channel}"));
+        subscriber
+    });
+
+    gateway.process.signal(Signal::STOP);
+    run_at(&nodes, 1, "group add");
+    for channel in CHANNELS {
+        execute(&mut nodes.redis(1), &format!("SPUBLISH {channel} first"));
+    }
+    run_at(&nodes, 1, "group remove 2");
+    gateway.process.signal(Signal::CONT);
+
+    for (subscriber, channel) in subscribers.iter_mut().zip(CHANNELS) {
+        let words = Vec::<String>::from_redis_value(subscriber.recv_response().unwrap());
+        assert_eq!(words.unwrap(), ["smessage", channel, "first"]);
+    }
+}
+
 /// The snapshots end at the entry of an election, which no command follows.
 #[virtual_time::test]
 fn a_subscriber_stays_while_the_nodes_of_an_idle_cluster_restart_from_snapshots() {

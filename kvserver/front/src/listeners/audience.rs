@@ -98,10 +98,13 @@ impl Audience {
             self.listeners.taps.show_call(call.db, &call.words);
         }
 
-        // If the changes of this entry are not recorded, its readers invalidate their caches in any case.
+        // If the changes of this entry are not recorded, or too many, its readers invalidate their caches in any case.
+        // They recognise the latter by a lone `Everything`, so no marker may follow it.
         let mut changes = keyspace.activity.changes.take();
         let markers = mem::take(&mut self.markers);
-        if let Some(changes) = &mut changes {
+        if let Some(changes) = &mut changes
+            && (self.news.has_flushed || changes[..] != [Change::Everything])
+        {
             changes.extend(markers);
         }
 
@@ -140,6 +143,26 @@ mod tests {
     use oarlock_keyspace::{Database, Level, Op, Protocol, execute};
 
     use super::*;
+
+    #[test]
+    fn no_marker_follows_the_sign_of_an_entry_with_too_many_changes() {
+        let mut keyspace = Keyspace::default();
+        keyspace.raise_level(Level::HIGHEST);
+        keyspace.activity.is_on = true;
+        keyspace.activity.changes.is_on = true;
+        let journal = Arc::new(Journal::default());
+        let markers = vec![permissions_marker("app")];
+        let mut audience =
+            Audience { journal: Some(Arc::clone(&journal)), markers, ..Audience::default() };
+
+        for number in 0..5000 {
+            let words = ["INCR", &format!("{number:01000}")].into_iter().map(Into::into).collect();
+            let op: Op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+            execute(Database::writing(&mut keyspace, 1, None), &[op]);
+        }
+        audience.end_entry(&mut keyspace, 1);
+        assert_eq!(journal.read(Some(0)).news[0].changes(), [Change::Everything]);
+    }
 
     #[test]
     fn only_entries_that_may_end_a_wait_are_news() {

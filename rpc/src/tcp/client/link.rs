@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use crate::tcp::client::dial::Interrupt;
-use crate::tcp::client::liveness::{Liveness, TICK};
+use crate::tcp::client::liveness::Liveness;
 use crate::tcp::client::options::EndOptions;
 use crate::tcp::client::reception_watch::ReceptionWatch;
 use crate::tcp::client::timer::Timer;
@@ -193,7 +193,7 @@ impl Link {
             .calls
             .insert(call_id, InFlight { deadline, done, frame_for_next_dial, is_suspected: false });
         drop(state);
-        self.timer.arm(self.silence_max.map_or(deadline, |_| deadline.min(now + TICK)));
+        self.timer.arm(deadline);
         // A connection that refuses a frame may have just broken, so an inquiry stays.
         if let Some((out, frame)) = send
             && !out.send(frame)
@@ -205,19 +205,6 @@ impl Link {
 
     pub(crate) fn is_connected(&self) -> bool {
         matches!(self.state.lock().phase, Phase::Connected(_))
-    }
-
-    pub(crate) fn has_open_calls(&self) -> bool {
-        !self.state.lock().calls.is_empty()
-    }
-
-    /// Asks the listener for a sign of life. Without a connection, the dial does that.
-    pub(crate) fn probe(&self) {
-        let state = self.state.lock();
-        let Phase::Connected(out) = &state.phase else { return };
-        let out = Arc::clone(out);
-        drop(state);
-        out.send_always(silence::probe());
     }
 
     pub(crate) fn is_dialling(&self) -> bool {
@@ -277,10 +264,10 @@ impl Link {
     /// The calls of a peer or a gateway do not time out during a transfer, up to [`Completion::PATIENCE`]. Their
     /// callers would send them again, so a message that needs longer than the time-out would never arrive.
     pub(crate) fn expire(&self, now: Instant) -> Option<Instant> {
-        if self.silence_max.is_some() && self.liveness.is_transferring() {
+        if let Some(transfer_deadline) = self.silence_max.and(self.liveness.transfer_deadline()) {
             let oldest = self.state.lock().calls.first_key_value()?.1.deadline;
             if now < oldest + Completion::PATIENCE {
-                return Some(now + TICK);
+                return Some(transfer_deadline);
             }
         }
 

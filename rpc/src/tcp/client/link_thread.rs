@@ -60,16 +60,13 @@ pub(crate) fn run(link: &Link) {
 fn receive(link: &Link, Parts { socket, sealer, opener }: Parts) -> ReadError {
     let writer_name = link.options.thread_name(link.lane, "out");
     let out = Outgoing::open(socket, sealer, link.options.unsent_bytes_max, writer_name);
-    // The listener has just answered the handshake.
-    link.liveness.on_bytes();
     if !link.connected(&out) {
         return ReadError::ClosedHere;
     }
 
     let on_bytes = || link.liveness.on_bytes();
     let on_transfer = || link.liveness.on_transfer();
-    let observers =
-        Observers { on_bytes: Some(&on_bytes), on_transfer: Some(&on_transfer), meter: None };
+    let observers = Observers { on_bytes: &on_bytes, on_transfer: &on_transfer, meter: None };
     let end = read_frames(&out, opener, Remote::Server, &observers, |frame| {
         match frame {
             Frame::Reply { call_id: PING_ID, payload: [] } => on_transfer(),

@@ -2,78 +2,59 @@
 //!
 //! The only evidence of life is a byte that arrives from the server, on either lane. Bytes that leave
 //! prove nothing: they may sit in a send buffer or a proxy, and the kernel of a paused process still
-//! acknowledges them. A healthy server is therefore made to send bytes whenever a call is open:
+//! acknowledges them. While a long call arrives, and delays the calls behind it, the server sends *receipts*.
+//! So a healthy server that owes an immediate answer always sends bytes, however slow the link is.
 //!
-//! - If nothing arrives, the dialer sends a *probe*, which a server of any release answers at once.
-//! - While a long call arrives, and so delays the probe, the server sends *receipts*.
-//!
-//! The server is *silent* after [`SILENT_AFTER`] without a byte. That time is counted in ticks of the
-//! end's timer, so a process that is paused does not take its own pause for the silence of others.
+//! The detector has no timer and sends nothing. Its caller has a heartbeat, and asks for the verdict at each beat.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use crate::SILENT_AFTER;
 
-const SILENT_AFTER_TICKS: u32 = 8;
-/// The first tick may follow a byte at once, so only the second shows that the connection is quiet.
-const PROBE_AFTER_TICKS: u32 = 2;
-pub(crate) const TICK: Duration = SILENT_AFTER.checked_div(SILENT_AFTER_TICKS).unwrap();
+/// A silence lasts for at least this many checks, so a process does not take its own pause for the silence of others.
+const CHECKS_MIN: u32 = 8;
 
 /// What both lanes of one end have heard from its server.
 #[derive(Default)]
 pub(crate) struct Liveness {
-    /// The ticks since the last byte, during which the server has owed an answer.
-    quiet_ticks: AtomicU32,
-    /// `None` while the server owes nothing.
-    next_tick: Mutex<Option<Instant>>,
+    /// Whether a byte has arrived since the last check.
+    has_heard: AtomicBool,
+    /// The time of the last check, and for how long the server had been quiet by then.
+    last_check: Mutex<Option<(Instant, Duration)>>,
     /// When a long call or reply last made progress.
     transferred_at: Mutex<Option<Instant>>,
 }
 
 impl Liveness {
     pub(crate) fn on_bytes(&self) {
-        self.quiet_ticks.store(0, Ordering::Relaxed);
+        self.has_heard.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn on_transfer(&self) {
         *self.transferred_at.lock() = Some(Instant::now());
     }
 
-    pub(crate) fn is_silent(&self) -> bool {
-        self.quiet_ticks.load(Ordering::Relaxed) >= SILENT_AFTER_TICKS
+    /// When the present transfer counts as over unless it makes more progress. `None` if there is no transfer.
+    pub(crate) fn transfer_deadline(&self) -> Option<Instant> {
+        let deadline = (*self.transferred_at.lock())? + SILENT_AFTER;
+        (Instant::now() < deadline).then_some(deadline)
     }
 
-    pub(crate) fn is_transferring(&self) -> bool {
-        let mut transferred_at = self.transferred_at.lock();
-        transferred_at.take_if(|at| at.elapsed() >= SILENT_AFTER);
-        transferred_at.is_some()
-    }
-
-    /// Counts a tick if one is due, and returns the time of the next one. Only the timer's thread calls this.
-    pub(crate) fn tick(
-        &self,
-        now: Instant,
-        has_open_calls: bool,
-        send_probe: impl FnOnce(),
-    ) -> Option<Instant> {
-        let due = *self.next_tick.lock();
-        if due.is_some_and(|due| now < due) {
-            return due;
-        }
-
-        // An unanswered probe is owed too, so the verdict outlasts calls that time out.
-        let is_probed = self.quiet_ticks.load(Ordering::Relaxed) >= PROBE_AFTER_TICKS;
-        let is_counting = (has_open_calls || is_probed) && !self.is_silent();
-        if is_counting && self.quiet_ticks.fetch_add(1, Ordering::Relaxed) + 1 == PROBE_AFTER_TICKS
-        {
-            send_probe();
-        }
-
-        let next = (has_open_calls || is_counting).then_some(now + TICK);
-        *self.next_tick.lock() = next;
-        next
+    /// See [`TcpEnd::check_silence`](super::TcpEnd::check_silence).
+    pub(crate) fn check_silence(&self, owes_answer: bool) -> bool {
+        let now = Instant::now();
+        let has_heard = self.has_heard.swap(false, Ordering::Relaxed);
+        let mut last_check = self.last_check.lock();
+        let quiet_for = match *last_check {
+            Some((checked_at, quiet_for)) if owes_answer && !has_heard => {
+                quiet_for + now.duration_since(checked_at).min(SILENT_AFTER / CHECKS_MIN)
+            }
+            _ => Duration::ZERO,
+        };
+        *last_check = Some((now, quiet_for));
+        quiet_for >= SILENT_AFTER
     }
 }

@@ -28,10 +28,6 @@ use link::{CallKind, CloseOnExit, Link};
 use liveness::Liveness;
 use timer::Timer;
 
-/// A [patient](Completion::patient) call with longer arguments takes the bulk lane, so that it delays no short call.
-/// Other calls keep their lane, because Raft's messages must stay in order.
-const URGENT_BYTES_MAX: usize = 128 << 10;
-
 /// The client side of a TCP connection to one address.
 ///
 /// It connects in the background, and reconnects whenever the connection breaks. Each lane has its
@@ -92,16 +88,18 @@ impl TcpEnd {
             Thread::checkpoint();
             timer.run(|now| {
                 start_if_used(&links[Lane::Bulk as usize], &bulk_thread);
-                let next_tick = silence_max.and_then(|_| {
-                    let has_open_calls = links.iter().any(|link| link.has_open_calls());
-                    liveness.tick(now, has_open_calls, || links[Lane::Urgent as usize].probe())
-                });
-                let deadlines = links.iter().flat_map(|link| [link.ping(now), link.expire(now)]);
-                deadlines.chain([next_tick]).flatten().min()
+                links.iter().flat_map(|link| [link.ping(now), link.expire(now)]).flatten().min()
             });
         })?);
         end.threads.push(spawn_for(&end.links[Lane::Urgent as usize])?);
         Ok(end)
+    }
+
+    /// Whether the connected server has owed an answer, and sent no byte, for [`SILENT_AFTER`](crate::SILENT_AFTER). It then
+    /// hangs, or is cut off. Call this about ten times a second, and say whether a call is open that the server answers at once.
+    #[doc(hidden)]
+    pub fn check_silence(&self, owes_answer: bool) -> bool {
+        self.links[0].liveness.check_silence(owes_answer && self.is_connected())
     }
 
     fn start_as(&self, kind: CallKind, method: Method, args: &[u8], done: Completion) {
@@ -111,11 +109,9 @@ impl TcpEnd {
             return done.complete(None);
         }
 
-        let is_long = len > URGENT_BYTES_MAX && done.is_patient();
-        let lane = if is_long { Lane::Bulk } else { method.lane };
         let call_id = self.next_call_id.fetch_add(1, Ordering::Relaxed);
         match frame::request(call_id, method.name, args) {
-            Ok(frame) => self.links[lane as usize].start(kind, call_id, frame, done),
+            Ok(frame) => self.links[method.lane as usize].start(kind, call_id, frame, done),
             Err(e) => {
                 log::error!(target: "NETW", "a call of {method} could not be sent: {e}");
                 done.complete(None);
@@ -165,11 +161,7 @@ impl End for TcpEnd {
     }
 
     fn is_transferring(&self) -> bool {
-        self.links[0].liveness.is_transferring()
-    }
-
-    fn is_silent(&self) -> bool {
-        self.links[0].liveness.is_silent()
+        self.links[0].liveness.transfer_deadline().is_some()
     }
 
     fn watch_reception(&self, watcher: ReceptionWatcher) {

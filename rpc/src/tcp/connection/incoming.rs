@@ -80,12 +80,11 @@ impl Read for Source<'_> {
 }
 
 /// What a reader reports besides the frames.
-#[derive(Default)]
 pub(crate) struct Observers<'a> {
     /// Called after each read from the socket.
-    pub(crate) on_bytes: Option<&'a dyn Fn()>,
+    pub(crate) on_bytes: &'a dyn Fn(),
     /// Called once in each [`TRANSFER_REPORT_INTERVAL`] during which bytes have arrived, and a frame was always incomplete.
-    pub(crate) on_transfer: Option<&'a dyn Fn()>,
+    pub(crate) on_transfer: &'a dyn Fn(),
     /// Is told by how much the buffer has grown.
     pub(crate) meter: Option<MemoryMeter>,
 }
@@ -105,13 +104,13 @@ impl Read for WatchedStream<'_> {
         if len == 0 {
             return Ok(0);
         }
-        self.observers.on_bytes.iter().for_each(|report| report());
+        (self.observers.on_bytes)();
 
         let now = Instant::now();
         let since = self.transfer_since.get_or_insert(now);
         if *since + TRANSFER_REPORT_INTERVAL <= now {
             *since = now;
-            self.observers.on_transfer.iter().for_each(|report| report());
+            (self.observers.on_transfer)();
         }
         Ok(len)
     }

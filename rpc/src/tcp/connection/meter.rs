@@ -12,6 +12,7 @@ const UNIT_BYTES: usize = 64 << 10;
 #[derive(Default)]
 pub(crate) struct Charge {
     meter: Option<MemoryMeter>,
+    /// The exact size of the buffer.
     bytes: usize,
 }
 
@@ -21,11 +22,15 @@ impl Charge {
     }
 
     pub(crate) fn set(&mut self, bytes: usize) {
-        let bytes = bytes - bytes % UNIT_BYTES;
-        if let Some(meter) = self.meter.as_ref().filter(|_| bytes != self.bytes) {
-            meter(self.bytes, bytes);
-            self.bytes = bytes;
+        let [old, new] = [self.bytes, bytes].map(|bytes| bytes - bytes % UNIT_BYTES);
+        self.bytes = bytes;
+        if let Some(meter) = self.meter.as_ref().filter(|_| old != new) {
+            meter(old, new);
         }
+    }
+
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.set(self.bytes + bytes);
     }
 }
 

@@ -58,7 +58,6 @@ struct State {
     /// How many bytes of frames are in the queue and in the buffer.
     unsent: usize,
     /// The same with the sent part of the buffer, which is freed only as a whole.
-    held: usize,
     charge: Charge,
     /// The length of one frame that alone exceeds the limit of unsent bytes, and so does not count for it.
     exempt: usize,
@@ -69,13 +68,6 @@ struct State {
     /// Whether that thread will look for work again.
     has_writer: bool,
     closed: bool,
-}
-
-impl State {
-    fn set_held(&mut self, bytes: usize) {
-        self.held = bytes;
-        self.charge.set(bytes);
-    }
 }
 
 impl Outgoing {
@@ -91,7 +83,6 @@ impl Outgoing {
             queue: Vec::new(),
             buffer: Some(WriteBuffer::new(sealer)),
             unsent: 0,
-            held: 0,
             charge: Charge::default(),
             exempt: 0,
             transfer: None,
@@ -143,8 +134,7 @@ impl Outgoing {
         let is_idle =
             state.queue.is_empty() && state.buffer.as_ref().is_some_and(WriteBuffer::is_empty);
         state.unsent += frame.len();
-        let held = state.held + frame.len();
-        state.set_held(held);
+        state.charge.add(frame.len());
         if let Some(transfer) = Transfer::of(frame.len()) {
             state.transfer = Some(transfer);
         }
@@ -255,7 +245,7 @@ impl Outgoing {
         state.unsent -= MutexGuard::unlocked(state, || buffer.write_once(write))?;
         if buffer.is_empty() {
             let unsent = state.unsent;
-            state.set_held(unsent);
+            state.charge.set(unsent);
         }
         if state.unsent <= BACKLOG_LEN_MAX {
             self.room.notify_all();
@@ -402,7 +392,8 @@ mod tests {
                 });
             }
             let mut next = [0; SENDERS as usize];
-            let end = read_frames(&far, opener, Remote::Server, &Observers::default(), |frame| {
+            let observers = Observers { on_bytes: &|| {}, on_transfer: &|| {}, meter: None };
+            let end = read_frames(&far, opener, Remote::Server, &observers, |frame| {
                 let Frame::Reply { call_id, payload } = frame else { panic!("{frame:?}") };
                 let sender = (call_id / FRAMES) as usize;
                 assert_eq!(call_id % FRAMES, next[sender], "sender {sender}");

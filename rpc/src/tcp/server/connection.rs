@@ -157,11 +157,8 @@ fn serve_requests(
             service.on_transfer_from(hello.dialer.node_id);
         }
     };
-    let observers = Observers {
-        on_bytes: Some(&on_bytes),
-        on_transfer: Some(&on_transfer),
-        meter: meter.clone(),
-    };
+    let observers =
+        Observers { on_bytes: &on_bytes, on_transfer: &on_transfer, meter: meter.clone() };
 
     read_frames(&out, opener, caller, &observers, |frame| {
         let Frame::Request { call_id, method, args } = frame else {
@@ -184,7 +181,7 @@ fn serve_requests(
             if is_ping {
                 return Ok(());
             }
-            if call_id == silence::PROBE_ID || watch.suspects_calls() {
+            if watch.suspects_calls() {
                 out.send_always(frame::no_reply(call_id));
                 return Ok(());
             }

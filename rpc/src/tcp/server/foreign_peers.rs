@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// A peer dials ten times a second, so one that has not dialled for this long has stopped.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
+use crate::tcp::silence::SILENCE_MAX;
 
 /// At most this many peers are remembered.
 const REMEMBERED_MAX: usize = 64;
@@ -19,14 +18,14 @@ pub struct ForeignPeers {
 }
 
 impl ForeignPeers {
-    /// The node ids of the peers that still dial.
+    /// The node ids of the peers that still dial. A peer does so ten times a second, so a few seconds without a dial mean that it has stopped.
     pub fn ids(&self) -> BTreeSet<u64> {
         self.ids_at(Instant::now())
     }
 
     pub(crate) fn note_dial(&self, node_id: u64, now: Instant) {
         let mut dialled_at = self.dialled_at.lock();
-        dialled_at.retain(|id, at| *id != node_id && now < *at + FORGOTTEN_AFTER);
+        dialled_at.retain(|id, at| *id != node_id && now < *at + SILENCE_MAX);
         if dialled_at.len() < REMEMBERED_MAX {
             dialled_at.insert(node_id, now);
         }
@@ -34,7 +33,7 @@ impl ForeignPeers {
 
     fn ids_at(&self, now: Instant) -> BTreeSet<u64> {
         let dialled_at = self.dialled_at.lock();
-        let recent = dialled_at.iter().filter(|(_, at)| now < **at + FORGOTTEN_AFTER);
+        let recent = dialled_at.iter().filter(|(_, at)| now < **at + SILENCE_MAX);
         recent.map(|(id, _)| *id).collect()
     }
 }
@@ -49,9 +48,9 @@ mod tests {
         let start = Instant::now();
         peers.note_dial(2, start);
         peers.note_dial(3, start);
-        peers.note_dial(3, start + FORGOTTEN_AFTER / 2);
-        assert_eq!(peers.ids_at(start + FORGOTTEN_AFTER / 2), [2, 3].into());
-        assert_eq!(peers.ids_at(start + FORGOTTEN_AFTER), [3].into());
+        peers.note_dial(3, start + SILENCE_MAX / 2);
+        assert_eq!(peers.ids_at(start + SILENCE_MAX / 2), [2, 3].into());
+        assert_eq!(peers.ids_at(start + SILENCE_MAX), [3].into());
 
         (0..1000).for_each(|id| peers.note_dial(id, start));
         assert_eq!(peers.ids_at(start).len(), REMEMBERED_MAX);

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
 
 use super::*;
+use crate::SILENT_AFTER;
 use crate::tcp::Admission;
-use crate::{Call, SILENT_AFTER};
 
 const KEEP: Method = Method::urgent("Test.Keep");
 
@@ -95,7 +95,7 @@ fn a_message_that_outlasts_the_call_timeout_arrives_and_its_server_is_never_sile
         let mut charged_max = 0;
         sleep(SILENT_AFTER / 2);
         while !call.is_done() {
-            assert!(end.is_transferring() && !end.is_silent());
+            assert!(end.is_transferring() && !end.check_silence(true));
             charged_max = charged_max.max(charged_bytes.load(Ordering::Relaxed));
             sleep(PIECE_TIME);
         }
@@ -107,29 +107,42 @@ fn a_message_that_outlasts_the_call_timeout_arrives_and_its_server_is_never_sile
     });
 }
 
-#[virtual_time::test]
-fn a_server_is_silent_only_while_its_link_is_cut() {
-    with_slow_link(|SlowLink { end, valve, .. }| {
-        let _open = end.call(KEEP, vec![]);
-        sleep(2 * SILENT_AFTER);
-        assert!(!end.is_silent(), "it answers probes");
+/// Checks `end` as a heartbeat does, for a little longer than a silence takes.
+fn becomes_silent(end: &TcpEnd, owes_answer: bool) -> bool {
+    (0..12).any(|_| {
+        sleep(SILENT_AFTER / 10);
+        end.check_silence(owes_answer)
+    })
+}
 
+#[virtual_time::test]
+fn a_server_is_silent_only_while_it_owes_an_answer_and_sends_nothing() {
+    with_slow_link(|SlowLink { end, valve, .. }| {
         let cut = valve.lock();
-        sleep(SILENT_AFTER + PIECE_TIME);
-        assert!(end.is_silent() && !end.is_transferring());
+        assert!(!becomes_silent(end, false));
+        let call = end.call(ECHO, vec![]);
+        assert!(becomes_silent(end, true) && !end.is_transferring());
 
         drop(cut);
-        eventually("the server is heard again", || !end.is_silent());
+        assert!(call.wait().is_some());
+        assert!(!end.check_silence(true));
     });
 }
 
 #[virtual_time::test]
-fn a_short_call_does_not_wait_behind_a_long_patient_one() {
+fn a_server_whose_service_hangs_is_silent_although_its_connection_works() {
     with_slow_link(|SlowLink { end, .. }| {
-        let (long, done) = Call::pair();
-        end.start(ECHO, vec![7; LONG_BYTES], done.patient());
-        let short = end.call(ECHO, vec![1]).reply_until(Instant::now() + SILENT_AFTER);
-        assert_eq!(short, Ok(Some(vec![1])));
-        assert!(!long.is_done());
+        let _open = end.call(KEEP, vec![]);
+        assert!(becomes_silent(end, true));
+    });
+}
+
+#[virtual_time::test]
+fn a_pause_of_the_caller_is_no_silence() {
+    with_slow_link(|SlowLink { end, .. }| {
+        let _open = end.call(KEEP, vec![]);
+        assert!(!end.check_silence(true));
+        sleep(2 * SILENT_AFTER);
+        assert!(!end.check_silence(true));
     });
 }

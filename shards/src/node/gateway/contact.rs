@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 
 use super::messages::{BEAT, Report};
 
-/// One reply may take this fraction of the gateway's memory. It is held three times: as received, as decoded, and as
-/// the output for its client.
-const REPLY_MEMORY_DIVISOR: u64 = 6;
+/// One reply may take this fraction of the gateway's memory, which is the whole share of its clients. The reply is held
+/// three times: as received, as decoded, and as the output for its client.
+const REPLY_MEMORY_DIVISOR: u64 = 4;
 
 /// As whom and how a gateway connects to the nodes.
 #[derive(Clone, Debug, Default)]
@@ -89,11 +89,9 @@ impl Contact {
         self.state.lock().has_open_beat
     }
 
-    /// Whether the transport has found the node silent on an established connection.
+    /// Whether the transport finds the node silent. The keeper must ask at every beat.
     pub(super) fn is_silent(&self) -> bool {
-        self.end.is_connected()
-            && self.end.is_silent()
-            && !NodeMistake::WaitsForSilentNode.is_made()
+        self.end.check_silence(self.has_open_beat()) && !NodeMistake::WaitsForSilentNode.is_made()
     }
 
     pub(super) fn has_been_asked(&self) -> bool {

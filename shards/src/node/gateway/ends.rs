@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_kvserver::sharding::{EndTo, KV_NEWS, KV_WORKLOAD};
 use oarlock_kvserver::{Listeners, NodeMistake};
@@ -10,12 +10,10 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, codec};
 use parking_lot::Mutex;
 
-use super::messages::{CallKind, GROUP_CALL, NEWS, NewsQuestion, append_trailer};
+use super::messages::{CallKind, GROUP_CALL, LONG_NEWS, NEWS, NewsQuestion, append_trailer};
 use super::nodes::Nodes;
 use crate::config::GroupId;
-
-/// While a group's writes wait for eviction, its node is asked this often whether they still must.
-const PRESSURE_INTERVAL: Duration = Duration::from_millis(20);
+use crate::node::back_pressure::ASK_INTERVAL;
 
 /// The ways to all groups.
 pub(super) struct GroupEnds {
@@ -70,13 +68,13 @@ impl GroupEnds {
         let now = Instant::now();
         let mut pressures = self.pressures.lock();
         let (node, asked_at) = pressures.get_mut(&group)?;
-        if *asked_at + PRESSURE_INTERVAL <= now {
+        if *asked_at + ASK_INTERVAL <= now {
             *asked_at = now;
             let node = *node;
             drop(pressures);
             self.call((node, group), KV_WORKLOAD, Vec::new(), Completion::new(drop));
         }
-        Some(now + PRESSURE_INTERVAL)
+        Some(now + ASK_INTERVAL)
     }
 
     /// Asks the open questions again whose interest has grown since.
@@ -144,14 +142,28 @@ impl GroupEnds {
             (open.node, NewsQuestion { group: open.group, interest, question: open.args.clone() });
         drop(questions);
 
+        let args = codec::encode(&question).expect("an interest has a fixed size");
+        self.send_question((id, version), node, NEWS, args);
+    }
+
+    fn send_question(
+        self: &Arc<Self>,
+        (id, version): (u64, u64),
+        node: PeerId,
+        method: Method,
+        args: Vec<u8>,
+    ) {
         let ends = Arc::downgrade(self);
-        let done = Completion::new(move |reply| {
-            if let Some(ends) = ends.upgrade() {
-                ends.on_news(id, version, reply);
+        let same_args = args.clone();
+        let done = Completion::with_denial(move |verdict| match (verdict, ends.upgrade()) {
+            (Err(_), Some(ends)) if method == NEWS => {
+                ends.send_question((id, version), node, LONG_NEWS, same_args)
             }
+            (verdict, Some(ends)) => ends.on_news(id, version, verdict.unwrap_or_default()),
+            (_, None) => {}
         });
         if let Some(end) = self.nodes.end_to(node) {
-            end.start(NEWS, codec::encode(&question).expect("an interest has a fixed size"), done);
+            end.start(method, args, done);
         }
     }
 

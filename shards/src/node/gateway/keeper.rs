@@ -1,8 +1,8 @@
 //! A gateway's section of the heartbeat. It asks the nodes, and passes their reports on to the router, the clients of the
 //! groups and the front end.
 //!
-//! The nodes are asked twice a second, and ten times while a request or a node is late, or a group is starting. So a gateway at
-//! rest costs little, and one whose leader hangs hears of the next one soon after the election.
+//! The nodes are asked twice a second, and ten times while a request or a node is late. So a gateway at rest costs little,
+//! and one whose leader hangs hears of the next one soon after the election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash};
 use oarlock_kvserver::heartbeat::{self, BEAT, Heartbeat, Section};
 use oarlock_kvserver::resp::gateway::GatewayProfile;
 use oarlock_kvserver::resp::{CaughtUp, FrontEnd};
-use oarlock_kvserver::sharding::LeaderHint;
+use oarlock_kvserver::sharding::{FEED_AGE_MAX, LeaderHint};
 use oarlock_kvserver::{ExecuteError, KeyCounts, NodeRole, NodeStatus, Settings};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
@@ -26,11 +26,9 @@ use super::nodes::{Nodes, Outage, Round};
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::ClusterController;
 use crate::node::group_clients::GroupClients;
+use crate::node::view::View;
 
 const REST_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How often the interest forgets what no client needs any more.
-const INTEREST_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Keeper {
     pub(super) name: String,
@@ -185,18 +183,26 @@ impl Keeper {
         let was_followed = |group: &GroupId| {
             before.open_groups().contains(group) || before.controller.has_left(*group)
         };
-        let mut groups = (FIRST.0..=controller.last_group).map(GroupId);
-        if groups.any(|group| controller.has_left(group) && !was_followed(&group)) {
-            self.clients
-                .on_missed_news("a group has come and gone while this gateway heard no node");
+        let groups = (FIRST.0..=controller.last_group).map(GroupId);
+        for group in groups.filter(|group| controller.has_left(*group) && !was_followed(group)) {
+            self.catch_up_with_missed(&before, group);
         }
         self.clients.view.set_controller(controller);
     }
 
-    /// Subscribers are disconnected if a group opens and leaves between two reports, so its start is watched closely.
-    fn is_any_group_starting(&self) -> bool {
-        let view = self.clients.view.get();
-        view.groups().into_iter().any(|group| !view.is_open(group))
+    /// Handles a `group` that has opened and left since the last `view`. Its nodes keep its journal for some seconds. So
+    /// it gets a client, which is drained like that of any group that has left, and disconnects the subscribers if that fails.
+    fn catch_up_with_missed(&self, view: &View, group: GroupId) {
+        let listeners = self.clients.context().listeners();
+        listeners.wake_all();
+        listeners.caches.invalidate_all();
+        if listeners.feeds.are_open()
+            && let Some(client) =
+                self.clients.get_or_start(view, group, || self.ends.of_group(group))
+        {
+            client.calls.count_subscribers();
+            self.clients.others.write().insert(group, client);
+        }
     }
 
     /// Gives each group a client, and tells it where to send its calls.
@@ -273,7 +279,6 @@ impl Section for Keeper {
             self.waits.is_worried.swap(false, Ordering::AcqRel)
                 || self.waits.is_any_request_late()
                 || self.waits.kills.load(Ordering::Acquire) > 0
-                || self.is_any_group_starting()
         };
         let asks_all = beat.is_every(REST_INTERVAL) || (is_regular && is_worried());
         let args = self.beat(false).to_args();
@@ -299,7 +304,8 @@ impl Section for Keeper {
             done(Ok(()));
         }
 
-        if beat.is_every(INTEREST_INTERVAL) {
+        // The interest forgets what no client needs any more, as the relay does after the same time.
+        if beat.is_every(FEED_AGE_MAX) {
             self.clients.context().listeners().renew_interest();
         }
         self.ends.renew_questions();

@@ -28,6 +28,10 @@ pub(super) const GROUP_CALL: &str = "Gateway.Call";
 /// Takes a [`NewsQuestion`], and replies as `Kv.News` does.
 pub(super) const NEWS: Method = Method::urgent("Gateway.News");
 
+/// The same question again, after a node has denied it because the reply would delay short calls. A node denies no
+/// question of a gateway of 0.4.0, which lacks this method.
+pub(super) const LONG_NEWS: Method = Method::bulk("Gateway.LongNews");
+
 /// Tells a node of the gateway's subscribers, as `Clients.Announce` does.
 pub(super) const ANNOUNCE: Method = Method::urgent("Gateway.Announce");
 

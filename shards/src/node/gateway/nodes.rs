@@ -3,7 +3,7 @@
 //! The gateway asks each address of `--join` which node is there, and learns the other nodes from the reports. It then keeps
 //! a connection to every node, and prefers the address that it was given to the one that the node announces.
 //!
-//! A node that the transport finds [silent](End::is_silent) loses its connection. That ends all calls to it, which their callers then
+//! A node that the transport finds [silent](TcpEnd::check_silence) loses its connection. That ends all calls to it, which their callers then
 //! repeat elsewhere, and a node that wakes from a pause finds the connection closed.
 
 use std::collections::BTreeMap;

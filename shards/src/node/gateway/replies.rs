@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use oarlock_keyspace::Protocol;
+use oarlock_keyspace::commands::CommandError;
+use oarlock_keyspace::reply::Reply;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_kvserver::{Answer, Answers, KvReply, OpError, Refused};
 use oarlock_rpc::codec;
@@ -59,17 +62,23 @@ impl ReplyLimit {
     }
 }
 
-/// Replaces each answer that does not fit into what the earlier ones leave of `bytes_max`, as a store does.
+/// Replaces each answer that does not fit into what the earlier ones leave of `bytes_max`, as a store does. The gateway
+/// repeats a read with the typed error in a request of its own, so only an answer that can never fit gets the final message.
 fn refuse_excess(answers: &[Answer], bytes_max: usize) -> Answers {
     let mut bytes_left = bytes_max;
     let keep_or_refuse = |answer: &Answer| {
         let encoded = codec::encode(&KvReply::Answers(vec![answer.clone()].into()));
-        match encoded.ok().and_then(|it| bytes_left.checked_sub(it.len())) {
-            Some(left) => {
-                bytes_left = left;
-                answer.clone()
-            }
-            None => Answer::Error(OpError::AnswerTooLarge),
+        let bytes = encoded.map_or(usize::MAX, |it| it.len());
+        if bytes <= bytes_left {
+            bytes_left -= bytes;
+            answer.clone()
+        } else if bytes <= bytes_max {
+            Answer::Error(OpError::AnswerTooLarge)
+        } else {
+            let error = CommandError::new(format!(
+                "the reply would exceed {bytes_max} bytes (a quarter of this gateway's memory); ask for less at a time"
+            ));
+            Answer::Reply(Reply::from(error).encode(Protocol::Resp2).into())
         }
     };
     answers.iter().map(keep_or_refuse).collect::<Vec<_>>().into()

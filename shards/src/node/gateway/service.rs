@@ -6,10 +6,10 @@ use oarlock_kvserver::resp::gateway::{GatewayLink, GatewayUser};
 use oarlock_kvserver::resp::{NotAllowed, Store};
 use oarlock_kvserver::sharding::{GroupClient, ServiceRequest};
 use oarlock_kvserver::{Answer, KvReply, Level};
-use oarlock_rpc::{Denial, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_rpc::{Denial, ReplySlot, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
 
 use super::messages::{
-    ANNOUNCE, BEAT, Beat, COMMAND, CallKind, ClusterKey, GROUP_CALL, GroupReport, NEWS,
+    ANNOUNCE, BEAT, Beat, COMMAND, CallKind, ClusterKey, GROUP_CALL, GroupReport, LONG_NEWS, NEWS,
     NewsQuestion, Report, VERSION, split_trailer,
 };
 use super::replies::ReplyLimit;
@@ -32,8 +32,8 @@ pub(in crate::node) struct GatewayService {
     open_calls: Arc<()>,
     /// Names this connection in the journals.
     reader: u64,
-    /// The longest reply that the gateway can take.
-    reply_bytes_max: usize,
+    /// The longest reply that the gateway can take. A gateway of 0.4.0 does not say.
+    reply_bytes_max: Option<usize>,
 }
 
 /// What a beat needs, also after it has waited.
@@ -50,7 +50,7 @@ impl GatewayService {
         groups: Arc<LocalGroups>,
         store: Arc<dyn Store>,
         cluster_id: u64,
-        reply_bytes_max: usize,
+        reply_bytes_max: Option<usize>,
     ) -> Self {
         let node = Arc::new(ServingNode { link, groups, store, cluster_id });
         Self { node, open_calls: Arc::default(), reader: new_identity(), reply_bytes_max }
@@ -149,7 +149,7 @@ impl GatewayService {
 
         let limit = ReplyLimit {
             front,
-            bytes_max: self.reply_bytes_max,
+            bytes_max: self.reply_bytes_max.unwrap_or(usize::MAX),
             is_repeatable: request.is_repeatable(),
             form: admitted.form,
         };
@@ -178,18 +178,26 @@ impl GatewayService {
             && admitted.checked.needed_changes.is_none_or(has_users)
     }
 
-    fn take_question(&self, args: &[u8], user: GatewayUser, reply: ReplySlot) {
+    fn take_question(&self, method: &str, args: &[u8], user: GatewayUser, reply: ReplySlot) {
         let Ok(NewsQuestion { group, interest, question }) = codec::decode(args) else { return };
         let Some(client) = self.node.groups.clients.present_or_departed(group) else { return };
+        let must_be_short = method == NEWS.name && self.reply_bytes_max.is_some();
         client.read_news(&question, (self.reader, interest), move |batch, selection| {
-            reply.complete(user.select(batch, selection).and_then(|it| it.encode(LEVEL_MIN).ok()));
+            match user.select(batch, selection).and_then(|it| it.encode(LEVEL_MIN).ok()) {
+                Some(encoded) if must_be_short && encoded.len() > URGENT_BYTES_MAX => {
+                    reply.deny(Denial::new("the reply is too long for the urgent lane"));
+                }
+                encoded => reply.complete(encoded),
+            }
         });
     }
 }
 
 impl Service for GatewayService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        if ![BEAT.name, GROUP_CALL, NEWS.name, ANNOUNCE.name, COMMAND.name].contains(&method) {
+        if ![BEAT.name, GROUP_CALL, NEWS.name, LONG_NEWS.name, ANNOUNCE.name, COMMAND.name]
+            .contains(&method)
+        {
             return Err(UnknownMethod(method.to_owned()));
         }
         if Arc::strong_count(&self.open_calls) > OPEN_CALLS_MAX {
@@ -205,10 +213,10 @@ impl Service for GatewayService {
         } else if method == ANNOUNCE.name {
             link.take_announcement(args, reply);
         } else if let Ok(user) = link.user() {
-            if method == NEWS.name {
-                self.take_question(args, user, reply);
-            } else {
+            if method == COMMAND.name {
                 link.execute(user, args, reply);
+            } else {
+                self.take_question(method, args, user, reply);
             }
         }
         Ok(())

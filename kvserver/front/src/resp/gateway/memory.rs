@@ -2,7 +2,8 @@
 //!
 //! The transport charges each connection's buffers to the account. No eviction frees them, so the node applies
 //! back-pressure instead: it discards the long reply to a read that does not fit, and the gateway repeats that read.
-//! Until such a reply would fit, the node is *backlogged*, and executes no request whose reply may be long.
+//! Until such a reply would fit, the node is *backlogged*, and executes no request whose reply may be long. It also
+//! discards every other long reply to a read, or a stream of smaller ones could keep the large one out for ever.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +26,8 @@ impl FrontEnd {
     /// Whether a reply of `bytes` may be queued for a gateway. If not, the node is backlogged from now on.
     #[doc(hidden)]
     pub fn admit_gateway_reply(&self, bytes: usize) -> bool {
-        let fits = bytes < LONG_REPLY_BYTES_MIN || self.memory.has_room_for_gateways(bytes);
+        let fits = bytes < LONG_REPLY_BYTES_MIN
+            || (!self.are_gateways_backlogged() && self.memory.has_room_for_gateways(bytes));
         if !fits {
             self.gateways.refused_reply_bytes.fetch_max(bytes, Ordering::Relaxed);
         }

@@ -172,3 +172,18 @@ fn idle_connections_keep_no_large_buffers() {
     }
     port.wait_for_info("mem_clients_normal", |bytes| bytes == 21 * 4096);
 }
+
+#[virtual_time::test]
+fn smaller_replies_to_gateways_do_not_keep_a_discarded_one_out() {
+    let options = RespOptions { clients_bytes_max: 32 * MIB, ..RespOptions::default() };
+    let front = TestClient::with(options).front;
+    let meter = front.gateway_meter();
+    meter(0, 8 * MIB);
+    assert!(front.admit_gateway_reply(MIB));
+
+    assert!(!front.admit_gateway_reply(12 * MIB));
+    assert!(!front.admit_gateway_reply(MIB) && front.admit_gateway_reply(100));
+
+    meter(8 * MIB, 0);
+    assert!(front.admit_gateway_reply(12 * MIB));
+}

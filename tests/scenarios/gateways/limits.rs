@@ -1,0 +1,67 @@
+//! A gateway serves long commands and replies as far as its memory allows, and they delay no short command.
+
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use oarlock_processes::{Link, Proxy, Route, free_addr};
+use redis::Commands as _;
+
+use crate::support::commands::{execute, query};
+use crate::support::gateway::{Gateway, addrs_of};
+use crate::support::processes::Nodes;
+
+#[virtual_time::test]
+fn a_long_command_about_subscribers_is_answered() {
+    const CHANNELS: usize = 400;
+    let nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "");
+    let channels: Vec<_> = (0..CHANNELS).map(|number| format!("{number:0500}")).collect();
+
+    let line = format!("PUBSUB NUMSUB {}", channels.join(" "));
+    let counts: Vec<(String, u64)> = query(&mut gateway.redis(), &line).unwrap();
+    assert_eq!(counts.len(), CHANNELS);
+}
+
+#[virtual_time::test]
+fn a_reply_may_take_a_quarter_of_the_memory_and_the_error_names_that_limit() {
+    const VALUE_BYTES: usize = 1 << 20;
+    let nodes = Nodes::start();
+    let gateway = Gateway::to(&nodes, "--memory 128M");
+    let mut client = gateway.redis();
+    execute(&mut client, &format!("SETRANGE large {} x", VALUE_BYTES - 1));
+
+    let values: Vec<String> = client.mget(vec!["large"; 28]).unwrap();
+    assert_eq!(values.len(), 28);
+
+    let error = client.mget::<_, Vec<String>>(vec!["large"; 36]).unwrap_err().to_string();
+    assert!(error.contains("33554432 bytes (a quarter of this gateway's memory)"), "{error}");
+}
+
+#[virtual_time::test]
+fn a_short_command_does_not_wait_behind_a_long_message() {
+    // The slow link needs more than 4 s for it.
+    const MESSAGE_BYTES: usize = 3 << 20;
+    let nodes = Nodes::start();
+    let replies = Arc::<Link>::default();
+    let proxy_to = |node: String| {
+        let replies = Arc::clone(&replies);
+        let route = move |_: &_| Route::over_links(Arc::default(), Arc::clone(&replies));
+        Proxy::start(free_addr(), node.parse().unwrap(), route).unwrap()
+    };
+    let proxies: Vec<_> = addrs_of(&nodes).into_iter().map(proxy_to).collect();
+    let addrs: Vec<_> = proxies.iter().map(|proxy| proxy.addr().to_string()).collect();
+    let gateway = Gateway::start(&addrs, "");
+    let [mut subscriber, mut client] = [(); 2].map(|()| gateway.redis());
+    execute(&mut subscriber, "SUBSCRIBE news");
+
+    replies.slow(Duration::from_millis(100));
+    nodes.redis(1).publish::<_, _, ()>("news", vec![b'x'; MESSAGE_BYTES]).unwrap();
+    sleep(Duration::from_secs(1));
+    let began = Instant::now();
+    execute(&mut client, "GET a");
+    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+
+    let message = redis::Msg::from_owned_value(subscriber.recv_response().unwrap()).unwrap();
+    assert_eq!(message.get_payload_bytes().len(), MESSAGE_BYTES);
+}
