@@ -20,6 +20,7 @@ use crate::machine::sharded::CommandOps;
 use crate::service::logged::is_of_client;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{AnyLength, Request};
+use crate::service::queue::TICK;
 use crate::service::request::{Action, ServiceRequest};
 
 /// A write in doubt is in the log 3 s after its error, or never. With this, a read sees it after 5 s.
@@ -32,47 +33,63 @@ type Keys = Option<BTreeSet<Vec<u8>>>;
 pub(crate) struct WritesInDoubt {
     replicated: Replicated<KvMachine>,
     ops_of_shard_command: CommandOps,
-    /// No write can be overdue before this time, so most reads need not take Raft's lock to find out.
-    none_before: Mutex<Instant>,
-    /// The first and the last overdue entry when a read last looked, and the keys of all overdue entries then.
-    written: Mutex<Option<([EntryId; 2], Keys)>>,
+    /// Locked before Raft's state.
+    overdue: Mutex<Overdue>,
+}
+
+/// What the last look at the log has found.
+#[derive(Default)]
+struct Overdue {
+    /// Until this time reads use this result, because a look takes Raft's lock and copies every overdue entry.
+    valid_until: Option<Instant>,
+    first: Option<EntryId>,
+    count: usize,
+    keys: Keys,
 }
 
 impl WritesInDoubt {
     pub(crate) fn new(replicated: Replicated<KvMachine>, ops_of_shard_command: CommandOps) -> Self {
         replicated.track_overdue(is_of_client, OVERDUE_AFTER);
-        let none_before = Mutex::new(Instant::now());
-        Self { replicated, ops_of_shard_command, none_before, written: Mutex::default() }
+        Self { replicated, ops_of_shard_command, overdue: Mutex::default() }
     }
 
     /// Whether the result of `read` may depend on a write that is overdue `now`.
     pub(super) fn may_affect(&self, read: &ServiceRequest, now: Instant) -> bool {
-        if now < *self.none_before.lock() {
+        let mut overdue = self.overdue.lock();
+        if overdue.valid_until < Some(now) {
+            self.update(&mut overdue);
+            overdue.valid_until = Some(now + TICK / 4);
+        }
+        if overdue.count == 0 {
             return false;
         }
-        let (overdue, none_before) = self.replicated.overdue_entries();
-        *self.none_before.lock() = none_before;
-        let (Some(first), Some(last)) = (overdue.first(), overdue.last()) else { return false };
-        let Some(read_keys) = self.keys_of_action(&read.action) else { return true };
-
-        let span = [first.id, last.id];
-        let mut written = self.written.lock();
-        written.take_if(|(known_span, _)| *known_span != span);
-        let (_, keys) = written.get_or_insert_with(|| (span, self.keys_of_entries(&overdue)));
-        keys.as_ref().is_none_or(|keys| !keys.is_disjoint(&read_keys))
+        let keys = overdue.keys.as_ref().zip(self.keys_of_action(&read.action));
+        keys.is_none_or(|(written, read)| !written.is_disjoint(&read))
     }
 
-    fn keys_of_entries(&self, entries: &[Entry]) -> Keys {
-        let mut keys = BTreeSet::new();
-        for entry in entries {
-            // A piece of a long request cannot be decoded alone.
-            if Maintenance::is_in(&entry.data) {
-                return None;
-            }
-            let request: Request = codec::decode_as::<AnyLength, _>(&entry.data).ok()?;
-            keys.extend(self.keys_of_action(&ServiceRequest::of_entry(request).action)?);
+    /// While the first overdue entry stays the same, entries are only added, so each is decoded once.
+    fn update(&self, overdue: &mut Overdue) {
+        let entries = self.replicated.overdue_entries();
+        let first = entries.first().map(|entry| entry.id);
+        if first != overdue.first {
+            *overdue = Overdue { first, keys: Some(BTreeSet::new()), ..Overdue::default() };
         }
-        Some(keys)
+        for entry in entries.iter().skip(overdue.count) {
+            overdue.keys = overdue.keys.take().and_then(|mut keys| {
+                keys.extend(self.keys_of_entry(entry)?);
+                Some(keys)
+            });
+        }
+        overdue.count = entries.len();
+    }
+
+    fn keys_of_entry(&self, entry: &Entry) -> Keys {
+        // A piece of a long request cannot be decoded alone.
+        if Maintenance::is_in(&entry.data) {
+            return None;
+        }
+        let request: Request = codec::decode_as::<AnyLength, _>(&entry.data).ok()?;
+        self.keys_of_action(&ServiceRequest::of_entry(request).action)
     }
 
     fn keys_of_action(&self, action: &Action) -> Keys {

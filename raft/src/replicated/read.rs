@@ -143,10 +143,9 @@ impl<M: StateMachine> Replicated<M> {
         _ = self.raft.shared().step(|rules, _| rules.track_overdue(is_awaited, age));
     }
 
-    /// The entries that are [overdue](Self::track_overdue), and a time before which there are none. While the disks
-    /// are full, there are none either.
+    /// The entries that are [overdue](Self::track_overdue). While the disks are full, there are none.
     #[doc(hidden)]
-    pub fn overdue_entries(&self) -> (Vec<Entry>, Instant) {
+    pub fn overdue_entries(&self) -> Vec<Entry> {
         self.raft.shared().look(Rules::overdue_entries)
     }
 

@@ -76,13 +76,11 @@ impl Rules {
         self.uncommitted.rule = Some(OverdueRule { is_awaited, age });
     }
 
-    /// The overdue entries, and a time before which there are none. Full disks may last for days, so no entry counts
-    /// as overdue meanwhile.
-    pub(crate) fn overdue_entries(&self, now: Instant) -> (Vec<Entry>, Instant) {
+    /// The overdue entries. Full disks may last for days, so no entry counts as overdue meanwhile.
+    pub(crate) fn overdue_entries(&self, now: Instant) -> Vec<Entry> {
         let are_disks_full = matches!(self.refusal(), Some(SubmitError::NoSpace));
         let overdue = self.uncommitted.overdue(now).take_while(|_| !are_disks_full);
-        let entries = overdue.flat_map(|index| self.log.slice(index, 1, usize::MAX)).collect();
-        (entries, self.uncommitted.none_overdue_before(now))
+        overdue.flat_map(|index| self.log.slice(index, 1, usize::MAX)).collect()
     }
 
     /// The last entry that a read beginning now must see. Returns `None` unless this peer leads and

@@ -64,7 +64,7 @@ fn leader_with_old_entry(command: u8) -> (Rules, Instant) {
     rules.start(&mut [vec![command].into()].into_iter(), now).expect("it leads");
     write(&mut rules, now);
 
-    assert_eq!(rules.overdue_entries(now + age / 2).0, []);
+    assert_eq!(rules.overdue_entries(now + age / 2), []);
     (rules, now + age)
 }
 
@@ -78,8 +78,8 @@ fn confirm_without_entries(rules: &mut Rules, now: Instant) {
 #[test]
 fn an_entry_is_overdue_until_it_is_committed_and_holds_up_no_read() {
     let (mut rules, now) = leader_with_old_entry(AWAITED);
-    let (overdue, none_before) = rules.overdue_entries(now);
-    assert_eq!((overdue.len(), overdue[0].id, none_before), (1, rules.log.last(), now));
+    let overdue = rules.overdue_entries(now);
+    assert_eq!((overdue.len(), overdue[0].id), (1, rules.log.last()));
     let read = rules.begin_read(now).expect("it leads");
     confirm_without_entries(&mut rules, now);
     assert_eq!(served(&mut rules, now), Some(read));
@@ -87,23 +87,23 @@ fn an_entry_is_overdue_until_it_is_committed_and_holds_up_no_read() {
     let later = now + rules.options.heartbeat_interval;
     let sent = send(&mut rules, OTHER, later).expect("a heartbeat leaves");
     answer(&mut rules, OTHER, &sent, later);
-    assert_eq!(rules.overdue_entries(later).0, []);
+    assert_eq!(rules.overdue_entries(later), []);
 }
 
 #[test]
 fn a_command_that_is_not_awaited_is_never_overdue() {
     let (rules, now) = leader_with_old_entry(AWAITED + 1);
-    assert_eq!(rules.overdue_entries(now).0, []);
+    assert_eq!(rules.overdue_entries(now), []);
 }
 
 #[test]
 fn no_entry_is_overdue_while_the_disks_are_full() {
     let (mut rules, now) = leader_with_old_entry(AWAITED);
     rules.progress_of(PeerId(2)).room = Some(false);
-    assert_eq!(rules.overdue_entries(now).0.len(), 1);
+    assert_eq!(rules.overdue_entries(now).len(), 1);
 
     rules.progress_of(OTHER).room = Some(false);
-    assert_eq!(rules.overdue_entries(now), (Vec::new(), now));
+    assert_eq!(rules.overdue_entries(now), []);
 }
 
 #[test]

@@ -36,10 +36,4 @@ impl Uncommitted {
     pub(crate) fn overdue(&self, now: Instant) -> impl Iterator<Item = Index> {
         self.appends.iter().take_while(move |(_, at)| *at <= now).map(|(index, _)| *index)
     }
-
-    /// No entry is overdue before this time, including those that are yet to be appended.
-    pub(crate) fn none_overdue_before(&self, now: Instant) -> Instant {
-        let age = self.rule.map_or(Duration::ZERO, |rule| rule.age);
-        self.appends.front().map_or(now + age, |(_, at)| *at)
-    }
 }
