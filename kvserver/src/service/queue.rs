@@ -26,9 +26,8 @@ mod line;
 pub(crate) mod slots;
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
-use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
 use oarlock_front_end::mistake::NodeMistake;
@@ -69,8 +68,8 @@ enum Wait {
     /// The request needs several log entries, and the state holds the pieces of only one such request. Ends when
     /// the upload that is under way is answered.
     Upload,
-    /// Reads only: a write that may touch the same keys is [in doubt](WritesInDoubt). Ends on the first tick after that
-    /// write is committed.
+    /// Reads only: a write that may touch the same keys is [in doubt](WritesInDoubt). Ends on the first tick that finds
+    /// that write committed.
     WriteInDoubt,
     /// The request needs a timestamp, and a new leader has not heard enough of the other nodes' clocks. Ends when the
     /// clock thread has their answers, or gives up on them.
@@ -233,7 +232,11 @@ impl RequestQueue {
         }
 
         if scheduling == Scheduling::Slot {
-            let claim = || self.slots.claim(self.group, request, workload, self.waker());
+            // The slot is shared with other groups, so a follower's claim could be refused although its leader is idle.
+            if let Err(not_leader) = self.executor.leader_term() {
+                return Verdict::Reject(not_leader);
+            }
+            let claim = || SlotClaim::new(self, request);
             match call.claim.get_or_insert_with(claim).state() {
                 ClaimState::Granted { .. } => {}
                 ClaimState::Refused => return Verdict::Reject(KvReply::Busy),
@@ -507,20 +510,6 @@ impl RequestQueue {
     pub(super) fn close(self: &Arc<Self>) {
         self.state.lock().is_closed = true;
         self.wake();
-    }
-
-    fn waker(self: &Arc<Self>) -> Waker {
-        Arc::new(QueueWaker(Arc::downgrade(self))).into()
-    }
-}
-
-struct QueueWaker(Weak<RequestQueue>);
-
-impl Wake for QueueWaker {
-    fn wake(self: Arc<Self>) {
-        if let Some(queue) = self.0.upgrade() {
-            queue.wake();
-        }
     }
 }
 

@@ -7,10 +7,10 @@
 //! its command. A request that would wait too long behind wasted uses is refused. So no backlog of endless scripts
 //! outlasts the clients that caused it.
 
-use std::task::Waker;
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-use super::WAIT_MAX;
+use super::{RequestQueue, WAIT_MAX};
 
 /// Behind a wasted use, a claim stays only if the next use is likely to end before the claim is this old.
 const REFUSAL_DEADLINE: Duration = Duration::from_millis(1500);
@@ -18,7 +18,7 @@ const REFUSAL_DEADLINE: Duration = Duration::from_millis(1500);
 /// A slow command holds the other groups up for this long. It may take minutes.
 const EXCLUSIVE_FOR: Duration = Duration::from_secs(5);
 
-/// The most claims that wait, and the most that are kept for retries.
+/// A new request is refused if this many claims wait. As many are kept for retries.
 const WAITING_MAX: usize = 200;
 
 /// Identifies a claim.
@@ -45,8 +45,8 @@ struct Claim {
     /// Since when the request has waited behind nothing but wasted uses.
     since: Instant,
     state: ClaimState,
-    /// Is woken once, when the claim is granted or refused.
-    waker: Option<Waker>,
+    /// Is woken once, when a claim that has had to wait is granted or refused.
+    queue: Option<Weak<RequestQueue>>,
 }
 
 /// The claims to one slot. This type reads no clock, and takes no lock.
@@ -63,29 +63,34 @@ impl Line {
         &mut self,
         group: u64,
         fingerprint: u64,
-        waker: Waker,
+        queue: Weak<RequestQueue>,
         now: Instant,
     ) -> Ticket {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
-        let is_full = self.count(|state| state == ClaimState::Waiting) >= WAITING_MAX;
-        let state = if is_full { ClaimState::Refused } else { ClaimState::Waiting };
-        let mut claim = Claim { ticket, group, fingerprint, since: now, state, waker: Some(waker) };
+        let state = ClaimState::Waiting;
+        let mut claim = Claim { ticket, group, fingerprint, since: now, state, queue: None };
 
-        let is_left_for_it = |it: &&mut Claim| {
-            is_away(it.state) && (it.group, it.fingerprint) == (group, fingerprint)
-        };
-        match self.claims.iter_mut().find(is_left_for_it) {
-            Some(left) => {
-                // After a longer absence this may be another request, which must not be refused for the age of the first.
-                if matches!(left.state, ClaimState::Away { since } if now < since + WAIT_MAX) {
-                    claim.since = left.since;
-                }
-                *left = claim;
+        let is_left_for_it =
+            |it: &Claim| is_away(it.state) && (it.group, it.fingerprint) == (group, fingerprint);
+        let nth = self.claims.iter().position(is_left_for_it).unwrap_or(self.claims.len());
+        if let Some(left) = self.claims.get_mut(nth) {
+            // After a longer absence this may be another request, which must not be refused for the age of the first.
+            if matches!(left.state, ClaimState::Away { since } if now < since + WAIT_MAX) {
+                claim.since = left.since;
             }
-            None => self.claims.push(claim),
+            *left = claim;
+        } else {
+            if self.count(|state| state == ClaimState::Waiting) >= WAITING_MAX {
+                claim.state = ClaimState::Refused;
+            }
+            self.claims.push(claim);
         }
         self.grant_next(now);
+
+        // The caller sees an immediate decision itself. Waking its queue would check every waiting request in vain.
+        let claim = &mut self.claims[nth];
+        claim.queue = (claim.state == ClaimState::Waiting).then_some(queue);
         ticket
     }
 
@@ -105,9 +110,10 @@ impl Line {
         self.grant_next(now);
     }
 
-    /// Removes a claim. If it held the slot, passes the slot on.
+    /// Removes a claim, unless it is kept for a retry. If it held the slot, passes the slot on.
     pub(super) fn leave(&mut self, ticket: Ticket, is_wasted: bool, now: Instant) {
-        let Some(nth) = self.position(ticket) else { return };
+        let is_present = |nth: &usize| !is_away(self.claims[*nth].state);
+        let Some(nth) = self.position(ticket).filter(is_present) else { return };
         let ClaimState::Granted { at } = self.claims.remove(nth).state else { return };
         if !is_wasted {
             self.claims.iter_mut().for_each(|claim| claim.since = now);
@@ -135,11 +141,11 @@ impl Line {
         }
     }
 
-    /// Takes the wakers of the claims that were granted or refused since the last call.
-    pub(super) fn take_wakers(&mut self) -> Vec<Waker> {
+    /// Takes the queues of the claims that were granted or refused since the last call.
+    pub(super) fn take_queues_to_wake(&mut self) -> Vec<Weak<RequestQueue>> {
         let is_decided =
             |it: &&mut Claim| matches!(it.state, ClaimState::Granted { .. } | ClaimState::Refused);
-        self.claims.iter_mut().filter(is_decided).filter_map(|it| it.waker.take()).collect()
+        self.claims.iter_mut().filter(is_decided).filter_map(|it| it.queue.take()).collect()
     }
 
     /// Refuses the claims that have waited for longer than `age`. Those of the `busy_groups` wait for another command.

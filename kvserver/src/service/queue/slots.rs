@@ -5,17 +5,16 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZero;
-use std::sync::Arc;
-use std::task::Waker;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Instant;
 
 use oarlock_keyspace::keys_of;
 use parking_lot::Mutex;
 
+use super::RequestQueue;
 use super::line::{ClaimState, Line, Ticket};
 use crate::service::request::{Action, ServiceRequest};
-use crate::service::workload::WorkloadWatch;
 
 /// Slow commands get one of this many cores. The others are for short commands, Raft and clients.
 const CORES_PER_SLOT: usize = 2;
@@ -34,21 +33,6 @@ impl Default for Slots {
 }
 
 impl Slots {
-    /// Claims the slot of `group` for `request`. `waker` is woken when the claim is granted or refused.
-    pub(super) fn claim(
-        &self,
-        group: u64,
-        request: &ServiceRequest,
-        workload: &WorkloadWatch,
-        waker: Waker,
-    ) -> SlotClaim {
-        let slot = Arc::clone(self.slot_of(group));
-        let fingerprint = fingerprint(request);
-        let ticket = slot.update(|line, now| line.join(group, fingerprint, waker, now));
-        let counted = Some(Arc::clone(&workload.claims));
-        SlotClaim { slot, ticket, departure: Departure::Useful, counted }
-    }
-
     /// Grants the slot of `group` once more, if its holders have held the other groups up for long enough.
     pub(super) fn tick(&self, group: u64) {
         self.slot_of(group).update(Line::grant_next);
@@ -69,9 +53,9 @@ impl Slot {
     fn update<R>(&self, change: impl FnOnce(&mut Line, Instant) -> R) -> R {
         let mut line = self.0.lock();
         let result = change(&mut line, Instant::now());
-        let wakers = line.take_wakers();
+        let queues = line.take_queues_to_wake();
         drop(line);
-        wakers.into_iter().for_each(Waker::wake);
+        queues.iter().filter_map(Weak::upgrade).for_each(|queue| queue.wake());
         result
     }
 }
@@ -80,42 +64,42 @@ impl Slot {
 pub(super) struct SlotClaim {
     slot: Arc<Slot>,
     ticket: Ticket,
-    departure: Departure,
+    /// Whether a limit has ended the command.
+    is_wasted: bool,
     /// Makes the leader report that it is working, so that the sender's deadline stands still.
     counted: Option<Arc<()>>,
 }
 
-/// What dropping a claim means.
-enum Departure {
-    Useful,
-    Wasted,
-    TimedOut,
-}
-
 impl SlotClaim {
+    /// Claims the slot of the group of `queue`. If the claim must wait, `queue` is woken when it is granted or refused.
+    pub(super) fn new(queue: &Arc<RequestQueue>, request: &ServiceRequest) -> Self {
+        let slot = Arc::clone(queue.slots.slot_of(queue.group));
+        let fingerprint = fingerprint(request);
+        let ticket = slot
+            .update(|line, now| line.join(queue.group, fingerprint, Arc::downgrade(queue), now));
+        let counted = Some(Arc::clone(&queue.executor.workload.claims));
+        Self { slot, ticket, is_wasted: false, counted }
+    }
+
     pub(super) fn state(&self) -> ClaimState {
         self.slot.0.lock().state(self.ticket)
     }
 
     /// Gives the claim up, but keeps its place for a retry of the request.
-    pub(super) fn keep_place(mut self) {
-        self.departure = Departure::TimedOut;
+    pub(super) fn keep_place(self) {
+        self.slot.update(|line, now| line.keep_place(self.ticket, now));
     }
 
     /// Records the end of the command. The leader counts as working until the result is dropped.
     pub(super) fn finish(&mut self, is_wasted: bool) -> Option<Arc<()>> {
-        self.departure = if is_wasted { Departure::Wasted } else { Departure::Useful };
+        self.is_wasted = is_wasted;
         self.counted.take()
     }
 }
 
 impl Drop for SlotClaim {
     fn drop(&mut self) {
-        self.slot.update(|line, now| match self.departure {
-            Departure::Useful => line.leave(self.ticket, false, now),
-            Departure::Wasted => line.leave(self.ticket, true, now),
-            Departure::TimedOut => line.keep_place(self.ticket, now),
-        });
+        self.slot.update(|line, now| line.leave(self.ticket, self.is_wasted, now));
     }
 }
 

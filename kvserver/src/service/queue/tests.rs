@@ -93,6 +93,20 @@ fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
     }
 }
 
+#[virtual_time::test]
+fn a_follower_names_its_leader_even_if_the_line_for_its_slot_is_full() {
+    let cluster = steady_cluster();
+    let follower = cluster.node(cluster.a_follower());
+    let slow = Arc::new(ServiceRequest::new(Action::Execute(get("k")), Some(batch(true))));
+    let claims: Vec<_> = (0..250).map(|_| SlotClaim::new(&follower.queue, &slow)).collect();
+    assert_eq!(claims[249].state(), ClaimState::Refused);
+
+    let (sender, reply) = mpsc::channel();
+    follower.execute_here(slow, move |it| _ = sender.send(it));
+    let leader = Some(cluster.node(cluster.leader()).me);
+    assert_eq!(reply.recv_timeout(LONG), Ok(KvReply::NotLeader { leader }));
+}
+
 /// A cluster whose leader is confirmed by a follower that takes no entries, and whose write `ops` is overdue. Also
 /// returns the leader, and the other follower, which is cut off.
 fn cluster_with_write_in_doubt(ops: Vec<Op>) -> (Cluster, usize, usize) {
@@ -118,6 +132,17 @@ fn only_reads_that_may_touch_its_keys_wait_for_a_write_in_doubt() {
 
     cluster.connect(cut_off, true);
     assert_eq!(text(&waiting_read.recv_timeout(LONG).unwrap().unwrap()[0]), "x");
+}
+
+#[virtual_time::test]
+fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another() {
+    let (cluster, leader, _) = cluster_with_write_in_doubt(append("first", "x"));
+    let client = cluster.servers[leader].client();
+    assert!(client.execute(get("second")).is_ok());
+
+    assert!(attempt_write(&cluster, append("second", "x")).recv_timeout(2 * WAIT_MAX).is_err());
+    let is_served = ["second", "first", "k"].map(|key| client.execute(get(key)).is_ok());
+    assert_eq!(is_served, [false, false, true]);
 }
 
 #[virtual_time::test]

@@ -23,7 +23,7 @@ impl Scene {
     }
 
     fn join(&mut self, request: char, group: u64, millis: u64) {
-        self.line.join(group, request.into(), Waker::noop().clone(), self.at(millis));
+        self.line.join(group, request.into(), Weak::new(), self.at(millis));
     }
 
     fn ticket(&self, request: char) -> Ticket {
@@ -36,6 +36,7 @@ impl Scene {
 
     fn time_out(&mut self, request: char, millis: u64) {
         self.line.keep_place(self.ticket(request), self.at(millis));
+        self.leave(request, false, millis);
     }
 
     /// The requests that hold the slot, a slash, and those that are refused.
@@ -73,6 +74,25 @@ fn a_full_line_refuses_at_once() {
     let mut scene = Scene::new(&[('a', 1, 0); WAITING_MAX + 1]);
     scene.join('z', 1, 0);
     assert_eq!(scene.decided(), "a/z");
+}
+
+#[test]
+fn a_retry_is_not_refused_because_newer_requests_have_filled_the_line() {
+    let mut scene = Scene::new(&[('a', 1, 0), ('b', 1, 1)]);
+    scene.time_out('b', 900);
+    (0..WAITING_MAX).for_each(|_| scene.join('c', 1, 910));
+    scene.join('b', 1, 930);
+    scene.leave('a', false, 1000);
+    assert_eq!(scene.decided(), "b/");
+}
+
+#[test]
+fn only_a_claim_that_has_waited_wakes_its_queue() {
+    let mut scene = Scene::new(&[('a', 1, 0); WAITING_MAX + 2]);
+    assert_eq!(scene.decided(), "a/a");
+    assert_eq!(scene.line.take_queues_to_wake().len(), 0);
+    scene.leave('a', false, 1);
+    assert_eq!(scene.line.take_queues_to_wake().len(), 1);
 }
 
 #[test]
