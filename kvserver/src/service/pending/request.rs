@@ -90,6 +90,8 @@ struct History {
     in_flight: u32,
     last_leader: Leader,
     awaited: Option<Awaited>,
+    /// Whether the leader has sent the last attempt back, as it does every second while a request waits there.
+    was_sent_back: bool,
     /// Whether an attempt has ended with an unknown result: it was executed, or may still be.
     may_be_executed: bool,
     /// The log entry of such an attempt, if it is known.
@@ -230,6 +232,7 @@ impl PendingRequest {
     pub(super) fn on_reply(&mut self, attempt: Attempt, reply: Option<KvReply>) -> AfterReply {
         self.history.in_flight -= u32::from(!attempt.is_cancellation);
         self.history.awaited.take_if(|it| it.number == attempt.number);
+        self.history.was_sent_back = matches!(reply, Some(KvReply::Superseded));
 
         match reply {
             Some(KvReply::Answers(answers)) => self.on_answers(attempt, answers),
@@ -360,9 +363,12 @@ impl PendingRequest {
         self.end(Err(error));
     }
 
-    /// The leader that has not answered the last attempt yet, if there is one.
+    /// The leader that has not answered the last attempt yet, or has asked for another one.
     pub(in crate::service) fn awaited_leader(&self) -> Option<PeerId> {
-        self.history.last_leader.1.filter(|_| self.history.awaited.is_some())
+        self.history
+            .last_leader
+            .1
+            .filter(|_| self.history.awaited.is_some() || self.history.was_sent_back)
     }
 
     /// Whether this is a slow command that `leader` has not answered yet.

@@ -77,6 +77,16 @@ fn busy_or_full_leader_ends_a_request_only_if_no_other_attempt_may_execute() {
     }
 }
 
+/// Otherwise a request that times out between two attempts would report that there is no leader.
+#[virtual_time::test]
+fn a_leader_that_sends_a_request_back_is_still_awaited() {
+    let mut write = Write::new();
+    write.exchange(Some(KvReply::Superseded));
+    assert_eq!(write.request.awaited_leader(), LEADER);
+    write.exchange(Some(KvReply::NotLeader { leader: None }));
+    assert_eq!(write.request.awaited_leader(), None);
+}
+
 #[virtual_time::test]
 fn a_paused_request_goes_back_once_it_is_late() {
     let paused = || Some(KvReply::Answers(RequestOutcome::Paused(deferred()).into()));
