@@ -269,6 +269,10 @@ impl SentPipeline {
         Unanswered { commands: self.transactions.replies_for(self.commands.len()), is_any_executed }
     }
 
+    pub(super) fn only_reads(&self) -> bool {
+        self.again.only_reads()
+    }
+
     /// Whether a write that follows a command in flight has been executed, by another group.
     pub(super) fn has_executed_later_write(&self) -> bool {
         let is_executed =

@@ -625,7 +625,8 @@ impl CommandProcessor {
         let mut reply = if self.state.socket.is_abandoned && *error == ExecuteError::Busy {
             in_flight::abandoned_reply()
         } else {
-            in_flight::error_reply(error, takes_turn, &*self.front.store)
+            let only_reads = matches!(sent, Sent::Pipeline(sent) if sent.only_reads());
+            in_flight::error_reply(error, takes_turn, only_reads, &*self.front.store)
         };
         if is_retried_by_clients(error) {
             if matches!(sent, Sent::Pipeline(sent) if sent.has_executed_later_write()) {

@@ -162,7 +162,7 @@ impl UserCheck {
             Ok(_) => Some(&ExecuteError::Busy),
             Err(error) => Some(error),
         };
-        self.read_error = error.map(|error| error_reply(error, false, &*front.store));
+        self.read_error = error.map(|error| error_reply(error, false, true, &*front.store));
         self.read_error.clone().filter(|_| !front.users.are_current() || awaits_read(state))
     }
 

@@ -61,6 +61,7 @@ impl Sent {
 pub(super) fn error_reply(
     error: &ExecuteError,
     takes_turn: bool,
+    only_reads: bool,
     store: &dyn Store,
 ) -> CommandError {
     if takes_turn && *error == ExecuteError::Busy {
@@ -74,6 +75,14 @@ pub(super) fn error_reply(
             let message = format!(
                 "the node is busy with earlier commands, such as long scripts (entries of its log \
                  left to execute: {entries}); nothing was done. Send it again in a second"
+            );
+            CommandError::with_code("TRYAGAIN", message)
+        }
+        // The leader does not say why it has sent a request back.
+        (ExecuteError::Busy, 0) if only_reads => {
+            let message = format!(
+                "{error}, or a read waits for a write that its group cannot commit yet; nothing was \
+                 done. Send it again in a second"
             );
             CommandError::with_code("TRYAGAIN", message)
         }

@@ -368,6 +368,8 @@ fn commands_sent_together_with_a_refused_one_are_refused() {
 
     // Many reads before a write are a request of their own. Its error also rejects the write.
     client.fail_next(ExecuteError::Busy);
+    let cause = "or a read waits for a write that its group cannot commit yet";
+    let refused = refused.replace("here or at its leader", cause);
     assert_eq!(client.send_lines(&("GET n\n".repeat(8) + "INCR n\nGET n")), refused.repeat(10));
     assert_eq!(client.send_lines("GET n"), "$1\r\n2\r\n");
 }
