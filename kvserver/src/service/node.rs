@@ -2,7 +2,6 @@
 //! here blocks or retries.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
 use oarlock_front_end::NodeStatus;
 use oarlock_front_end::listeners::Listeners;
@@ -26,9 +25,6 @@ use crate::service::request::ServiceRequest;
 use crate::service::status::StatusReporter;
 use crate::service::step::SharedStep;
 use crate::service::workload::{Workload, WorkloadWatch};
-
-/// How long the first requests of a level wait for the limits that come with it.
-const FIRST_LIMITS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A reply takes twice its length while it is decoded. So a process decodes one long reply at a time, however many
 /// leaders send it one. The reply's callback decodes it further, and so runs under this lock too.
@@ -110,8 +106,7 @@ impl Node {
 
     /// The body of the level thread: see [`LevelKeeper::run`].
     pub(crate) fn keep_level(&self, was_empty: bool) {
-        let record_limits = || {
-            let deadline = Instant::now() + FIRST_LIMITS_WAIT_MAX;
+        let record_limits = |deadline| {
             for entry in self.limits.due_entries(self.me, &self.replicated) {
                 let (promise, applied) = promise();
                 self.queue.executor.append_maintenance(&entry, move || promise.keep(()));

@@ -25,8 +25,9 @@ use crate::service::messages::{KV_CLOCK, Request};
 
 /// How often the other nodes are asked for their time. They are also asked when the leader changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The same time while a request or a tick waits for their answers.
-const URGENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before the next poll while a request or a tick waits for the answers, and before the next tick after one
+/// has failed, as ticks do while the disks are full.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A new leader waits for this many polls for the clocks that it lacks. Then it goes by those that it has.
 const DOUBTING_POLLS_MAX: u32 = 5;
@@ -35,9 +36,6 @@ const DOUBTING_POLLS_MAX: u32 = 5;
 /// requests. The first group goes by its own clock: a leader that hears no majority steps down sooner,
 /// so if it still leads, its ends do not carry the question.
 const UNANSWERED_POLLS_MAX: u32 = 20;
-
-/// The pause after a tick that failed, as ticks do while the disks are full.
-const FAILED_TICK_PAUSE: Duration = Duration::from_millis(100);
 
 /// A node's clock, shared between the threads that stamp requests and the clock thread.
 pub(crate) struct Timekeeper {
@@ -157,7 +155,7 @@ impl State {
 
     fn polls_at(&self, now: Now) -> Duration {
         let is_urgent = !self.may_stamp(now) && self.stamps_at(now) != Duration::MAX;
-        let interval = if is_urgent { URGENT_POLL_INTERVAL } else { POLL_INTERVAL };
+        let interval = if is_urgent { RETRY_INTERVAL } else { POLL_INTERVAL };
         self.polls.last_at.map_or(Duration::ZERO, |last_at| last_at + interval)
     }
 
@@ -291,7 +289,7 @@ impl Timekeeper {
     fn submit_tick(self: &Arc<Self>, replicated: &Replicated<KvMachine>, tick: &Request) {
         let timekeeper = Arc::clone(self);
         replicated.submit_with(tick, move |result| {
-            let pause = if result.is_ok() { Duration::ZERO } else { FAILED_TICK_PAUSE };
+            let pause = if result.is_ok() { Duration::ZERO } else { RETRY_INTERVAL };
             timekeeper.update(|state, now| {
                 state.paused_until = now.monotonic + pause;
                 state.has_tick_failed = result.is_err();

@@ -19,13 +19,11 @@ use super::report::{LevelQuestion, LevelReport};
 use super::round::LevelRound;
 use crate::machine::{Gauges, KvMachine, PublishedLevel};
 use crate::service::messages::Request;
+use crate::service::pending::RETRY_PAUSE;
+use crate::service::queue::TICK;
 
 /// The time between two rounds. A node does not announce that it has been upgraded: the others ask.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// The same time in a group that follows the first group. Its rounds send no messages.
-const FOLLOWING_INTERVAL: Duration = Duration::from_millis(250);
-/// The same time while requests wait for the level.
-const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 
 /// How long the thread waits for the members' answers, and for its own peer's applier.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -191,13 +189,13 @@ impl LevelKeeper {
 
     /// The body of the level thread of a node whose log `was_empty` at its start. Returns
     /// when the state has reached the highest level, or the peer has stopped. `before_end` runs
-    /// before the last call of `wake_queue`.
+    /// before the last call of `wake_queue`, and gets a deadline for its work.
     pub(crate) fn run(
         &self,
         was_empty: bool,
         replicated: &Replicated<KvMachine>,
         wake_queue: impl Fn(),
-        before_end: impl FnOnce(),
+        before_end: impl FnOnce(Instant),
     ) {
         let release_requests = || {
             let state = self.state.lock();
@@ -216,9 +214,10 @@ impl LevelKeeper {
             }
 
             let interval = match self.source {
-                _ if is_delaying => RETRY_INTERVAL,
+                _ if is_delaying => RETRY_PAUSE,
                 LevelSource::Offers { .. } => ROUND_INTERVAL,
-                LevelSource::FirstGroup { .. } => FOLLOWING_INTERVAL,
+                // Such a round sends no messages.
+                LevelSource::FirstGroup { .. } => TICK,
             };
             let (term, leader) = replicated.wait_for_leader(known, Instant::now() + interval);
             let leads = leader == Some(self.me);
@@ -242,7 +241,7 @@ impl LevelKeeper {
             }
         }
 
-        before_end();
+        before_end(Instant::now() + WAIT_MAX);
         self.state.lock().has_ended = true;
         release_requests();
     }
