@@ -96,6 +96,8 @@ fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
 #[virtual_time::test]
 fn a_follower_names_its_leader_even_if_the_line_for_its_slot_is_full() {
     let cluster = steady_cluster();
+    // Until the follower has applied the feature level, it replies before it claims a slot.
+    sleep(2 * WAIT_MAX);
     let follower = cluster.node(cluster.a_follower());
     let slow = Arc::new(ServiceRequest::new(Action::Execute(get("k")), Some(batch(true))));
     let claims: Vec<_> = (0..250).map(|_| SlotClaim::new(&follower.queue, &slow)).collect();
