@@ -90,7 +90,7 @@ pub(super) enum DueRequest {
     /// The oldest request is slow, so the leader is asked for its workload.
     Probe,
     /// The request's deadline has passed. It has been removed from the pending requests.
-    GiveUp(PendingRequest),
+    GiveUp(Box<PendingRequest>),
 }
 
 /// All pending requests of this node's client.
@@ -299,7 +299,7 @@ impl PendingRequests {
                 return Some(DueRequest::Retry(id));
             }
             if next_deadline.is_some_and(|deadline| deadline <= now) {
-                return state.requests.pop_first().map(|(_, request)| DueRequest::GiveUp(request));
+                return state.requests.pop_first().map(|(_, it)| DueRequest::GiveUp(Box::new(it)));
             }
             if next_probe.is_some_and(|at| at <= now) {
                 state.probes_at = Some(now + self.probe_interval);

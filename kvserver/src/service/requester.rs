@@ -159,7 +159,7 @@ impl Attempts {
 
         match self.requests.begin_attempt(id, leader, &self.ids) {
             Some(NextStep::Send(request, attempt)) => {
-                self.send(id, attempt, request, leader, &route)
+                self.send(id, attempt, request, leader, &route);
             }
             Some(NextStep::NoRequestId) => self.requests.retry(id, RETRY_PAUSE),
             Some(NextStep::InFlight | NextStep::GoBack) | None => {}
