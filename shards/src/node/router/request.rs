@@ -251,7 +251,7 @@ impl PendingRequest {
         self.returned_by.remove(&group);
         match result {
             Ok(ShardOutput::Answers(answers)) if answers.is_empty() => {
-                self.take_back(group, positions)
+                self.take_back(group, positions);
             }
             Ok(ShardOutput::Answers(answers)) => {
                 for (&position, answer) in positions.iter().zip(answers.iter()) {
