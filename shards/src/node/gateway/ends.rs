@@ -157,7 +157,7 @@ impl GroupEnds {
         let same_args = args.clone();
         let done = Completion::with_denial(move |verdict| match (verdict, ends.upgrade()) {
             (Err(_), Some(ends)) if method == NEWS => {
-                ends.send_question((id, version), node, LONG_NEWS, same_args)
+                ends.send_question((id, version), node, LONG_NEWS, same_args);
             }
             (verdict, Some(ends)) => ends.on_news(id, version, verdict.unwrap_or_default()),
             (_, None) => {}
