@@ -29,6 +29,7 @@ use crate::resp::server_state::kills::KILL_WAIT_MAX;
 use crate::resp::server_state::saving::Piece;
 
 /// What a connection is doing.
+#[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each request")]
 pub(super) enum Activity {
     /// It processes commands, or waits for input.
     Running,
