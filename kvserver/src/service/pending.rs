@@ -1,16 +1,65 @@
-//! The pending requests of this node's client, and when to retry or abandon each of them.
+//! The *sender*: the pending requests of one group's client at a node or a gateway, and when to retry or abandon each.
 //!
-//! A request may have several *attempts* in flight. It is sent again when a new leader appears, and
-//! after a pause when an attempt fails. [`request`] has the rules for one request, among them the rule against late writes.
+//! A request may have several *attempts* in flight. [`request`] has the rules for one request.
 //!
-//! The thread that receives a reply also delivers the answers. The retry thread only handles
-//! retries and time-outs. Requests time out in the order of their arrival, so a new request seldom
-//! has to wake that thread.
+//! # Waits
 //!
-//! While the oldest request is slow, the thread *probes* the leader ten times per second, by asking for its [`Workload`].
-//! The [`DeadlineClock`] stands while the leader is working on a long command, and while a long request or reply is being
-//! transferred or decoded. If the probes get no answer, the link may be cut, and a gateway *hedges*: it also sends its requests through
-//! another node. A leader that answers is merely busy, and hedges would add to its load.
+//! | a request waits for | until |
+//! |---|---|
+//! | a known leader, and a connection to it | both exist. The sender checks every 30 ms, and at once when it learns of a new leader |
+//! | a request id, if it writes. The open ids of a session span at most 1,024 numbers | the oldest open write is answered or abandoned. The sender checks every 30 ms |
+//! | the reply to an attempt | the reply arrives, the call is lost, or the leader changes |
+//! | a retry, after an attempt was lost, had an unknown result, or was sent back (`NotLeader`, `Superseded`) | 30 ms have passed, or a new leader is known. There is no pause if the reply names a better route or a higher feature level, or if the session was evicted and is replaced |
+//! | the end of a `CLIENT PAUSE` at the node that serves this gateway | a retry is accepted. The deadline clock is stopped meanwhile |
+//! | the cancellation of a late write (see below) | the cancellation is committed and applied, like any write |
+//! | another attempt in flight, if the session no longer knows the result | that attempt ends |
+//!
+//! A request fails without waiting if 16,384 are pending. It also fails at once if the leader replies `Busy`, `NoSpace`
+//! or `TooLarge`, unless an earlier attempt may have been executed. In that case it is retried.
+//!
+//! # The request deadline
+//!
+//! All these waits also end at the *request deadline*: 2 s at a node, and `--wait` (default 2 s) at a gateway. The client
+//! then gets `UNKNOWNRESULT` if an attempt may have been executed. Otherwise it gets `TRYAGAIN` if the leader is busy or
+//! no request id was free, and `CLUSTERDOWN` if no leader has responded.
+//!
+//! While the oldest request is slow, the sender *probes* the leader every 100 ms, by asking for its [`Workload`]. The
+//! deadline is measured on the [`DeadlineClock`], which stops in these cases:
+//!
+//! - The leader reports that it is working: a slow command is running or waiting for its slot, entries wait for the
+//!   snapshot after one, or a long request is being logged in pieces or is crossing a slow link to a follower.
+//! - The node that serves this gateway reports the same, because of `CLIENT PAUSE` or a backlog of replies to gateways.
+//! - A long request or reply is being transferred or decoded. A transfer does not count if the leader reports that it
+//!   cannot serve, because the bytes may belong to another group on the same connection.
+//! - This process is paused. At most a quarter of the time-out is counted for that.
+//!
+//! Each report stops the clock for half the time-out (`WORD_DIVISOR`). Whatever the clock shows, a request is abandoned
+//! after its time-out plus [`Completion::PATIENCE`] (10 minutes).
+//!
+//! # Disconnection and late writes
+//!
+//! The sender cannot see client connections. Instead, a write is *late* once the *lateness threshold* ([`LATE_AFTER`],
+//! 2 s of real time) has passed since it joined its batch. An attempt in flight continues, but the next attempt is a
+//! *cancellation*: the request id without the operations. If an earlier attempt was executed, the client gets its result.
+//! Otherwise the write returns to the front end, which sends it again, with a new deadline, only if its client is still
+//! connected. If the clock is stopped and no attempt can have been executed, the write returns without a cancellation.
+//!
+//! The threshold and the deadline are independent, although both are 2 s by default. Without a leader no cancellation can
+//! commit, so the deadline ends the request. Behind a slow command the clock is stopped, so a connected client's write
+//! returns and is sent again until it is executed.
+//!
+//! # Hedging
+//!
+//! If probes get no reply for 200 ms, the link may be cut, and a gateway *hedges*: it also sends its requests through up
+//! to two other nodes, one after the other. A leader that replies is merely busy, and hedges would add to its load, so
+//! only a request that involves other groups is hedged then, after 500 ms. Nothing is hedged during a transfer or while
+//! the leader is working. A request that cannot be deduplicated is hedged only if the link is known to be cut. With a
+//! time-out below 2 s, the probe interval and these delays shrink in proportion.
+//!
+//! # Threads
+//!
+//! The thread that receives a reply also delivers the answers. The retry thread only handles retries, probes and
+//! time-outs. Requests time out in the order of their arrival, so a new request seldom has to wake that thread.
 
 mod request;
 

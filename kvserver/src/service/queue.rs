@@ -1,26 +1,53 @@
 //! The queue in front of the leader's log.
 //!
 //! Every request that reaches a peer goes through [`RequestQueue::check`], which lets it run, rejects it, or names the
-//! reason why it must [`Wait`]. A request waits nowhere else at the leader. The code that ends a wait only calls
-//! [`RequestQueue::wake`], which checks all waiting requests again, in the order of their arrival. The leader watcher
-//! does so on each of its ticks too. A request that must wait does not hold up the requests behind it.
+//! reason why it must [`Wait`]. A write waits nowhere else between its arrival at the leader and its append. All reasons
+//! except `WriteInDoubt` apply to writes. The code that ends a wait only calls [`RequestQueue::wake`], which checks all
+//! waiting requests again, in the order of their arrival. The leader watcher does so on each of its ticks too. A request
+//! that must wait does not hold up the requests behind it.
 //!
 //! # No request waits for longer than a second
 //!
 //! The leader cannot see whether a client is still connected, and a write that its client has abandoned must not
-//! overwrite a newer one. So after [`WAIT_MAX`] the leader replies [`KvReply::Superseded`]: the request was not
-//! executed, and a sender that still wants it sends it again. A peer that stops or loses its leadership rejects all
-//! waiting requests.
+//! overwrite a newer one. So within [`WAIT_MAX`] the leader replies [`KvReply::Superseded`], which means "not executed;
+//! send it again". The sender does so until its deadline, so the client sees no error from this limit. A peer that stops
+//! or loses its leadership rejects all waiting requests.
+//!
+//! # Writes that are sent back at once
+//!
+//! In these cases a write does not wait here, but its sender retries it until the condition has passed:
+//!
+//! - The leader's process has resumed from a pause within the last 250 ms, so a call from the network may be stale.
+//! - Raft accepts no commands, because the leader is transferring its leadership, or is about to give it up because it is
+//!   in quarantine or its own disk is full. That ends when another peer leads, or when the transfer times out.
+//! - The write needs the group's first timestamp, and the leader has heard no other node's clock.
+//! - The request needs a feature level that the first group has and this group is about to reach, or its sender has
+//!   assumed a lower level than this group has.
+//! - The write's timestamp turns out to be from an earlier term when it is applied.
+//!
+//! If too many entries are waiting to be applied, Raft refuses the write as `Busy`, and if no majority has disk space, as
+//! `NoSpace`. The client then gets an error instead of waiting.
+//!
+//! # Uploads
+//!
+//! A request above 8 MiB is an *upload*. It is appended in pieces of 256 KiB, each after the previous one has been applied,
+//! and starts again after an election. The limit of one second covers only the wait for another upload, not its own pieces.
 //!
 //! # Slow commands
 //!
 //! All clients of a group wait while it executes a request. So a request may work for long only while it holds a
 //! [slow-command slot](slots), and a group holds one slot at a time. A front end's batch
 //! [asks for the slot](Batch::takes_turn) itself. Any other request that may be slow, such as a clerk's, first runs as a
-//! [fast attempt](Batch::trial) with a small budget, and comes back for a slot if it exceeds that.
+//! [fast attempt](Batch::trial) with a small budget, and comes back for a slot if it exceeds that. Some names in the code
+//! call a use of the slot a *turn*, a fast attempt a *trial*, a timestamp a *stamp*, and request metadata a *note*.
 //!
 //! The slot is released only after the requests that waited behind its command have been served. A short command
-//! therefore waits for at most one slow command, however many clients send slow ones.
+//! therefore waits for at most one slow command, however many clients send slow ones. The next slow command also waits for
+//! the retries of writes that were sent back, and for the end of the pause of key expiry that a long command causes.
+//!
+//! The groups that a node leads share its slots, one for every two cores. So a slow command may also wait for that of
+//! another group, which keeps the slot to itself for 5 s. A request keeps its place in the line across retries. It is
+//! refused as `Busy` if 200 are waiting, or if it would wait too long behind scripts that run until their limit.
 
 mod line;
 pub(crate) mod slots;

@@ -1,23 +1,31 @@
 //! Combines the commands of many connections into one request to the store.
 //!
-//! A request costs one log entry, one sync on a majority of disks and one message to each follower,
-//! however many commands it holds. While two requests are in flight, further commands wait and go
-//! with the next request, after 10 ms at the latest. Reads, writes and postponed commands are
-//! batched separately, and so are the commands for each group.
+//! A request costs one log entry, one sync on a majority of disks and one message to each follower, however many
+//! commands it holds. Each event loop has three queues, one for each *kind* of request: reads, writes, and `Repeats`.
+//! The last holds postponed commands, and also first attempts that would hold up others: those above 16 MiB, and those
+//! for a group without a leader. Within a queue, each destination has a *lane*, whose commands may share a request. A
+//! destination is the only group, one of several groups, or "several groups".
 //!
-//! Clients that were answered together usually send their next command within 150 µs. The batch
-//! waits that long for them (1 ms at most), so that they share a request again. A single client
-//! never waits. Neither do the commands of 32 clients: the store then works on their request while
-//! the event loop reads the next one.
+//! # Waits
 //!
-//! Commands also wait, without a time limit of their own, while 256 requests of their kind are in flight, or while the
-//! results of the requests in flight could [fill the memory](answer_room). The result of an earlier request ends both
-//! waits. If that request has timed out, the commands that have waited for memory behind it fail too. A command stays in
-//! its batch if its client disconnects, but this time counts towards the 2 s after which the sender returns a write.
+//! | a command waits | until |
+//! |---|---|
+//! | while its lane has two requests in flight. For one of several groups, one request is enough, unless 32 clients or 512 commands are waiting | a result arrives, or 10 ms have passed |
+//! | for clients that have just received replies, and are expected to send again | they have sent, no command has arrived for 150 µs, 1 ms has passed, or 32 clients or 512 commands are waiting |
+//! | while 256 requests of its kind are in flight | one of them completes; there is no time limit |
+//! | while the results of the requests in flight could [fill their memory budget](answer_room) | one of them completes. If it has timed out, the commands of its lane that waited behind it get `TRYAGAIN` |
 //!
-//! An operation that fails does so alone, and a group that fails does so only for its own clients. The
-//! pipelines that need several groups share their requests, and wait for the slowest of these. So commands
-//! for a group without a leader go with the postponed ones.
+//! The first two waits make requests larger, and a single client has neither. With several groups, the other groups'
+//! requests already keep the nodes busy, so a small second request would add cost without adding throughput.
+//!
+//! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command stays in its batch if
+//! its client disconnects. The time here counts towards the lateness threshold (2 s), after which the sender returns a
+//! write for a check of its connection. It does not count towards the sender's request deadline.
+//!
+//! # Failures
+//!
+//! An operation that fails does so alone, and a group that fails does so only for its own clients. But pipelines that
+//! need several groups share their requests, so each also waits for the slowest group of the other clients' pipelines.
 
 pub(super) mod answer_room;
 pub(super) mod closed_loop;

@@ -1,14 +1,44 @@
 //! The state machine of a connection: why its next command cannot run yet, and what ends that wait.
 //!
-//! A connection is always in one [`Activity`]. [`Reason`] lists every wait that a command can have before it is sent to
-//! the store or after its result has arrived. [`hold`](CommandProcessor::hold) begins a wait.
+//! A connection is always in one [`Activity`]. [`Reason`] lists every wait that a parsed command can have before it is
+//! sent to the store or after its result has arrived. [`hold`](CommandProcessor::hold) begins a wait.
 //! [`is_over`](CommandProcessor::is_over), [`time_out`](CommandProcessor::time_out) and
 //! [`Reason::ends_with_client`] are the three ways in which it ends. A wait also ends when the node closes the
 //! connection, and then its command is dropped.
 //!
-//! If a client disconnects during a wait that does not end with it, the command continues, because a script may close
-//! its side of the connection and still read the replies. `serving::late_writes` then refuses the command if it is a
-//! write that has waited for too long. That module also lists the waits of the socket itself.
+//! # The waits of a write
+//!
+//! These waits are the same at a node and at a gateway. After each of them, the command is checked again from the start.
+//!
+//! | reason | the write waits until | if the client disconnects |
+//! |---|---|---|
+//! | `EarlierCommands`, or a request in flight | the connection's earlier commands have their results. A connection has one request in flight, with at most 1,024 commands or about 1 MiB | it continues |
+//! | `Announcement` | all nodes know the client's earlier subscription change, or 1 MiB of messages is held; 1 s at most | it continues |
+//! | `MasterSwitch` | 400 ms have passed since the switch began. The write then proceeds normally, without an error | it is dropped |
+//! | `BlockedClients` | the clients that are blocked on a key which this client has just filled have tried to pop; 0.5 s at most | it continues |
+//! | `Users` | the ACL has been read from the leader, or that request fails | it continues |
+//! | `ClientPause` | the pause expires, or `CLIENT UNPAUSE` | it is dropped |
+//! | `KeyEviction` | key eviction has caught up, or the write fits the connection's *allowance* of 16 KiB per second. A larger write accumulates several seconds' allowance | it stops waiting, and continues |
+//! | `Data`, for a blocking command | a key is written, its lease can be recorded, `CLIENT UNBLOCK`, or its time-out. It pops nothing during `CLIENT PAUSE`, or for 1.5 s after a master switch | the connection closes. A command that has not slept yet still makes its first attempt, and pops data that this attempt finds |
+//! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | only the reply is lost |
+//!
+//! If clients have no other address to try, as at a gateway, a blocking command also waits through an outage. It repeats
+//! a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
+//!
+//! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of them: `Fence` before
+//! a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1 s), `CatchUp`, `Survey`, `Naming`, `Kills`
+//! and `BackgroundReply`. The last also covers the commands that a gateway forwards to a node, such as `ACL LIST`.
+//! `Kills` also withholds earlier replies that have not been sent. A disconnection during `CatchUp` or `BackgroundReply`
+//! closes the connection, which drops the commands behind it.
+//!
+//! # Disconnection
+//!
+//! In the table, "it continues" means that the disconnection alone does not cancel the write, because a script may close
+//! its side of the connection and still read the replies. `serving::late_writes` then refuses the write if it has waited
+//! for too long. That module also lists the waits of the socket itself.
+//!
+//! `is_ending` means that no more input will come: the client has closed its side, or the node has stopped reading.
+//! `is_closing` means that the node closes the connection once the replies so far are sent.
 
 use std::task::Waker;
 use std::time::Instant;

@@ -4,26 +4,48 @@
 //! afterwards, because it would overwrite the newer one. But a closed side alone proves nothing, since a script may
 //! send its commands, close its side, and read the replies. So the rule is:
 //!
-//! **A write that has waited for [`LATE_AFTER`], for any reason, is sent only if its client is still connected.**
-//! Otherwise it gets `TRYAGAIN`. The sender applies the same bound to the time after that, by returning such a write
-//! to this front end. So an abandoned write may wait for up to 2 s here, 2 s at the sender, and 1 s at the leader.
+//! **A write that has waited for [`LATE_AFTER`] (2 s) is sent only if its client is still connected.** Otherwise it gets
+//! `TRYAGAIN`. This *lateness threshold* is not a time-out: a connected client gets no error from it.
 //!
-//! A connection becomes *late* when none of its commands is parsed or executed for that long. It is also late just after a pause of this
+//! The threshold is applied twice. This module applies it to the time before the write joins a batch. The sender applies
+//! it to the time since then: it begins no attempt of a late write, but returns the write to this check. So an abandoned
+//! write may wait for up to 2 s here, 2 s between batch and sender, and 1 s in the leader's queue, and still be executed.
+//! Time on the network and in the log comes on top of that.
+//!
+//! A connection becomes *late* when none of its commands is parsed or executed for that long. Time in which the node waits
+//! for the client to send input or to read replies does not count. A connection is also late just after a pause of this
 //! process, because its input may have arrived at any time during the pause.
 //!
-//! The end of a full socket's input is still at the client, behind the bytes that did not fit. So the first write of a
-//! late connection with a full socket waits for a *drain*, in which the node reads on in order to see that end.
+//! If a socket is full, the client's close is queued behind the bytes that did not fit. So the first write of a late
+//! connection with a full socket waits for a *drain*, in which the node reads ahead in order to see that close.
 //!
-//! These are all waits between the [processor](crate::resp::processor) and a [batch](crate::resp::batch). A connection
-//! that is reset, killed or evicted during one of them loses its command.
+//! # Waits
+//!
+//! These are all waits of a command outside the [processor](crate::resp::processor) and before a
+//! [batch](crate::resp::batch). A connection that is reset, killed or evicted during one of them loses its command. After
+//! an orderly close, a complete command continues under the rule above.
 //!
 //! | the command waits | until |
 //! |---|---|
-//! | in the socket, for a memory [permit](super::permits), if it is large or its pipeline is long | memory is free, or no permit has moved for 2.5 s; a large write that eviction would hold needs free memory |
-//! | for its client to read earlier replies | the client reads, or its write time-out closes the connection |
-//! | for its connection's next time slice | the next round of the event loop |
-//! | for a drain | 0.5 s have passed, 5 MiB have arrived, or the client's close is seen |
+//! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s |
+//! | for the rest of its bytes, or for the `EXEC` of its transaction | the client sends them; if it disconnects first, nothing is executed |
+//! | in the socket, for a memory [permit](super::permits), if it is large or its pipeline is long | memory is free, or for 2.5 s no permit has been released and no holder has waited for the store |
+//! | for such a permit, if it is a large write and key eviction is behind | memory is free, or the client closes its side; there is no time limit |
+//! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
+//! | for its client to read earlier replies, unless these are much shorter than their commands | the client reads, or `write_timeout` closes the connection; by default there is no time limit |
+//! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
+//! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
 //! | for the subscribers of its event loop, if it publishes | the backlog of messages is below a quarter of its limit |
+//!
+//! A large request for which the clients' memory has no space gets `TRYAGAIN` instead of waiting. The reply to a write
+//! needs no permit: it waits only for earlier replies, for the event loop, and for the client to read.
+//!
+//! # Names
+//!
+//! - `has_client_left`: the kernel reports that the client has closed its side, possibly behind unread bytes.
+//! - `has_ended`: the node has read all the input that it will ever read.
+//! - `is_abandoned`: the connection is late, and its client has left. Its writes are refused.
+//! - `is_gone`: that verdict has been recorded, and is final.
 
 use std::mem;
 use std::time::{Duration, Instant};
