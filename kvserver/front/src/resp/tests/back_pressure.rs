@@ -91,7 +91,9 @@ fn a_write_that_its_client_has_abandoned_in_the_socket_does_not_land_later() {
     // The only event loop has now put both writes in line.
     exchange(&mut connect(&port), "PING\r\n", "+PONG\r\n");
     thread::sleep(LATE_AFTER);
-    abandoned.iter().for_each(|client| client.shutdown(Shutdown::Write).unwrap());
+    for client in &abandoned {
+        client.shutdown(Shutdown::Write).unwrap();
+    }
     port.store.state.lock().is_eviction_behind = false;
     expect_replies(&mut parked, "+OK\r\n");
 

@@ -353,7 +353,7 @@ fn a_client_that_has_left_a_busy_store_takes_no_turn() {
 
 #[virtual_time::test]
 fn a_write_behind_a_slow_request_needs_a_connected_client_only_if_it_has_waited_too_long() {
-    let a_little_less = LATE_AFTER - Duration::from_millis(100);
+    let a_little_less = LATE_AFTER.saturating_sub(Duration::from_millis(100));
     for (delay, has_left, value) in
         [(a_little_less, true, "2"), (LATE_AFTER, false, "2"), (LATE_AFTER, true, "1")]
     {
