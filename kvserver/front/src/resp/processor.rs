@@ -12,7 +12,8 @@
 //!    through the whole list again.
 //! 3. It is executed: it joins the [pipeline](pipelining), [blocks](blocked), or is handled by the front end itself.
 //!
-//! This file has that path, and handles the store's results. Each other module has one feature, with its own state.
+//! This file has that path. [`suspension`] has what interrupts it: a wait, or a request to the store. Each other module
+//! has one feature, with its own state.
 
 mod admission;
 mod back_pressure;
@@ -32,7 +33,9 @@ mod observe;
 mod pending;
 mod pipelining;
 mod precedence;
+mod replies;
 mod subscribing;
+mod suspension;
 mod wait;
 
 use std::mem;
@@ -41,36 +44,34 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{
-    Arguments, CommandError, CommandId, CommandResult, DataCommand, Flag, WaitingCall,
+    Arguments, CommandError, CommandId, DataCommand, Flag, WaitingCall,
 };
-use oarlock_keyspace::reply::{Reply, Writer};
-use oarlock_keyspace::{Answer, Bytes, Message, Protocol};
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{Bytes, Message, Protocol};
 
 use self::admission::UserCheck;
 use self::back_pressure::WriteAllowance;
-use self::blocked::{Blocked, Outcome, Step};
+use self::blocked::{Blocked, Step};
 use self::checks::{Checks, Route, Stop};
 use self::failover::Failover;
 use self::fences::Fences;
-use self::in_flight::{InFlight, Sent, TransactionCopy, UsersRead};
+use self::in_flight::{Sent, TransactionCopy};
 use self::login::LoginVerdict;
 use self::observe::Observer;
-use self::pending::{ParsedCommand, Pending, Rejection};
+use self::pending::{ParsedCommand, Pending};
 use self::pipelining::PipelineBuilder;
 use self::precedence::Precedence;
 use self::subscribing::Subscribing;
 use self::wait::{Activity, Reason};
-use super::commands::context::{ClientState, Command, Context, Handler, Mute, Watching};
+use super::commands::context::{ClientState, Command, Context, Handler, Watching};
 use super::commands::table::COMMANDS;
-use super::commands::transactions::{self, SentTransaction, TransactionStep};
+use super::commands::transactions::{self, TransactionStep};
 use super::parse::{ParseLimits, Parser, memory_bytes};
-use super::pipeline::{Sharing, StoreRequest, Unanswered};
+use super::pipeline::StoreRequest;
+use super::server_state::FrontEnd;
 use super::server_state::clients::{Blocking, Client};
 use super::server_state::drops::DropReason;
 use super::server_state::users::Login;
-use super::server_state::{FrontEnd, is_retried_by_clients};
-use crate::error::{ExecuteError, REQUEST_BYTES_MAX};
-use crate::mistake::NodeMistake;
 
 pub(super) use self::back_pressure::{expected_write_bytes, would_await_eviction};
 pub(super) use self::failover::sentinel_messages;
@@ -80,9 +81,6 @@ const SLICE_REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// A time slice also ends once the commands that the front end executes itself have taken this long.
 const SLICE_TIME_MAX: Duration = Duration::from_millis(1);
-
-/// A longer request asks for the slow-command slot at once, because a fast attempt would put it into the log twice.
-const FAST_ATTEMPT_BYTES_MAX: usize = REQUEST_BYTES_MAX - (64 << 10);
 
 /// What the owner must do after [`CommandProcessor::advance`].
 #[derive(Debug)]
@@ -211,8 +209,12 @@ impl CommandProcessor {
                 self.pending = pending;
                 return self.finish_earlier_commands(slice).map(Next::Ask);
             }
-            Some(Pending::Rejected(rejection)) => self.reject(rejection, slice.out),
-            Some(Pending::Failed(id, error)) => self.reply_to_call(id, Err(error), slice.out),
+            Some(Pending::Rejected(rejection)) => {
+                replies::reject(&self.front, &mut self.state, rejection, slice.out)
+            }
+            Some(Pending::Failed(id, error)) => {
+                replies::write_for_call(&self.front, &mut self.state, id, Err(error), slice.out)
+            }
             Some(Pending::Blocked(_)) => unreachable!("a blocked command takes its own steps"),
             None => return Some(self.on_idle()),
         }
@@ -362,7 +364,7 @@ impl CommandProcessor {
             }
             (_, Some(_)) => {
                 let queued = transactions::queue(&mut self.state, row, arguments);
-                self.reply(queued, slice.out);
+                replies::write(&mut self.state, queued, slice.out);
                 return None;
             }
         };
@@ -371,7 +373,7 @@ impl CommandProcessor {
         self.front.stats.count_call(row.id, Duration::ZERO, error_code);
         match step {
             Ok(step) => return self.send_transaction(step, slice.out),
-            Err(error) => self.reply(Err(error), slice.out),
+            Err(error) => replies::write(&mut self.state, Err(error), slice.out),
         }
         None
     }
@@ -401,7 +403,7 @@ impl CommandProcessor {
             );
         }
 
-        let (result, took) = self.context().run(row, arguments);
+        let (result, took) = Context { commands: &COMMANDS, front, state }.run(row, arguments);
         if self.users.has_read(&self.parser) {
             login::confirm(&mut self.state);
         }
@@ -410,7 +412,7 @@ impl CommandProcessor {
             self.state.mute.take();
             Writer { out, protocol: self.state.protocol }.reply(confirmations);
         } else {
-            self.reply(result, out);
+            replies::write(&mut self.state, result, out);
         }
         took
     }
@@ -444,7 +446,9 @@ impl CommandProcessor {
         };
         match blocked {
             Ok(blocked) => self.pending = Some(Pending::Blocked(Box::new(blocked))),
-            Err(error) => self.reply_to_call(id, Err(error), slice.out),
+            Err(error) => {
+                replies::write_for_call(&self.front, &mut self.state, id, Err(error), slice.out)
+            }
         }
     }
 
@@ -475,12 +479,18 @@ impl CommandProcessor {
             Step::GivesUp(result) => {
                 state.expects_data = false;
                 let id = self.unblock()?;
-                self.reply_to_call(id, result, slice.out);
+                replies::write_for_call(&self.front, &mut self.state, id, result, slice.out);
             }
             // Many workers exit at an error. Those that use Sentinels reconnect after a disconnection.
             Step::IsRefused(error) if !failover.prefers_disconnection(front, &state.client) => {
                 let id = self.unblock()?;
-                self.reply_to_call(id, Err(error.into()), slice.out);
+                replies::write_for_call(
+                    &self.front,
+                    &mut self.state,
+                    id,
+                    Err(error.into()),
+                    slice.out,
+                );
             }
             Step::IsRefused(_) | Step::Closes => self.disconnect(),
         }
@@ -505,272 +515,8 @@ impl CommandProcessor {
     }
 }
 
-/// Requests to the store, and their results.
+/// What the server sends unasked.
 impl CommandProcessor {
-    /// Records that `request` is in flight for the commands that were `sent`, and returns it.
-    fn send(&mut self, mut request: StoreRequest, sent: Sent) -> StoreRequest {
-        if request.bytes > FAST_ATTEMPT_BYTES_MAX {
-            request.sharing = Sharing::Turn;
-        }
-        request.flags = self.state.flags(&self.front);
-        self.subscribing.on_sent();
-        self.fences.plan_after(&request.ops, &self.front, &mut self.state);
-        let takes_turn = request.sharing == Sharing::Turn;
-        self.activity = Activity::InFlight(InFlight { sent, takes_turn });
-        request
-    }
-
-    /// Like [`send`](Self::send), for the first request of a command or transaction that is not in a pipeline.
-    fn send_alone(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
-        if let Some(tracker) = &mut self.state.tracker {
-            tracker.before_last();
-        }
-        self.send(request, sent)
-    }
-
-    fn take_in_flight(&mut self) -> InFlight {
-        match mem::replace(&mut self.activity, Activity::Running) {
-            Activity::InFlight(in_flight) => in_flight,
-            _ => unreachable!("no request is in flight"),
-        }
-    }
-
-    /// Takes the store's result for the request in flight, and appends the replies to `out`.
-    ///
-    /// If the store has postponed commands, this returns the request for them, which the owner sends next. Otherwise
-    /// the owner calls [`advance`](Self::advance).
-    pub(super) fn answer(
-        &mut self,
-        result: Result<&[Answer], &ExecuteError>,
-        took: Duration,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let result = result.map(|answers| self.state.note_takes(answers));
-        let result = result.as_deref().map_err(|error| *error);
-        let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
-        let mut result = noted.as_deref().map_or(result, Ok);
-
-        let InFlight { mut sent, takes_turn } = self.take_in_flight();
-        let answers = result.unwrap_or_default();
-        observe::count_request(&sent, answers, took, &self.front, &self.state);
-        if !matches!(sent, Sent::Users(_)) {
-            self.failover.burst.on_result(result.err());
-        }
-        if let Some(request) = sent.request_after_postponement(answers) {
-            // The user may have lost the permission for a further attempt.
-            if self.state.is_closing && self.unblock().is_some() {
-                return None;
-            }
-            return Some(self.send(request, sent));
-        }
-
-        if let Err(error) = result {
-            if self.hides_error(error, &sent) {
-                return None;
-            }
-            if self.blocked().is_some_and(|blocked| blocked.call().is_refreshing()) {
-                // The failed write would only have reset the idle time of a stream's consumer.
-                result = Ok(&[Answer::Nil]);
-            } else {
-                self.failover.on_error_reply(error, &self.front, &self.state.client);
-            }
-        }
-
-        if let Sent::Users(read) = sent {
-            return self.on_users(read, result, out);
-        }
-        self.users.on_answered(&self.front, answers);
-        login::confirm_by(answers, &mut self.state);
-        let result = result.map_err(|error| self.error_reply(error, &sent, takes_turn));
-
-        match (sent, result) {
-            (Sent::Pipeline(sent), Ok(answers)) => {
-                let mut replier = pipelining::replier(&self.front, &self.state, took, out);
-                if let Some((request, sent)) = sent.answer(answers, &mut replier) {
-                    return Some(self.send(request, Sent::Pipeline(sent)));
-                }
-            }
-            (Sent::Pipeline(sent), Err(error)) => {
-                sent.fail(&error, &mut pipelining::replier(&self.front, &self.state, took, out));
-            }
-            (Sent::Attempt(_), result) => self.on_attempt(result.map(|it| &it[0]), took, out),
-            (Sent::Transaction(TransactionCopy { sent, is_muted, .. }), result) => {
-                self.reply_to_transaction(sent, is_muted, result, took, out);
-            }
-            (Sent::Users(_), _) => unreachable!("a read of the users has no reply"),
-        }
-
-        self.users.on_replied(&self.pipeline.commands);
-        self.begin_fence_after_request();
-        self.subscribing.release_held(out);
-        None
-    }
-
-    /// Applies the [failover rules](failover) to a failed request. Returns true if the client gets no error reply,
-    /// because it is disconnected or its blocked command tries again.
-    fn hides_error(&mut self, error: &ExecuteError, sent: &Sent) -> bool {
-        let is_attempt = matches!(sent, Sent::Attempt(_));
-        if self.failover.disconnects_at(error, is_attempt, &self.front, &self.state.client) {
-            self.disconnect();
-            return true;
-        }
-        self.pending.as_mut().and_then(Pending::as_blocked_mut).is_some_and(|blocked| {
-            failover::waits_through(error, Some(blocked.call()), &self.front)
-                && blocked.repeat_attempt(Instant::now())
-        })
-    }
-
-    /// The reply for each command that was `sent`. If clients retry after it, the rest of the pipeline gets it too.
-    fn error_reply(&mut self, error: &ExecuteError, sent: &Sent, takes_turn: bool) -> CommandError {
-        let mut reply = if self.state.socket.is_abandoned && *error == ExecuteError::Busy {
-            in_flight::abandoned_reply()
-        } else {
-            let only_reads = matches!(sent, Sent::Pipeline(sent) if sent.only_reads());
-            in_flight::error_reply(error, takes_turn, only_reads, &*self.front.store)
-        };
-        if is_retried_by_clients(error) {
-            if matches!(sent, Sent::Pipeline(sent) if sent.has_executed_later_write()) {
-                reply = in_flight::forbidding_a_repeat(&reply);
-            }
-            self.pipeline.reject_rest(reply.clone(), self.parser.fed());
-        }
-        reply
-    }
-
-    /// Takes the result of a read of the users for the pending command. Returns the request if it must be sent again.
-    fn on_users(
-        &mut self,
-        sent: UsersRead,
-        result: Result<&[Answer], &ExecuteError>,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let row = self.pending.as_ref().and_then(Pending::as_unchecked).map(|it| it.row);
-        let is_subscription = row.is_some_and(subscribing::is_subscription);
-        let has_no_time_limit = is_subscription || row.is_some_and(|it| it.has(Flag::Blocking));
-        if let Err(error @ ExecuteError::NoLeader { .. }) = result
-            && has_no_time_limit
-            && !self.state.socket.is_ending
-            && !self.state.is_closing
-            && failover::waits_through(error, None, &self.front)
-        {
-            return Some(self.send(sent.request.clone(), Sent::Users(sent)));
-        }
-
-        if let Some(error) = self.users.end_read(&self.front, &self.state, sent.read, result) {
-            // Many clients would stay deaf after an error reply to a subscription.
-            if is_subscription
-                && self.failover.burst.may_be_repeated()
-                && !NodeMistake::RefusesSubscriptions.is_made()
-            {
-                self.disconnect();
-                return None;
-            }
-            self.pipeline.reject_rest(error, self.parser.fed());
-        } else if self.users.has_read(&self.parser) {
-            self.confirm_login();
-        }
-        self.subscribing.release_held(out);
-        None
-    }
-
-    fn on_attempt(&mut self, result: CommandResult<&Answer>, took: Duration, out: &mut Vec<u8>) {
-        let blocked = self.pending.as_mut().and_then(Pending::as_blocked_mut);
-        let blocked = blocked.expect("an attempt belongs to a blocked command");
-        let id = blocked.id();
-        match blocked.on_attempt(result, &mut self.state) {
-            Outcome::Answered { answer, error_code } => {
-                self.unblock();
-                self.front.stats.count_call(id, took, error_code);
-                if !self.state.mute.take() {
-                    Writer { out, protocol: self.state.protocol }.answer(answer);
-                }
-            }
-            Outcome::GivesUp(result) => {
-                self.unblock();
-                self.reply_to_call(id, result, out);
-            }
-            Outcome::GoesOn => {}
-        }
-    }
-
-    /// Gives up the request that [`answer`](Self::answer) has returned to be sent again.
-    pub(super) fn abandon_request(&mut self) -> Unanswered {
-        match self.take_in_flight().sent {
-            Sent::Pipeline(sent) => sent.unanswered(),
-            // Its command is still pending, and is counted with the input.
-            Sent::Users(_) => Unanswered { commands: 0, is_any_executed: false },
-            Sent::Transaction(_) | Sent::Attempt(_) => {
-                self.unblock();
-                Unanswered { commands: 1, is_any_executed: false }
-            }
-        }
-    }
-}
-
-/// Replies, and what the server sends unasked.
-impl CommandProcessor {
-    /// Appends a command's reply to `out`, unless the client has turned it off.
-    fn reply(&mut self, result: CommandResult, out: &mut Vec<u8>) {
-        if self.state.mute.take() {
-            self.state.background_reply = None;
-        } else {
-            Writer { out, protocol: self.state.protocol }
-                .reply(&result.unwrap_or_else(Reply::from));
-        }
-    }
-
-    /// Counts a command that the store has not executed, and replies to it.
-    fn reply_to_call(&mut self, id: CommandId, result: CommandResult, out: &mut Vec<u8>) {
-        let error_code = result.as_ref().err().map(CommandError::code);
-        self.front.stats.count_call(id, Duration::ZERO, error_code);
-        self.reply(result, out);
-    }
-
-    /// Replies to a command that has failed a check. Inside `MULTI`, that aborts the transaction.
-    fn reject(&mut self, Rejection { row, error, closes }: Rejection, out: &mut Vec<u8>) {
-        if closes {
-            let why = error.message();
-            self.front.stats.drops.record(
-                DropReason::Protocol,
-                &self.state.client.addr,
-                why.escape_debug(),
-            );
-            self.state.is_closing = true;
-        }
-
-        self.front.stats.count_rejection(row.map(|row| row.id), error.code());
-        let is_exec = row.is_some_and(|row| matches!(row.handler, Handler::Exec));
-        let error = transactions::abort(&mut self.state, error, is_exec);
-        if let Some(tracker) = &mut self.state.tracker {
-            tracker.has_opted &= self.state.transaction.is_some();
-        }
-        self.reply(Err(error), out);
-    }
-
-    fn reply_to_transaction(
-        &mut self,
-        sent: SentTransaction,
-        is_muted: bool,
-        result: CommandResult<&[Answer]>,
-        took: Duration,
-        out: &mut Vec<u8>,
-    ) {
-        // The first operation checks the watched keys. After an error, the transaction may have been executed.
-        let may_be_executed = matches!(result, Ok([Answer::Ok, ..]) | Err(_));
-        self.observer.monitor_feed.show_transaction(&self.front, may_be_executed);
-
-        // Even a muted transaction is answered, because that executes its local commands.
-        let mut discarded = Vec::new();
-        let out = if is_muted { &mut discarded } else { out };
-        let mut writer = Writer { out, protocol: self.state.protocol };
-        sent.answer(result, took, &mut self.context(), &mut writer);
-
-        // A `CLIENT REPLY SKIP` inside the transaction has had its reply, as part of the reply to `EXEC`.
-        if self.state.mute == Mute::ThisAndNext {
-            self.state.mute = Mute::This;
-        }
-    }
-
     /// Whether messages, invalidations and `MONITOR` lines must wait for replies that go first.
     pub(super) fn holds_pushes(&self) -> bool {
         self.is_in_flight() || self.subscribing.withholds_replies()
@@ -839,10 +585,6 @@ impl CommandProcessor {
     /// The length of the messages that wait for replies.
     pub(super) fn held_message_bytes(&self) -> usize {
         self.subscribing.held_bytes()
-    }
-
-    fn context(&mut self) -> Context<'_> {
-        Context { commands: &COMMANDS, front: &self.front, state: &mut self.state }
     }
 }
 
