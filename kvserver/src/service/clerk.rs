@@ -14,7 +14,7 @@ use oarlock_rpc::{Call, Denial, End, codec};
 use oarlock_sessions::table::{ClientId, Refused};
 
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
-use crate::service::pending::RETRY_PAUSE;
+use crate::service::timing::RETRY_PAUSE;
 
 /// How long the clerk waits for one server before it tries the next. A server that has lost its
 /// majority may never answer.

@@ -20,8 +20,8 @@ use crate::machine::sharded::CommandOps;
 use crate::service::logged::is_of_client;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{AnyLength, Request};
-use crate::service::queue::TICK;
 use crate::service::request::{Action, ServiceRequest};
+use crate::service::timing::TICK;
 
 /// A write in doubt is in the log 3 s after its error, or never. With this, a read sees it after 5 s.
 const OVERDUE_AFTER: Duration = Duration::from_millis(1500);

@@ -13,10 +13,12 @@ use oarlock_rpc::SILENT_AFTER;
 use parking_lot::Mutex;
 
 use crate::service::node::{EndTo, Node, Route};
-use crate::service::pending::Leader;
 
 /// One cut link leaves at least one of two other nodes in touch with both its ends.
 const DETOURS_MAX: usize = 2;
+
+/// A term, and its leader as far as this peer knows.
+pub(super) type Leader = (Term, Option<PeerId>);
 
 /// What the peer behind an end does with a request if it does not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

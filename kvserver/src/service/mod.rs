@@ -55,6 +55,7 @@ mod requester;
 pub(crate) mod status;
 pub(crate) mod step;
 pub(crate) mod timekeeper;
+mod timing;
 mod uploads;
 pub(crate) mod waits;
 mod watcher;

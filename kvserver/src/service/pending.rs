@@ -69,23 +69,20 @@ use std::time::{Duration, Instant};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_front_end::pauses::LATE_AFTER;
-use oarlock_raft::{PeerId, Term};
 use oarlock_rpc::Completion;
 use oarlock_sessions::request_ids::RequestIds;
 use parking_lot::{Condvar, Mutex};
 
 use self::request::AfterReply;
-pub(super) use self::request::{Attempt, NextStep, PendingRequest};
+pub(super) use self::request::{Attempt, NextStep, OnOutcome, PendingRequest};
 use crate::service::deadline_clock::DeadlineClock;
+use crate::service::leader_cache::Leader;
 use crate::service::messages::KvReply;
-use crate::service::request::{RequestOutcome, ServiceRequest};
+use crate::service::request::ServiceRequest;
 use crate::service::workload::Workload;
 
 /// The most pending requests. Further requests fail with [`ExecuteError::Busy`].
 pub(super) const REQUESTS_MAX: usize = 16 << 10;
-
-/// The time from a failed attempt to the next one, unless a new leader appears sooner.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(30);
 
 /// The time between two probes is this fraction of [`LATE_AFTER`], or of a shorter time-out.
 const PROBE_DIVISOR: u32 = 20;
@@ -103,14 +100,8 @@ const CLOCK_STEP_DIVISOR: u32 = 4;
 /// A leader's word that it is working stops the clock for this fraction of the time-out.
 const WORD_DIVISOR: u32 = 2;
 
-/// A term, and its leader as far as this peer knows.
-pub(super) type Leader = (Term, Option<PeerId>);
-
 /// The key of a request in [`PendingRequests`]. It never leaves this process.
 pub(super) type PendingId = u64;
-
-/// The callback that receives the outcome of a request.
-pub(super) type OnOutcome = Box<dyn FnOnce(Result<RequestOutcome, ExecuteError>) + Send>;
 
 /// What this process knows of the way to the leader when it sends a probe.
 #[derive(Clone, Copy)]

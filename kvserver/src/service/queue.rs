@@ -9,7 +9,7 @@
 //! # No request waits for longer than a second
 //!
 //! The leader cannot see whether a client is still connected, and a write that its client has abandoned must not
-//! overwrite a newer one. So within [`WAIT_MAX`] the leader replies [`KvReply::Superseded`], which means "not executed;
+//! overwrite a newer one. So within [`QUEUE_WAIT_MAX`] the leader replies [`KvReply::Superseded`], which means "not executed;
 //! send it again". The sender does so until its deadline, so the client sees no error from this limit. A peer that stops
 //! or loses its leadership rejects all waiting requests.
 //!
@@ -55,7 +55,7 @@ pub(crate) mod slots;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::clock::Stamp;
@@ -70,14 +70,9 @@ use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KvReply, REQUEST_BYTES_MAX};
 use crate::service::request::{RequestOutcome, Scheduling, ServiceRequest};
 use crate::service::timekeeper::NoStamp;
+use crate::service::timing::{QUEUE_WAIT_MAX, TICK};
 
-/// The longest time from the arrival of a request to its execution.
-const WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// The leader watcher wakes the queue at least this often.
-pub(super) const TICK: Duration = Duration::from_millis(200);
-
-/// Why a request waits, and what ends the wait before [`WAIT_MAX`] does.
+/// Why a request waits, and what ends the wait before [`QUEUE_WAIT_MAX`] does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wait {
     /// The leader may be about to raise the feature level, and a new store must execute its first request at the
@@ -263,8 +258,7 @@ impl RequestQueue {
             if let Err(not_leader) = self.executor.leader_term() {
                 return Verdict::Reject(not_leader);
             }
-            let claim = || SlotClaim::new(self, request);
-            match call.claim.get_or_insert_with(claim).state() {
+            match call.claim.get_or_insert_with(|| self.claim_slot(request)).state() {
                 ClaimState::Granted { .. } => {}
                 ClaimState::Refused => return Verdict::Reject(KvReply::Busy),
                 ClaimState::Waiting | ClaimState::Away { .. } => return Verdict::Wait(Wait::Slot),
@@ -285,6 +279,13 @@ impl RequestQueue {
             Ok(Err(NoStamp::NoOtherClock)) => Verdict::Reject(KvReply::NotLeader { leader: None }),
             Err(not_leader) => Verdict::Reject(not_leader),
         }
+    }
+
+    /// Claims this group's slot. If the claim must wait, the queue is woken when it is granted or refused.
+    fn claim_slot(self: &Arc<Self>, request: &ServiceRequest) -> SlotClaim {
+        let queue = Arc::downgrade(self);
+        let wake = Box::new(move || queue.upgrade().iter().for_each(Self::wake));
+        self.slots.claim(self.group, request, Arc::clone(&self.executor.workload.claims), wake)
     }
 
     /// Checks a new call, and queues it if it must wait.
@@ -330,7 +331,7 @@ impl RequestQueue {
 
     /// Runs, rejects or times out `call`. Returns it if it must go on waiting.
     fn advance(self: &Arc<Self>, mut call: Call, now: Instant) -> Option<Call> {
-        let deadline = call.arrived_at + WAIT_MAX;
+        let deadline = call.arrived_at + QUEUE_WAIT_MAX;
         if now > deadline {
             self.time_out(call, now);
             return None;

@@ -19,15 +19,16 @@ use oarlock_sessions::request_ids::RequestIds;
 use oarlock_sync::threads::{LossHandler, LostThread, Thread, ThreadSupervisor};
 use parking_lot::Mutex;
 
-use crate::service::leader_cache::LeaderCache;
+use crate::service::leader_cache::{Leader, LeaderCache};
 use crate::service::level::known::KnownLevel;
 use crate::service::messages::KvReply;
 use crate::service::node::{Node, Route, decode};
 use crate::service::pending::{
-    Attempt, DueRequest, Hedge, Leader, NextStep, OnOutcome, PathStatus, PendingId, PendingRequest,
-    PendingRequests, RETRY_PAUSE,
+    Attempt, DueRequest, Hedge, NextStep, OnOutcome, PathStatus, PendingId, PendingRequest,
+    PendingRequests,
 };
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
+use crate::service::timing::RETRY_PAUSE;
 use crate::service::workload::{KV_WORKLOAD, LongWork};
 
 /// The answers to a write are acknowledged promptly from this size on. It takes 256 senders to fill the session

@@ -13,12 +13,13 @@ use oarlock_front_end::mistake::NodeMistake;
 use oarlock_sync::threads::Thread;
 
 use self::grace::{GRACE, GRACE_MAX, Grace, Look};
+use crate::service::leader_cache::Leader;
 use crate::service::maintenance::Maintenance;
 use crate::service::node::Node;
-use crate::service::pending::{Leader, PendingRequests};
-use crate::service::queue::TICK;
+use crate::service::pending::PendingRequests;
 use crate::service::relay::Relay;
 use crate::service::step::{Step, StepJudge};
+use crate::service::timing::TICK;
 use crate::service::workload::STALL_ENTRY_INTERVAL;
 
 /// The body of the thread. When the peer stops, it closes client, timekeeper and queue. The first group has its `relay` here.

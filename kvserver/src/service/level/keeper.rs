@@ -19,8 +19,7 @@ use super::report::{LevelQuestion, LevelReport};
 use super::round::LevelRound;
 use crate::machine::{Gauges, KvMachine, PublishedLevel};
 use crate::service::messages::Request;
-use crate::service::pending::RETRY_PAUSE;
-use crate::service::queue::TICK;
+use crate::service::timing::{RETRY_PAUSE, TICK};
 
 /// The time between two rounds. A node does not announce that it has been upgraded: the others ask.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);

@@ -37,9 +37,14 @@ use oarlock_raft::{EntryId, Index, PeerId};
 use oarlock_sessions::request_ids::{RequestId, RequestIds};
 use oarlock_sessions::table::{ClientId, Refused};
 
-use super::{Leader, OnOutcome, RETRY_PAUSE};
+use crate::service::leader_cache::Leader;
 use crate::service::messages::KvReply;
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
+use crate::service::timing::RETRY_PAUSE;
+
+/// The callback that receives the outcome of a request.
+pub(in crate::service) type OnOutcome =
+    Box<dyn FnOnce(Result<RequestOutcome, ExecuteError>) + Send>;
 
 /// What happens to a request after one of its attempts has ended.
 #[derive(Debug, PartialEq)]

@@ -1,10 +1,12 @@
 //! Whether a request waits, is retried or ends after each kind of reply.
 
 use oarlock_keyspace::{Answer, Answers, Bytes, Op, OpError};
+use oarlock_raft::{PeerId, Term};
 use oarlock_sessions::table::Refused;
 
 use super::*;
-use crate::service::request::Action;
+use crate::service::request::{Action, RequestOutcome};
+use crate::service::timing::RETRY_PAUSE;
 
 const LEADER: Option<PeerId> = Some(PeerId(1));
 

@@ -7,10 +7,9 @@
 //! its command. A request that would wait too long behind wasted uses is refused. So no backlog of endless scripts
 //! outlasts the clients that caused it.
 
-use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-use super::{RequestQueue, WAIT_MAX};
+use crate::service::timing::QUEUE_WAIT_MAX;
 
 /// Behind a wasted use, a claim stays only if the next use is likely to end before the claim is this old.
 const REFUSAL_DEADLINE: Duration = Duration::from_millis(1500);
@@ -23,6 +22,9 @@ const WAITING_MAX: usize = 200;
 
 /// Identifies a claim.
 pub(super) type Ticket = u64;
+
+/// Tells the owner of a claim that has had to wait that the claim is granted or refused.
+pub(super) type Wake = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClaimState {
@@ -45,8 +47,7 @@ struct Claim {
     /// Since when the request has waited behind nothing but wasted uses.
     since: Instant,
     state: ClaimState,
-    /// Is woken once, when a claim that has had to wait is granted or refused.
-    queue: Option<Weak<RequestQueue>>,
+    wake: Option<Wake>,
 }
 
 /// The claims to one slot. This type reads no clock, and takes no lock.
@@ -63,20 +64,20 @@ impl Line {
         &mut self,
         group: u64,
         fingerprint: u64,
-        queue: Weak<RequestQueue>,
+        wake: Wake,
         now: Instant,
     ) -> Ticket {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         let state = ClaimState::Waiting;
-        let mut claim = Claim { ticket, group, fingerprint, since: now, state, queue: None };
+        let mut claim = Claim { ticket, group, fingerprint, since: now, state, wake: None };
 
         let is_left_for_it =
             |it: &Claim| is_away(it.state) && (it.group, it.fingerprint) == (group, fingerprint);
         let nth = self.claims.iter().position(is_left_for_it).unwrap_or(self.claims.len());
         if let Some(left) = self.claims.get_mut(nth) {
             // After a longer absence this may be another request, which must not be refused for the age of the first.
-            if matches!(left.state, ClaimState::Away { since } if now < since + WAIT_MAX) {
+            if matches!(left.state, ClaimState::Away { since } if now < since + QUEUE_WAIT_MAX) {
                 claim.since = left.since;
             }
             *left = claim;
@@ -90,7 +91,7 @@ impl Line {
 
         // The caller sees an immediate decision itself. Waking its queue would check every waiting request in vain.
         let claim = &mut self.claims[nth];
-        claim.queue = (claim.state == ClaimState::Waiting).then_some(queue);
+        claim.wake = (claim.state == ClaimState::Waiting).then_some(wake);
         ticket
     }
 
@@ -121,7 +122,7 @@ impl Line {
         }
 
         let busy_groups: Vec<u64> = self.holders().map(|(group, _)| group).collect();
-        self.refuse_older_than(WAIT_MAX, &busy_groups, now);
+        self.refuse_older_than(QUEUE_WAIT_MAX, &busy_groups, now);
         self.grant_next(now);
 
         // The others can be refused only when the next use ends, which may take as long as this one.
@@ -141,11 +142,11 @@ impl Line {
         }
     }
 
-    /// Takes the queues of the claims that were granted or refused since the last call.
-    pub(super) fn take_queues_to_wake(&mut self) -> Vec<Weak<RequestQueue>> {
+    /// Takes the callbacks of the claims that were granted or refused since the last call.
+    pub(super) fn take_wakes(&mut self) -> Vec<Wake> {
         let is_decided =
             |it: &&mut Claim| matches!(it.state, ClaimState::Granted { .. } | ClaimState::Refused);
-        self.claims.iter_mut().filter(is_decided).filter_map(|it| it.queue.take()).collect()
+        self.claims.iter_mut().filter(is_decided).filter_map(|it| it.wake.take()).collect()
     }
 
     /// Refuses the claims that have waited for longer than `age`. Those of the `busy_groups` wait for another command.

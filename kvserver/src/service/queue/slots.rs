@@ -5,15 +5,14 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZero;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
 use oarlock_keyspace::keys_of;
 use parking_lot::Mutex;
 
-use super::RequestQueue;
-use super::line::{ClaimState, Line, Ticket};
+use super::line::{ClaimState, Line, Ticket, Wake};
 use crate::service::request::{Action, ServiceRequest};
 
 /// Slow commands get one of this many cores. The others are for short commands, Raft and clients.
@@ -33,6 +32,20 @@ impl Default for Slots {
 }
 
 impl Slots {
+    /// Claims the slot of `group` for `request`. The claim holds `counted` until its command has ended.
+    pub(super) fn claim(
+        &self,
+        group: u64,
+        request: &ServiceRequest,
+        counted: Arc<()>,
+        wake: Wake,
+    ) -> SlotClaim {
+        let slot = Arc::clone(self.slot_of(group));
+        let fingerprint = fingerprint(request);
+        let ticket = slot.update(|line, now| line.join(group, fingerprint, wake, now));
+        SlotClaim { slot, ticket, is_wasted: false, counted: Some(counted) }
+    }
+
     /// Grants the slot of `group` once more, if its holders have held the other groups up for long enough.
     pub(super) fn tick(&self, group: u64) {
         self.slot_of(group).update(Line::grant_next);
@@ -53,9 +66,11 @@ impl Slot {
     fn update<R>(&self, change: impl FnOnce(&mut Line, Instant) -> R) -> R {
         let mut line = self.0.lock();
         let result = change(&mut line, Instant::now());
-        let queues = line.take_queues_to_wake();
+        let wakes = line.take_wakes();
         drop(line);
-        queues.iter().filter_map(Weak::upgrade).for_each(|queue| queue.wake());
+        for wake in wakes {
+            wake();
+        }
         result
     }
 }
@@ -71,16 +86,6 @@ pub(super) struct SlotClaim {
 }
 
 impl SlotClaim {
-    /// Claims the slot of the group of `queue`. If the claim must wait, `queue` is woken when it is granted or refused.
-    pub(super) fn new(queue: &Arc<RequestQueue>, request: &ServiceRequest) -> Self {
-        let slot = Arc::clone(queue.slots.slot_of(queue.group));
-        let fingerprint = fingerprint(request);
-        let ticket = slot
-            .update(|line, now| line.join(queue.group, fingerprint, Arc::downgrade(queue), now));
-        let counted = Some(Arc::clone(&queue.executor.workload.claims));
-        Self { slot, ticket, is_wasted: false, counted }
-    }
-
     pub(super) fn state(&self) -> ClaimState {
         self.slot.0.lock().state(self.ticket)
     }

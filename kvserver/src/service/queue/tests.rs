@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::{self, Receiver};
 use std::thread::sleep;
+use std::time::Duration;
 
 use oarlock_keyspace::{Op, Protocol};
 use oarlock_sessions::table::ClientId;
@@ -41,11 +42,11 @@ fn a_write_behind_a_slow_command_goes_back_within_a_second_and_never_lands() {
     let leader = cluster.node(cluster.leader());
     leader.workload.set_slow_request(true);
     let reply = attempt_write(&cluster, append("k", "late"));
-    assert!(reply.recv_timeout(WAIT_MAX / 2).is_err());
-    assert_eq!(reply.recv_timeout(WAIT_MAX / 2), Ok(KvReply::Superseded));
+    assert!(reply.recv_timeout(QUEUE_WAIT_MAX / 2).is_err());
+    assert_eq!(reply.recv_timeout(QUEUE_WAIT_MAX / 2), Ok(KvReply::Superseded));
 
     leader.workload.set_slow_request(false);
-    sleep(WAIT_MAX);
+    sleep(QUEUE_WAIT_MAX);
     assert_eq!(
         text(&cluster.servers[cluster.leader()].client().execute(get("k")).unwrap()[0]),
         "v"
@@ -61,7 +62,7 @@ fn a_write_that_no_tick_has_timed_out_is_not_appended_either() {
 
     // No thread checks the queue, as in a paused process.
     leader.queue.state.lock().is_checking = true;
-    sleep(2 * WAIT_MAX);
+    sleep(2 * QUEUE_WAIT_MAX);
     leader.workload.set_slow_request(false);
     leader.queue.state.lock().is_checking = false;
     assert_eq!(reply.recv_timeout(LONG), Ok(KvReply::Superseded));
@@ -73,7 +74,7 @@ fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
     let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
     for millis in (800..1100).step_by(10) {
-        sleep(WAIT_MAX);
+        sleep(QUEUE_WAIT_MAX);
         leader.replicated().read_with(move |_| sleep(Duration::from_millis(millis)));
 
         let (sender, executed) = mpsc::channel();
@@ -84,7 +85,7 @@ fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
         };
         execute("first slow", true);
         execute("short", false);
-        sleep(WAIT_MAX / 2);
+        sleep(QUEUE_WAIT_MAX / 2);
         execute("second slow", true);
 
         let order = [(); 3].map(|()| executed.recv_timeout(LONG).unwrap());
@@ -97,10 +98,10 @@ fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
 fn a_follower_names_its_leader_even_if_the_line_for_its_slot_is_full() {
     let cluster = steady_cluster();
     // Until the follower has applied the feature level, it replies before it claims a slot.
-    sleep(2 * WAIT_MAX);
+    sleep(2 * QUEUE_WAIT_MAX);
     let follower = cluster.node(cluster.a_follower());
     let slow = Arc::new(ServiceRequest::new(Action::Execute(get("k")), Some(batch(true))));
-    let claims: Vec<_> = (0..250).map(|_| SlotClaim::new(&follower.queue, &slow)).collect();
+    let claims: Vec<_> = (0..250).map(|_| follower.queue.claim_slot(&slow)).collect();
     assert_eq!(claims[249].state(), ClaimState::Refused);
 
     let (sender, reply) = mpsc::channel();
@@ -117,7 +118,7 @@ fn cluster_with_write_in_doubt(ops: Vec<Op>) -> (Cluster, usize, usize) {
     let cut_off = (leader + 2) % 3;
     cluster.starve(cluster.a_follower());
     cluster.connect(cut_off, false);
-    assert!(attempt_write(&cluster, ops).recv_timeout(2 * WAIT_MAX).is_err());
+    assert!(attempt_write(&cluster, ops).recv_timeout(2 * QUEUE_WAIT_MAX).is_err());
     (cluster, leader, cut_off)
 }
 
@@ -142,7 +143,9 @@ fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another(
     let client = cluster.servers[leader].client();
     assert!(client.execute(get("second")).is_ok());
 
-    assert!(attempt_write(&cluster, append("second", "x")).recv_timeout(2 * WAIT_MAX).is_err());
+    assert!(
+        attempt_write(&cluster, append("second", "x")).recv_timeout(2 * QUEUE_WAIT_MAX).is_err()
+    );
     let is_served = ["second", "first", "k"].map(|key| client.execute(get(key)).is_ok());
     assert_eq!(is_served, [false, false, true]);
 }

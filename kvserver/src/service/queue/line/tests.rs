@@ -23,7 +23,7 @@ impl Scene {
     }
 
     fn join(&mut self, request: char, group: u64, millis: u64) {
-        self.line.join(group, request.into(), Weak::new(), self.at(millis));
+        self.line.join(group, request.into(), Box::new(|| ()), self.at(millis));
     }
 
     fn ticket(&self, request: char) -> Ticket {
@@ -90,9 +90,9 @@ fn a_retry_is_not_refused_because_newer_requests_have_filled_the_line() {
 fn only_a_claim_that_has_waited_wakes_its_queue() {
     let mut scene = Scene::new(&[('a', 1, 0); WAITING_MAX + 2]);
     assert_eq!(scene.decided(), "a/a");
-    assert_eq!(scene.line.take_queues_to_wake().len(), 0);
+    assert_eq!(scene.line.take_wakes().len(), 0);
     scene.leave('a', false, 1);
-    assert_eq!(scene.line.take_queues_to_wake().len(), 1);
+    assert_eq!(scene.line.take_wakes().len(), 1);
 }
 
 #[test]
