@@ -8,6 +8,7 @@
 //! run the test in both with `-- --nocapture` and `OARLOCK_TRANSCRIPT=1`.
 #![cfg(feature = "scripts")]
 
+mod command_lists;
 mod generator;
 mod groups;
 mod independence;
