@@ -46,7 +46,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// How many further time slices a connection gets after [`Next::More`], before it must yield to
+/// How many additional time slices a connection gets after [`Next::More`], before it must yield to
 /// other connections. Commands that need no store may be many, and slow.
 const FURTHER_SLICES_MAX: usize = 4;
 
@@ -78,7 +78,7 @@ pub(super) struct PortState {
     pub(super) tls: Option<PortTls>,
     /// The number of connections, including those that are still queued for an event loop.
     pub(super) connections: AtomicUsize,
-    /// Whether any client has got a delivery.
+    /// Whether any client has been given a job under a lease.
     pub(super) has_workers: AtomicBool,
     pub(super) loops: Arc<[LoopHandle]>,
 }
@@ -94,7 +94,7 @@ impl PortState {
         }
     }
 
-    /// Closes a connection, which was already counted, for lack of room.
+    /// Closes a connection, which was already counted, because there are too many.
     pub(super) fn reject_connection(&self, mut stream: TcpStream) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
         self.front.record_rejected(&addr_of(&stream));

@@ -1,8 +1,10 @@
-//! Whether a client may give a command.
+//! Checks a command against its client's authentication and ACL.
 //!
-//! This node's users may lag behind the leader's. So a connection reads them from the leader before it
-//! refuses a command, and before it judges a password. A password then works at every node as soon as it is
-//! set, and at none once it is removed.
+//! This node's copy of the ACL may lag behind the leader's. So a connection reads the ACL from the leader before it
+//! denies a command, and before it checks a password. As a result, a new password works at every node as soon as it has
+//! been set, and a removed password works at none.
+//!
+//! One read covers all the commands that had arrived when it began, so a pipeline needs only one.
 
 use oarlock_keyspace::ClientFlags;
 use oarlock_keyspace::commands::{Arguments, CommandError, Flag};
@@ -26,28 +28,29 @@ use crate::resp::server_state::users::{Login, Proof, Read};
 /// About how much memory a read of the users takes.
 const READ_BYTES: usize = 64;
 
-/// Why a command cannot go on.
+/// Why a command is not admitted.
 pub(super) enum NotAdmitted {
     /// The users must be read from the leader first.
     Yet,
     /// That read has failed.
     WithoutUsers(CommandError),
+    /// The client is not authenticated, lacks the permission, or has given invalid ACL rules.
     Ever(CommandError),
 }
 
-/// What a connection keeps in order to judge commands by current users.
+/// Tracks which of a connection's commands are covered by a read of the ACL from the leader.
 #[derive(Default)]
 pub(super) struct UserCheck {
     /// The commands that end at this offset in the input, or before it, need no further read of the users.
     read_up_to: Option<u64>,
     /// Why that read has failed, if it has.
     read_error: Option<CommandError>,
-    /// Whether the client has given a command that changes users, and the store has not answered it.
+    /// Whether the client has sent a command that changes users, and the store has not answered it.
     pub(super) changes_users: bool,
 }
 
 impl UserCheck {
-    /// Fails unless the client may give `command` now.
+    /// Fails unless the client is permitted to execute `command`, according to a sufficiently recent ACL.
     pub(super) fn admit(
         &mut self,
         applicant: &Applicant<'_>,
@@ -91,12 +94,12 @@ impl UserCheck {
         result.map_err(NotAdmitted::Ever)
     }
 
-    /// Whether a read of the users has begun after the command had arrived that `parser` has parsed last.
+    /// Whether a read of the users has begun since the arrival of the command that `parser` has parsed last.
     fn has_tried(&self, parser: &Parser) -> bool {
         Some(parser.next_begins()) <= self.read_up_to
     }
 
-    /// The error for a command that must not be judged by this node's users, if their read has failed.
+    /// The error for a command that must not be checked against a possibly stale ACL, if the read has failed.
     fn error_without_users(
         &self,
         applicant: &Applicant<'_>,
@@ -119,7 +122,7 @@ impl UserCheck {
             return Some(error);
         }
 
-        // Clients give up after a wrong password, and this one may be right.
+        // Clients give up after `WRONGPASS`, but the leader might have accepted this password.
         let (name, _) = credentials_in(command, arguments)?;
         let users = &applicant.front.users;
         let has_only_own = users.own_password().is_some() && users.stored().is_empty();
@@ -135,7 +138,8 @@ impl UserCheck {
             ops: [op].into(),
             bytes: READ_BYTES,
             flags: ClientFlags::default(),
-            // After a long command, reads of overdue keys wait for the renewals of locks. A login may precede a renewal.
+            // After a slow command, reads of overdue keys wait until locks have been renewed. A client may need to
+            // log in before it renews its lock, so this read must not share a request with those.
             sharing: if front.store.is_working_long() || !front.role.batches_reads_of_users() {
                 Sharing::None
             } else {
@@ -148,8 +152,7 @@ impl UserCheck {
         UsersRead { read, request }
     }
 
-    /// Takes the result of that read. Returns the error for the client's commands, if this node
-    /// cannot judge them.
+    /// Takes the result of that read. Returns the error for the client's commands if this node cannot check them.
     pub(super) fn end_read(
         &mut self,
         front: &FrontEnd,
@@ -166,13 +169,13 @@ impl UserCheck {
         self.read_error.clone().filter(|_| !front.users.are_current() || awaits_read(state))
     }
 
-    /// Whether the users were read after the command had arrived that `parser` has parsed last.
+    /// Like [`has_tried`](Self::has_tried), but the read must also have succeeded.
     pub(super) fn has_read(&self, parser: &Parser) -> bool {
         self.has_tried(parser) && self.read_error.is_none()
     }
 
     /// Called when the store has given these `answers` to commands. If the commands changed users, or
-    /// the store has denied one, no later command at this node may be judged by the old users.
+    /// the store has denied one, no later command at this node may be checked against the old ACL.
     pub(super) fn on_answered(&mut self, front: &FrontEnd, answers: &[Answer]) {
         let is_denial = |answer: &Answer| matches!(answer, Answer::Error(it) if it.is_denial());
         if self.changes_users || answers.iter().any(is_denial) {
@@ -187,7 +190,7 @@ impl UserCheck {
     }
 }
 
-/// Whether `command` gives out keys and values by no request in which the store could check the client's rights.
+/// Whether `command` reveals keys and values without a request, so that the store cannot check the permissions itself.
 fn reveals_data(command: &Command) -> bool {
     matches!(command.name, "monitor" | "sync")
 }
@@ -196,7 +199,7 @@ fn awaits_read(state: &ClientState) -> bool {
     state.login.as_ref().is_some_and(Login::awaits_read)
 }
 
-/// The client that gives a command, just after that command was parsed.
+/// The state of a client, just after its command was parsed.
 pub(super) struct Applicant<'a> {
     pub(super) front: &'a FrontEnd,
     /// Whether this node's users were current before the client's login was last reviewed.

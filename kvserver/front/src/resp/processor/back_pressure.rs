@@ -1,7 +1,8 @@
-//! Makes a command that may add data wait while eviction is behind.
+//! Makes a command that may add data wait while key eviction is behind.
 //!
-//! The command waits before it joins a request, so the reads and deletions of other clients overtake it. So does a
-//! client that writes little, such as one that renews a lock, because each connection has a small allowance.
+//! The command waits before it joins a request, so the reads and deletions of other clients are not delayed. Each
+//! connection also has a small *allowance* of bytes per second that it may write without waiting. A client that writes
+//! little, such as one that renews a lock, is therefore not delayed either.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ const COMMAND_GUESS_BYTES_MAX: usize = 4 << 20;
 const ALLOWANCE_BYTES: usize = 16 << 10;
 const ALLOWANCE_PERIOD: Duration = Duration::from_secs(1);
 
-/// A write counts at least this much, since eviction takes its time for each key.
+/// A write counts as at least this many bytes, because eviction also has a fixed cost for each key.
 const WRITE_BYTES_MIN: usize = 256;
 
 /// What a connection may still write in its present period.
@@ -73,7 +74,7 @@ impl WriteAllowance {
     }
 }
 
-/// Until when eviction is behind in the group to which a command may add data.
+/// If the command may add data to a group whose eviction is behind, returns when to check again.
 pub(super) fn holds_until(
     front: &FrontEnd,
     state: &ClientState,

@@ -1,9 +1,11 @@
-//! A command that waits for data, such as `BLPOP`.
+//! A blocking command, such as `BLPOP`.
 //!
-//! The command alternates between attempts, each a request of its own, and sleep. The node's
-//! [listeners](crate::listeners) say when the next attempt is due. A time-out or `CLIENT UNBLOCK`
-//! takes effect only between attempts, so it never drops an element that was taken. A command that has slept until
-//! its time-out makes one more attempt, so its nil is true whether or not it was woken.
+//! The command alternates between *attempts*, each of which is a separate request to the store, and sleep. The node's
+//! [listeners](crate::listeners) decide when the next attempt is due.
+//!
+//! A time-out or `CLIENT UNBLOCK` takes effect only between attempts, so it never discards an element that was popped.
+//! A command that has slept until its time-out makes one last attempt. Its nil reply is therefore correct even if it
+//! has missed a wake-up.
 
 use std::time::Instant;
 
@@ -21,7 +23,7 @@ use crate::resp::pipeline::{Sharing, StoreRequest, error_code_of};
 use crate::resp::server_state::clients::{Blocking, Client};
 use crate::resp::server_state::{FrontEnd, RETRY_PAUSE};
 
-/// About how much memory a waiter's place in the line of one key takes.
+/// About how much memory a waiter's entry in the wait queue of one key takes.
 const LINE_BYTES: usize = 512;
 
 /// What a blocked command does next, while it has no attempt in flight.
@@ -32,7 +34,7 @@ pub(super) enum Step {
     Sleeps { is_first_time: bool, until: Option<Instant> },
     /// It ends without data, with this reply.
     GivesUp(CommandResult),
-    /// It times out beside elements that it could not take, for this reason.
+    /// It times out although there are elements, because this error has prevented it from popping them.
     IsRefused(OpError),
     /// It ends without a reply, because the connection is ending.
     Closes,
@@ -69,7 +71,7 @@ pub(super) struct Blocked {
     is_next_owed: bool,
     /// What the last attempt has found.
     finding: Finding,
-    /// Whether the command has slept or refreshed its consumer since it last looked.
+    /// Whether the command has slept or refreshed its consumer since it last examined its keys.
     is_finding_old: bool,
     deadline: Option<Instant>,
     has_slept: bool,
@@ -78,7 +80,7 @@ pub(super) struct Blocked {
 }
 
 impl Blocked {
-    /// Joins the lines of the keys of `call`, whose arguments take about `bytes` of memory.
+    /// Joins the wait queues of the keys of `call`, whose arguments take about `bytes` of memory.
     pub(super) fn begin(
         id: CommandId,
         call: WaitingCall,
@@ -223,7 +225,7 @@ impl Blocked {
         }
     }
 
-    /// Makes the last attempt again, which was not executed. Returns false if the client may have no further one.
+    /// Schedules a repetition of the last attempt, which has failed. Returns false if the client is evicted.
     pub(super) fn repeat_attempt(&mut self, now: Instant) -> bool {
         self.next = self.last;
         self.is_next_owed = true;

@@ -1,6 +1,8 @@
-//! Whether a client would send a write twice if its connection closed now.
+//! Tracks whether closing a connection now could make its client execute a write twice.
 //!
-//! After a hang-up many libraries repeat their whole *burst*: all that they have sent without waiting for a reply.
+//! A *burst* is all the commands that a client has sent without waiting for a reply. After a disconnection, many client
+//! libraries send their whole burst again. The [failover rules](super::failover) therefore close a connection only
+//! while no write of its burst can have been executed, apart from writes that are harmless to repeat.
 
 use oarlock_keyspace::commands::Flag;
 
@@ -15,12 +17,12 @@ pub(super) struct Burst {
     writes: Writes,
     /// The bytes that have arrived since the connection was idle. One piece may take several reads.
     piece_bytes: usize,
-    /// Whether the last bytes were so many that more of their burst may follow.
+    /// Whether the last piece was so long that the burst may continue with another.
     may_go_on: bool,
     has_written_since_idle: bool,
 }
 
-/// How far the writes of the present burst have got that must not be repeated.
+/// The state of those writes of the current burst that must not be repeated.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Writes {
     #[default]
@@ -67,7 +69,7 @@ impl Burst {
         self.may_go_on = self.piece_bytes >= PIECE_BYTES_MIN;
     }
 
-    /// Notes that all which has arrived is answered. Returns whether that ends the burst.
+    /// Notes that all commands which have arrived are answered. Returns whether that ends the burst.
     pub(super) fn on_idle(&mut self) -> bool {
         self.has_written_since_idle = false;
         self.piece_bytes = 0;
@@ -82,7 +84,7 @@ impl Burst {
     }
 }
 
-/// Whether what `command` takes is a delivery.
+/// Whether `command` pops under a lease, so that the element returns if the client does not receive it.
 fn returns_unless_received(command: &str) -> bool {
     matches!(command, "blpop" | "brpop" | "blmpop" | "bzpopmin" | "bzpopmax" | "bzmpop")
 }

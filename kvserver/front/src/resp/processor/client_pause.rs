@@ -29,7 +29,8 @@ pub(super) fn holds_until(
     (!is_exempt).then_some(until)
 }
 
-/// A tracked script goes through the log even if it only reads, so its words decide.
+/// A tracked script goes through the log even if it only reads, so this examines the command and not only its
+/// operation.
 fn has_write(transaction: &Transaction) -> bool {
     transaction.ops.iter().filter(|op| !op.is_read()).any(|op| match op {
         Op::Command { words, .. } | Op::Restricted { words, .. } => {
@@ -47,7 +48,8 @@ fn may_write(command: &Command, arguments: &[Bytes]) -> bool {
     }
 }
 
-/// A script whose shebang line has that word in any other place is refused, and writes nothing either.
+/// Whether the shebang line contains `no-writes`. If the word is not among the flags, the script is invalid, and so
+/// writes nothing either.
 fn has_no_writes_flag(script: &[u8]) -> bool {
     let line_len = script.iter().take(SHEBANG_BYTES_MAX).position(|byte| *byte == b'\n');
     let line = &script[..line_len.unwrap_or(0)];

@@ -29,7 +29,7 @@ use crate::resp::server_state::subscriptions::Topic;
 /// its connections without reading them.
 const JOBS_WITHHELD: Duration = Duration::from_millis(1500);
 
-/// For how long it begins no write of a client with [`Need::WritesWithheldAtSwitch`].
+/// For how long an outgoing master delays the writes of a client with [`Need::WritesWithheldAtSwitch`].
 const WRITES_WITHHELD: Duration = Duration::from_millis(400);
 
 /// What the rules know about one connection.
@@ -39,7 +39,7 @@ pub(super) struct Failover {
     pub(super) burst: Burst,
     /// Whether the client has sent a command that is typical of Sentinel clients.
     follows_master: bool,
-    /// Whether it has named a key of a worker that exits at an error.
+    /// Whether it has used a key that is typical of a job queue whose workers exit after an error reply.
     exits_at_errors: bool,
     has_used_data: bool,
     /// Whether the connection is closed once the present burst has all its replies.

@@ -1,5 +1,8 @@
-//! A *fence* makes a client wait until its node knows all writes that were acknowledged before. Client-side caching
-//! needs fences to keep invalidations in order with replies.
+//! Keeps the invalidations of client-side caching in order with replies.
+//!
+//! A node learns of writes asynchronously, so an invalidation could arrive after a reply that depends on the same
+//! write. A *fence* prevents that: the client waits until its node has received all writes that were acknowledged
+//! before the fence began. [`FencePoint`] lists where fences are needed.
 
 use std::mem;
 use std::sync::{Arc, OnceLock};

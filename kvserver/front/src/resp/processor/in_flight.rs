@@ -13,8 +13,8 @@ use crate::resp::server_state::users::Read;
 /// A request that the store has not answered yet.
 pub(super) struct InFlight {
     pub(super) sent: Sent,
-    /// Whether the request waits for a turn to work for long.
-    pub(super) takes_turn: bool,
+    /// Whether the request needs the slow-command slot.
+    pub(super) needs_slot: bool,
 }
 
 /// The commands that a request was sent for.
@@ -60,11 +60,11 @@ impl Sent {
 /// The reply to the commands of a request that has failed.
 pub(super) fn error_reply(
     error: &ExecuteError,
-    takes_turn: bool,
+    needs_slot: bool,
     only_reads: bool,
     store: &dyn Store,
 ) -> CommandError {
-    if takes_turn && *error == ExecuteError::Busy {
+    if needs_slot && *error == ExecuteError::Busy {
         let message = "this is a long script or command, and the store is busy with those of other \
                        clients; nothing was done. Send it again later";
         return CommandError::with_code("TRYAGAIN", message);

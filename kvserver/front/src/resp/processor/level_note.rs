@@ -1,8 +1,13 @@
-//! Adds the nodes that hold the level to the errors which level 1 gives for features of level 2.
+//! Explains errors that are caused by feature level 1, by naming the nodes that hold the cluster at that level.
 //!
-//! The front end refuses a plain command of level 2 itself. But only the state machine sees the
-//! commands of a script and the type in a payload of `RESTORE`, and its replies at level 1 are fixed.
-//! Also, a further group rises a moment after the first, and knows no command of level 2 until then.
+//! The front end itself rejects a plain command that needs level 2, and gives that explanation. In three cases the
+//! error comes from the state machine instead, whose replies at level 1 must never change:
+//!
+//! - A script calls such a command.
+//! - The payload of `RESTORE` has a type of level 2.
+//! - The key belongs to a group that has not reached level 2 yet. Each group rises shortly after the first one.
+//!
+//! This module appends the explanation to those errors.
 
 use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::reply::Writer;

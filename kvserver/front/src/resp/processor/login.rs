@@ -1,4 +1,4 @@
-//! What becomes of a client when its user is changed or deleted.
+//! Decides what happens to a connected client when its ACL user is changed or deleted.
 
 use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::{Attempt, WaitingCall};
@@ -19,8 +19,8 @@ pub(super) enum LoginVerdict {
     MustLeave,
 }
 
-/// Takes up the changes of the user of a client that may be `blocked` in a command. As in Redis, the
-/// connection ends if the user is gone, or has lost the right to what the client waits for.
+/// Applies the changes of a client's user. As in Redis, the connection is closed if the user has been deleted, or has
+/// lost the permission for a subscription or for the `blocked` command.
 pub(super) fn review(
     front: &FrontEnd,
     state: &mut ClientState,
@@ -59,7 +59,7 @@ pub(super) fn review(
             }
             return LoginVerdict::Stays;
         }
-        // The client was told that it is this user, and must not go on as the default user in silence.
+        // The client has authenticated as this user, and must not silently continue as the default user.
         Review::Lapsed if was_named && !front.needs_password() => {
             "is gone, or no longer takes its password or certificate"
         }
@@ -100,7 +100,8 @@ pub(super) fn confirm_by(answers: &[Answer], state: &mut ClientState) {
     }
 }
 
-/// Confirms the login, which was granted or reviewed by users that the node has learnt after it was asked for.
+/// Confirms the login. The caller has checked it against an ACL that the node received after the client asked to log
+/// in.
 pub(super) fn confirm(state: &mut ClientState) {
     state.login.iter_mut().for_each(Login::confirm);
 }

@@ -1,7 +1,8 @@
-//! Tells from the reply to a read how many of its keys were found: the hits and misses of `INFO`.
+//! Derives the keyspace hits and misses of `INFO` from the replies to reads.
 //!
-//! The node of the client counts, so a read counts once, whichever nodes execute it. That node has only
-//! the reply. So a reply of nothing is a miss even if the key exists, as for a missing field of a hash.
+//! The node to which the client is connected does the counting, so a read counts once, whichever nodes execute it. That
+//! node sees only the reply. A null or empty reply therefore counts as a miss even if the key exists, as for a missing
+//! field of a hash.
 
 use std::sync::LazyLock;
 

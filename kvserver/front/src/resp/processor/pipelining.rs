@@ -198,7 +198,7 @@ impl PipelineBuilder {
     }
 }
 
-/// What writes the replies to a pipeline whose request `took` so long.
+/// Creates the writer of a pipeline's replies. `took` is the latency of its request.
 pub(super) fn replier<'a>(
     front: &'a FrontEnd,
     state: &'a ClientState,

@@ -1,11 +1,13 @@
-//! Lets the waiters of a key go before their producer's next command on that key, as they do in Redis.
+//! Serves the clients that are blocked on a key before the producer's next command on that key, as Redis does.
 //!
-//! A waiter takes its element with a request of its own, which `RPUSH` and then `DEL` would always outrun. So a
-//! connection remembers the awaited keys that it has *fed*. A command that could remove or see the new elements waits
-//! at a [`Barrier`] until the waiters of all nodes have made their attempts. Commands that only add more do not wait.
+//! A blocked client (a *waiter*) pops its element with a separate request. Without this module, a producer that sends
+//! `RPUSH` and then `DEL` would always be faster than that request. So a connection remembers each key that has waiters
+//! and to which it has added elements; such an addition is called a *feed*. A later command that could remove or see
+//! the new elements waits at a [`Barrier`] until the waiters at all nodes have made their attempts. Commands that only
+//! add more elements do not wait.
 //!
-//! Redis executes a pipeline in one go, and so serves only the clients that waited when it began. Likewise a pipeline
-//! passes no more barriers for one key than that key had waiters.
+//! Redis executes a pipeline without interruption, and so serves only the clients that were blocked when it began. To
+//! match that, a pipeline waits at most as often for one key as that key had waiters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -20,7 +22,7 @@ use crate::resp::commands::context::{ClientState, Command};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::awaited::{Barrier, PeerCall};
 
-/// A connection remembers no more keys than these.
+/// A connection remembers at most this many keys.
 const KEYS_MAX: usize = 128;
 
 #[derive(Default)]
@@ -33,7 +35,7 @@ pub(super) struct Precedence {
     pipeline: u64,
     /// How many more barriers the present pipeline passes for each key that has had one.
     barriers_left: BTreeMap<u64, usize>,
-    /// The keys of the barrier that is due or under way, and its sleepers once it has passed.
+    /// The keys of the barrier that is due or under way, and the number of their waiters once it has passed.
     barrier: Option<(Vec<u64>, Arc<OnceLock<usize>>)>,
 }
 

@@ -4,8 +4,8 @@
 //! then gets no old message, and one that leaves has received all earlier ones. It also catches up before it answers
 //! a subscriber's `PING`, whose reply therefore proves that no message is missing.
 //!
-//! Redis never refuses such a command, and many clients would stay deaf after an error. So the command waits for as
-//! long as it takes, unless its client is better off at another node.
+//! Redis never refuses such a command, and many clients would never subscribe again after an error. So the command
+//! waits without a time limit, unless its client would be better served by another node.
 
 use std::mem;
 use std::sync::Arc;

@@ -279,8 +279,8 @@ impl CommandProcessor {
         request.flags = self.state.flags(&self.front);
         self.subscribing.on_sent();
         self.fences.plan_after(&request.ops, &self.front, &mut self.state);
-        let takes_turn = request.sharing == Sharing::Turn;
-        self.activity = Activity::InFlight(InFlight { sent, takes_turn });
+        let needs_slot = request.sharing == Sharing::Turn;
+        self.activity = Activity::InFlight(InFlight { sent, needs_slot });
         request
     }
 
@@ -314,7 +314,7 @@ impl CommandProcessor {
         let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
         let mut result = noted.as_deref().map_or(result, Ok);
 
-        let InFlight { mut sent, takes_turn } = self.take_in_flight();
+        let InFlight { mut sent, needs_slot } = self.take_in_flight();
         let answers = result.unwrap_or_default();
         observe::count_request(&sent, answers, took, &self.front, &self.state);
         if !matches!(sent, Sent::Users(_)) {
@@ -345,7 +345,7 @@ impl CommandProcessor {
         }
         self.users.on_answered(&self.front, answers);
         login::confirm_by(answers, &mut self.state);
-        let result = result.map_err(|error| self.error_reply(error, &sent, takes_turn));
+        let result = result.map_err(|error| self.error_reply(error, &sent, needs_slot));
 
         match (sent, result) {
             (Sent::Pipeline(sent), Ok(answers)) => {
@@ -385,12 +385,12 @@ impl CommandProcessor {
     }
 
     /// The reply for each command that was `sent`. If clients retry after it, the rest of the pipeline gets it too.
-    fn error_reply(&mut self, error: &ExecuteError, sent: &Sent, takes_turn: bool) -> CommandError {
+    fn error_reply(&mut self, error: &ExecuteError, sent: &Sent, needs_slot: bool) -> CommandError {
         let mut reply = if self.state.socket.is_abandoned && *error == ExecuteError::Busy {
             in_flight::abandoned_reply()
         } else {
             let only_reads = matches!(sent, Sent::Pipeline(sent) if sent.only_reads());
-            in_flight::error_reply(error, takes_turn, only_reads, &*self.front.store)
+            in_flight::error_reply(error, needs_slot, only_reads, &*self.front.store)
         };
         if is_retried_by_clients(error) {
             if matches!(sent, Sent::Pipeline(sent) if sent.has_executed_later_write()) {
@@ -421,7 +421,7 @@ impl CommandProcessor {
         }
 
         if let Some(error) = self.users.end_read(&self.front, &self.state, sent.read, result) {
-            // Many clients would stay deaf after an error reply to a subscription.
+            // After an error reply, many clients would never subscribe again.
             if is_subscription
                 && self.failover.burst.may_be_repeated()
                 && !NodeMistake::RefusesSubscriptions.is_made()

@@ -1,16 +1,22 @@
-//! Decides for each delivery whether the client has received its reply.
+//! Decides whether a client has received the reply to its pop, and so whether the popped element stays removed.
 //!
-//! A delivery is confirmed once the client's machine has acknowledged the reply, and its hold has ended.
-//! It is handed back if the connection fails or stalls before the acknowledgement, or is reset during the
-//! hold. No event tells of an acknowledgement. So a connection with a delivery is looked at whenever it
-//! has any event, and every 20 ms.
+//! The store keeps a popped element under a lease, which the code calls a *delivery*. This module settles each lease:
 //!
-//! Some libraries end every connection with a reset, also after they have read all. A job would then go round
-//! for ever, so a reset confirms a job of which the store says that it has returned from a reset before.
+//! - It *confirms* the lease once the client's TCP stack has acknowledged the reply, and a short *hold* has passed.
+//! - It *hands the element back* if the connection fails or stalls before that acknowledgement, or is reset in the hold.
+//!   Such a reset suggests that the client was killed with the reply unread in its socket.
+//! - It *prolongs* the lease while the outcome is open.
 //!
-//! A delivery that awaits a command is handed back however its connection ends, because a proxy closes
-//! the connection of a vanished worker in the usual way. Once its reply has arrived, two looks a second
-//! are enough to prolong it.
+//! The kernel has no event for a TCP acknowledgement. So a connection with an open lease is polled every 20 ms, and at
+//! each of its other events.
+//!
+//! Some libraries end every connection with a reset, even after they have read everything. A job would then be
+//! redelivered for ever. So a job is redelivered after a reset at most once: the store marks it, and a second reset
+//! confirms it.
+//!
+//! Some leases are confirmed only by the worker's next command. Such an element is handed back however its connection
+//! ends, because a proxy closes the connection of a vanished worker normally. Once the reply has been acknowledged,
+//! polling twice per second is enough to prolong such a lease.
 
 mod level_two;
 
@@ -39,7 +45,7 @@ const LOOK_INTERVAL_AWAITING: Duration = Duration::from_millis(500);
 pub(in crate::resp) struct Deliveries {
     /// The deliveries whose outcome is known, on their way to the store.
     pub(in crate::resp) settlements: Settlements,
-    /// The tokens of the connections that have had unconfirmed deliveries since the last look at all.
+    /// The tokens of the connections that have had unconfirmed deliveries since all were last polled.
     watched: BTreeSet<u64>,
     closed: Vec<ClosedConnection>,
     /// Set while any connection is watched or closed.
@@ -69,7 +75,7 @@ impl Deliveries {
             return true;
         }
 
-        // The event loop may not have seen a reset yet that has come in time.
+        // A reset may have arrived during the hold without the event loop having seen it yet.
         if socket.unconfirmed.has_hold_run_out(now)
             && let Ok(Some(error)) = socket.stream.take_error()
         {
@@ -137,7 +143,7 @@ impl Deliveries {
             // One byte may be unacknowledged although the client has read it: see `LastByteApart`.
             let arrived_bytes = wire_bytes.min(acknowledged_bytes(&stream, wire_bytes) + 1);
             self.on_reset(unconfirmed.take_arrived(arrived_bytes, now), checksum, now);
-            // An idle connection may have been dead for long, with the reply as the cause of its reset.
+            // An idle connection may have been dead for a long time. The reply itself has then caused the reset.
             if was_active {
                 self.on_early_reset(unconfirmed.take_arrived(wire_bytes, now), now);
             }
@@ -185,7 +191,7 @@ impl Deliveries {
         }
     }
 
-    /// If a look at all connections is due, looks at the closed ones and returns the tokens of the others.
+    /// If polling is due, polls the closed connections, and returns the tokens of the open ones that must be polled.
     pub(in crate::resp) fn take_due(&mut self, now: Instant) -> BTreeSet<u64> {
         let mut due = BTreeSet::new();
         if self.next_look.is_some_and(|at| at <= now) {
@@ -214,7 +220,7 @@ impl Deliveries {
 impl ClosedConnection {
     /// Settles what it can. Returns whether a reply is still under way.
     fn settle(&mut self, settlements: &mut Settlements, now: Instant) -> bool {
-        // This comes first, because a connection that ends well has acknowledged all by then.
+        // This is read first, because a connection that has ended normally has acknowledged everything by then.
         let has_ended = self.stream.peer_addr().is_err();
         let acknowledged = acknowledged_bytes(&self.stream, self.wire_bytes);
         settlements.add(self.unconfirmed.take_arrived(acknowledged, now), Confirm, now);

@@ -1,5 +1,8 @@
-//! Divides the passing on of messages into short steps, between which an event loop serves its other
-//! connections. So neither many patterns nor many subscribers stall those.
+//! Distributes pub/sub messages to the subscribers of one event loop, in short steps.
+//!
+//! The event loop serves its other connections between two steps, so neither many patterns nor many subscribers stall
+//! them. The first steps *sort* messages into an inbox for each subscriber. Each later step writes one inbox to its
+//! socket.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -14,8 +17,8 @@ use crate::resp::server_state::FrontEnd;
 /// The work of one step of sorting, in comparisons of two bytes: about a millisecond.
 const SORTING_WORK_MAX: usize = 256 << 10;
 
-/// A step sorts only a few messages that have thousands of receivers, and a write costs far more than a short
-/// message. So the sorting goes on before the writes, up to this many steps and bytes of messages.
+/// With thousands of subscribers, one step sorts only a few messages, and a system call for so few would be wasteful.
+/// So up to this many steps, or bytes of messages, are sorted before the inboxes are written.
 const GATHERED_STEPS_MAX: usize = 12;
 const GATHERED_BYTES_MAX: usize = 8 << 10;
 

@@ -1,8 +1,8 @@
-//! One event loop's part of the clients' memory, and the choice of the client to evict.
+//! Accounts for the client memory of one event loop, and chooses the client to evict.
 //!
-//! When the clients' share is used up, the client that holds the most goes first, whichever event
-//! loop serves it. So each loop publishes the size of its largest client, and a loop that finds the
-//! share exceeded wakes the loop with the largest.
+//! When the client memory limit is exceeded, the client that uses the most memory is evicted first, whichever event
+//! loop serves it. So each loop publishes the size of its largest client. A loop that finds the limit exceeded wakes
+//! the loop that has the largest one.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::resp::event_queue::EventQueue;
 use crate::resp::server_state::account::{Counted, MemoryAccount, UNIT_BYTES};
 
-/// Once the share is exceeded by a quarter, a loop no longer waits for another loop to evict. It
+/// Once the limit is exceeded by a quarter, a loop does not wait for another loop to evict. It
 /// evicts its own clients that hold at least this much.
 const URGENT_BYTES_MIN: usize = 1 << 20;
 
@@ -40,7 +40,7 @@ pub(in crate::resp) struct ClientMemory {
     number: usize,
     /// The bytes for which this loop's connections are in the account.
     connection_bytes: usize,
-    /// The bytes and the token of each connection that holds more than every connection does.
+    /// The bytes and the token of each connection that holds more than the minimum of [`UNIT_BYTES`].
     by_size: BTreeSet<(usize, u64)>,
     /// The size of each large request by its connection's token. A request may outlive its
     /// connection.
@@ -85,7 +85,7 @@ impl ClientMemory {
     }
 
     /// Counts a connection's request until [`end_request`](Self::end_request). Returns false if
-    /// there is no room for it. A small request always has room, in its connection's unit.
+    /// there is no memory for it. A small request is covered by its connection's minimum.
     pub(super) fn begin_request(&mut self, token: u64, bytes: usize) -> bool {
         if bytes < UNIT_BYTES {
             return true;

@@ -1,5 +1,4 @@
-//! The beginning of a connection: whether it uses TLS, its handshake, its protocol, and its place
-//! among the clients.
+//! Opens a connection: detects TLS, performs the handshake, detects the protocol, and applies the limit on clients.
 
 use std::fmt::Display;
 use std::io;

@@ -1,16 +1,18 @@
-//! Serves clients with large values one after another while the clients' memory is scarce.
+//! Serves clients with large values one after another while client memory is scarce.
 //!
-//! Two hundred clients that each send or fetch 4 MiB at the same moment may not fit into the
-//! clients' share, though none of them is at fault. So a connection needs a *permit* before it
-//! receives a large argument or a long pipeline, or takes a large reply. A permit reserves room,
-//! and connections wait for it in the order of their arrival. Small commands need none.
+//! Two hundred clients that each send or fetch 4 MiB at the same moment may exceed the client memory limit, although
+//! none of them misbehaves. So a connection needs a *permit* before it receives a large argument or a long pipeline, or
+//! accepts a large reply. A permit reserves memory, and connections get their permits in the order of their requests.
+//! Small commands need no permit.
 //!
-//! A client may keep its permit and stop sending or reading. If no permit ends for a while, and no
-//! holder waits for the store, all waiting connections therefore go on, and eviction decides among them.
+//! A client may stop sending or reading while it holds a permit. If no permit is granted or released for [`STALL_MAX`],
+//! and no holder is waiting for the store, all waiting connections therefore proceed. Client eviction then enforces the
+//! limit.
 //!
-//! While the eviction of keys is behind, a large write has one permit for all its arguments. When the write
-//! waits, it *parks* that permit, which keeps the room for its request. Further large writes are then *held
-//! back*: they go on only when there is room, however long permits stall, and all other connections pass them.
+//! While key eviction is behind, a large write has one permit for all its arguments. When such a write has to wait for
+//! key eviction, it *parks* its permit, which keeps the memory for its request reserved. While any permit is parked,
+//! additional large writes are *held back*: they proceed only when memory is free, even after a stall, and all other
+//! connections may overtake them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use crate::resp::server_state::account::MemoryAccount;
 /// An argument, or the answers to a request, of at least this size need a permit.
 pub(super) const LARGE_BYTES_MIN: usize = 64 << 10;
 
-/// The waiting connections go on when no permit has begun or ended for this long.
+/// The waiting connections proceed when no permit has been granted or released for this long.
 const STALL_MAX: Duration = Duration::from_millis(2500);
 
 /// The permits of one event loop's connections.
@@ -104,8 +106,8 @@ impl Permits {
         }
     }
 
-    /// Returns the waiting connections that may go on now. A slow store must cause no evictions, so this asks whether
-    /// the holder of a permit `waits_for_store`.
+    /// Returns the waiting connections that may proceed now. A slow store must not get clients evicted, so there is no
+    /// stall while the holder of a permit `waits_for_store`.
     pub(in crate::resp) fn take_granted(
         &mut self,
         now: Instant,
@@ -154,7 +156,7 @@ impl Permits {
         claim.purpose == Purpose::Write && !self.parked.is_empty()
     }
 
-    /// Each event loop may grant one permit without room, unless the claim is held back. So a connection
+    /// Each event loop may grant one permit without free memory, unless the claim is held back. So a connection
     /// only ever waits for another connection of its own loop, whose progress wakes that loop.
     fn may_grant(&self, claim: &Claim) -> bool {
         (self.granted.is_empty() && !self.is_held_back(claim))

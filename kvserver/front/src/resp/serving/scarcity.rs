@@ -1,5 +1,5 @@
-//! How a connection is served when the clients' memory is scarce: it waits for permits, and it is
-//! evicted if that is not enough.
+//! Serves a connection while client memory is scarce: the connection waits for [permits](super::permits), and its
+//! client is evicted if that does not keep the limit.
 
 use std::io;
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl Driver {
             stats.drops.record(DropReason::Memory, &socket.addr, why);
         }
 
-        // No error can stand in for a message.
+        // A reply can be replaced by an error, but a pushed message cannot.
         if socket.is_subscriber() || socket.takes_pushes() || socket.shared_bytes() > 0 {
             return Disposition::Close;
         }

@@ -1,11 +1,11 @@
-//! Tells the store which deliveries are confirmed, handed back or prolonged.
+//! Sends the outcomes of [leases](super::deliveries) to the store: confirmed, handed back, or prolonged.
 //!
-//! These *settlements* join the next request that writes, so a worker that pops in a loop needs one
-//! entry of the log for each job. Without such a request they go alone, after 20 ms.
+//! These *settlements* join the next write request for their group, so a worker that pops in a loop needs only one log
+//! entry for each job. If there is no such request within 20 ms, they are sent in a request of their own.
 //!
-//! A settlement may be sent any number of times, so those of a failed request are sent again. They then
-//! go alone: their group may be down, and must not fail the commands for other groups. The settlements
-//! of level 3 share a request with no others, since a leader may refuse the whole request for their level.
+//! A settlement is idempotent, so those of a failed request are sent again. They are then not batched with commands:
+//! their group may be down, and must not make the commands for other groups fail. The settlements that need feature
+//! level 3 are never batched with others either, because a leader may refuse the whole request for their level.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

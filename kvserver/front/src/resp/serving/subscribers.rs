@@ -1,5 +1,5 @@
-//! How a subscriber is served. It gets every message, or else its connection is closed: a client
-//! notices that, but would never notice a gap.
+//! Serves a pub/sub subscriber. It either gets every message, or its connection is closed. A client notices a
+//! disconnection, but would never notice a missing message.
 
 use std::collections::BTreeSet;
 use std::{io, mem};

@@ -1,6 +1,8 @@
-//! Resets at level 2, whose store does not know which jobs have returned from one.
+//! Limits the redeliveries after a TCP reset at feature level 2, where the store does not mark a job that was
+//! redelivered.
 //!
-//! An event loop knows such a job by the checksum of its reply. It may so take an equal job for the same.
+//! The event loop recognizes such a job by the checksum of its reply. It may therefore mistake another job with the
+//! same content for it.
 
 use std::collections::VecDeque;
 
