@@ -1,24 +1,27 @@
-//! Replicated time: the clock in the state, by which keys expire, and the *stamps* in the log with
-//! which leaders move it. Nothing in this file reads a real clock.
+//! The replicated clock by which keys expire, and the timestamps (*stamps*) in the log with which leaders advance it.
+//! Nothing in this file reads a real clock.
 //!
-//! **A key never expires early.** The state's clock never goes back, and never runs faster than real
-//! time. Within a term it follows the leader's monotonic clock. The first stamp of the next term moves
-//! it only by time that has surely passed, namely the time since some member applied the last stamp.
-//! So the clock stands still while all nodes are down, and no wall clock can move it.
+//! **A key never expires early.** The replicated clock never goes back, and never runs faster than real time. Within a
+//! term it follows the leader's monotonic clock. The first timestamp of the next term advances it only by time that has
+//! certainly passed: the time since some member applied the previous timestamp. So the clock stops while all nodes are
+//! down, and no wall clock can move it.
 //!
-//! **Monotonic clocks are trusted.** Each must count real time, also while its process or machine is
-//! paused, and no two may drift apart by one part in a thousand. Their origins do not matter. A key
-//! expires early by as much as a leader's monotonic clock runs fast.
+//! **Monotonic clocks are trusted.** Each must count real time, even while its process or machine is paused, and no two
+//! may drift apart by one part in a thousand. Their origins do not matter. If a leader's monotonic clock runs fast,
+//! keys expire early by that amount.
 //!
-//! **A key hardly expires late.** While any key has a deadline, the leader stamps every entry. If no
-//! client writes, the leader appends an entry with only a stamp, a *tick*, when a key is due. It also
-//! ticks every 500 ms, so that a restart of all nodes loses no more time than that.
+//! **A key expires only slightly late.** While any key has a deadline, the leader timestamps every entry. If no client
+//! writes, the leader appends a *tick*, an entry with only a timestamp, when a key is due. It also appends one every
+//! 500 ms, so that a restart of all nodes loses no more time than that.
 //!
-//! **Unix time** is the state's clock plus an offset, which follows the wall clocks of most nodes. That offset
-//! jumps after an outage, and when the wall clocks are set.
+//! **Unix time** is the replicated clock plus an offset. The offset jumps after an outage, and when the wall clocks are
+//! set. The leader chooses it, from the latest time that a majority of the nodes' wall clocks has reached
+//! (`kvserver/src/service/clock/walls.rs`). Replicas only apply the result, so that choice is not part of a feature
+//! level.
 //!
-//! **A deadline** is a time of the state's clock in milliseconds, or is *absolute*: a Unix time that a client has
-//! given. Only an absolute deadline follows the offset. Both are one number, so that they share all formats.
+//! **A deadline** is either a time on the replicated clock in milliseconds, or *absolute*: a Unix time that a client
+//! has given. Absolute deadlines are not converted. They have their own index, and only they follow a jump of the
+//! offset. Both kinds are encoded as one number, so that they share all formats.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
-//! The setting `reserve-keys`: the patterns of the keys to which any client may add from the reserve of a full store.
+//! The setting `reserve-keys`: the patterns of the keys that any client may write using the reserve of a full store.
 //!
-//! A worker writes its heartbeats, locks and results on other connections than the one by which it takes jobs. The
-//! store cannot tell those from a producer's.
+//! A queue worker writes its heartbeats, locks and results on other connections than the one on which it takes jobs.
+//! The store can distinguish those writes from a producer's only by their keys. The default patterns therefore name the
+//! keys of common job queue libraries.
 
 use std::sync::LazyLock;
 

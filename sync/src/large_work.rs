@@ -1,15 +1,18 @@
-//! The permit for work that takes much memory. A process has one.
+//! The process-wide permit for work that needs a lot of memory.
 //!
-//! One command may take a few hundred MiB for a moment, and each group of a node has an applier that
-//! may run such a command. With the permit, a process needs that memory only once. Threads get the
-//! permit in the order of their arrival. It only delays work, and so changes no result.
+//! A single command may briefly need a few hundred MiB, and each group of a node has an applier that may run such a
+//! command. With the permit, the process needs that memory only once. Threads get the permit in the order in which they
+//! ask. It only delays work, and never changes a result.
 //!
-//! The writes of a command stay in memory until a snapshot holds them. So an applier may *keep* the
-//! permit after its work, until its snapshot is written.
+//! A command needs the permit if it uses more than its group's share of memory. Its budget requests the permit while it
+//! charges the command. A script also requests it when its heap exceeds half of that share.
 //!
-//! A long reply stays in memory until the network has carried it. So the next work also waits for such [`Transfer`]s.
+//! A command's writes stay in memory until a snapshot contains them. So if they exceed the group's share, the applier
+//! *keeps* the permit after the command, until that snapshot is written.
 //!
-//! A thread that has the permit must not wait for a thread that may ask for it.
+//! A large reply stays in memory until it has been sent. So the next holder also waits for such [`Transfer`]s.
+//!
+//! To avoid a deadlock, a thread that holds the permit must not wait for a thread that may request it.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -1,6 +1,10 @@
-//! Notes the names of the keys that an entry changes, for the clients that cache values.
+//! Records the names of the keys that a log entry changes, for client-side caching (`CLIENT TRACKING`).
 //!
-//! Unlike the other notes of an entry these leave out no write, and are taken only on demand.
+//! Unlike an entry's other activity records, these include every write. They are collected only on demand: while this
+//! node has tracking clients (*trackers*), or while another process that has some reads this replica's change feed.
+//!
+//! A request's metadata says which of its commands come from trackers. So the records also say which tracker made a
+//! write, and which keys a tracker's script has read.
 
 use std::mem;
 use std::num::NonZeroU64;

@@ -1,8 +1,9 @@
-//! What a long command earns, beyond its allowance, from the data that was there before it began.
+//! The extra budget (*credit*) that a slow command earns by processing data that existed before it began.
 //!
-//! A command that catches up with a backlog meets more and more old data, and one that spins does not. So each
-//! record counts once, when the command first reads it, and a record that the command has written never counts.
-//! The command's own arguments count too. The rates belong to the level.
+//! A fixed budget cannot tell a command that works through a large backlog from an endless loop. But the first keeps
+//! reaching existing data that it has not seen yet, and the second does not. So each record earns credit once, when the
+//! command first reads it, and a record that the command has written earns none. The command's own arguments earn
+//! credit too. The rates are fixed by the feature level.
 #![expect(clippy::disallowed_types, reason = "the hash table is only searched, never gone through")]
 
 use std::collections::HashSet;

@@ -1,12 +1,33 @@
 //! Collections: the values of lists, hashes, sets, sorted sets and streams.
 //!
-//! A collection is made of counted B+trees. Their roots are in the value of its key, so a small
-//! collection is one record, like a string. The other nodes are *chunks*: records of their own, which
-//! are fetched by number. So snapshots, roll-backs and moves between groups need to know no type, and no
-//! command has to pass the tombstones of deleted elements.
+//! A collection consists of counted B+trees. Their roots are stored in the value of its key, so a small collection is a
+//! single record, like a string. The other tree nodes are *chunks* of up to 4 KiB (more if a single element is larger).
+//! Each chunk is a separate record, which is fetched by its number. Snapshots, rollbacks and slot migrations therefore
+//! handle only records, and need no code for each data type.
 //!
-//! A command [opens](Collection::open) a collection, changes it, and [saves](crate::Database::save) it.
-//! Until then the changes are the command's own, so a command that fails has no effect.
+//! A command such as `RPUSH` [opens](Collection::open) a collection, changes private copies of the nodes from a leaf up
+//! to the root, and [saves](crate::Database::save) them. Nothing is written before that, so a command that fails has no
+//! effect.
+//!
+//! Deleting a collection or trimming a long range does not free the chunks at once. They go on a garbage list, and each
+//! later log entry frees some of them.
+//!
+//! # Trade-offs
+//!
+//! A random write to a large collection keeps a whole chunk in memory until the next snapshot. Leaves that are written
+//! by key are therefore limited to 1 KiB. Chunks are stored in the hash slot of their key, so a `RENAME` to another
+//! slot copies them.
+//!
+//! These alternatives were rejected:
+//! - **One record for each element.** Finding an element by rank would take linear time, and the head of a queue would
+//!   lie behind the tombstones of all earlier jobs. Replicas have different tombstones, so the work of skipping them
+//!   could not be charged deterministically.
+//! - **Trees in memory.** A node would have to load all of them at startup, and could not store more than fits into its
+//!   memory.
+//! - **Storing a change to a leaf as a patch.** A snapshot would write less after scattered changes, but every read of
+//!   the leaf would have to apply the patches.
+//!
+//! # Modules
 //!
 //! From the bottom up:
 //! - `header`: the beginning of a collection's value, and the keys of its chunks.
@@ -21,7 +42,8 @@
 //! - `save`: writes, copies and renames collections.
 //! - `check`: finds chunks that are missing or have leaked.
 //!
-//! Prices depend on where nodes are split. So all of this belongs to a [level](crate::Level).
+//! The cost that a command is charged depends on where nodes are split. So everything here is part of a
+//! [feature level](crate::Level), and must not change for a released one.
 
 mod btree;
 mod check;

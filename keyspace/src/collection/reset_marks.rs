@@ -1,13 +1,14 @@
-//! The marks by which a list or a sorted set knows the elements that have returned from a reset.
+//! Records which elements of a list or sorted set were already redelivered after a TCP reset.
 //!
-//! A client that resets its connection may or may not have read its job, so the job returns. Some libraries
-//! end every connection that way. So a job returns from one reset only, and its key has a *mark* for it
-//! until it is popped again.
+//! A client that resets its connection may or may not have read its job, so the job returns to its queue. But some
+//! client libraries close every connection with a reset, and their jobs would be redelivered forever. So a job is
+//! redelivered at most once because of a reset. Its key keeps a *mark* for it until it is popped again. The receipt of
+//! that pop reports the mark, and the node then treats a reset as a confirmation.
 //!
-//! **A mark never outlives its elements,** so an equal job that comes later is not taken for the one that has
-//! returned. The marks follow the trees in the key's value, 8 bytes each, and so go wherever the key goes.
-//! Any removal drops the marks of several elements, and that of a long range drops all: that costs another run,
-//! and no job.
+//! **A mark never outlives its elements,** so an identical job that is added later is not mistaken for the redelivered
+//! one. The marks are stored after the trees in the key's value, 8 bytes each, and so move with the key. Any removal
+//! drops the marks that cover several elements, and the removal of a long range drops all marks. A dropped mark can
+//! cause one more redelivery, but never loses a job.
 
 use std::hash::Hasher as _;
 

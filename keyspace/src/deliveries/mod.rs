@@ -1,17 +1,28 @@
-//! Deliveries: the elements that a pop has taken stay in the state until the client has them.
+//! Leases on popped elements: what a blocking pop takes stays in the replicated state until its client has received it.
 //!
-//! A node may die after a pop is committed and before its reply is sent. So the pop also notes a
-//! *delivery*, and answers with a [`Receipt`](crate::Receipt). The node confirms the delivery once the
-//! client's machine has the reply. If the node hands the delivery back, or says nothing for ten seconds,
-//! the elements return to their key. A node that waits for a worker's next command prolongs the delivery.
+//! A node may crash after a pop is committed and before the reply is sent, which would lose a job. So the pop also
+//! records a lease, which the code calls a *delivery*, and its result includes a [`Receipt`](crate::Receipt). The
+//! client's node later *settles* the lease in one of three ways:
 //!
-//! Deliveries are records of the tree, so snapshots and moves between groups treat them like chunks.
+//! - It **confirms** (acks) the lease once TCP has acknowledged the reply, and the client has either sent more input or
+//!   had one second to do so. The lease is then deleted.
+//! - It **hands back** (nacks) the lease if the connection fails before that acknowledgement, or is reset within that
+//!   second. The elements return to their key. After a reset this happens only once for a job (see
+//!   `collection::reset_marks`).
+//! - It **prolongs** (extends) the lease. With the setting `confirm-pops next-command`, only the client's next command
+//!   confirms a lease, and the node extends it until then.
+//!
+//! Settlements travel with the node's next write. If none arrives within 10 s on the replicated clock, for example
+//! because the node has crashed, the elements return to their key. The node's side is in
+//! `kvserver/front/src/resp/serving/deliveries.rs`.
+//!
+//! Leases are ordinary records, so they are included in snapshots, and migrate with their slot.
 //!
 //! - `record`: the keys and values of these records.
 //! - `pending`: writes, settles and finds them.
-//! - `room`: limits them, and tells the waiting pops when there is room again.
-//! - `note`: what a pop calls.
-//! - `put_back`: returns the elements of overdue deliveries.
+//! - `room`: limits them, and wakes the blocked pops when there is capacity again.
+//! - `note`: records the lease for a pop.
+//! - `put_back`: returns the elements of expired leases.
 
 mod note;
 mod pending;

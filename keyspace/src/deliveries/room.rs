@@ -1,7 +1,8 @@
-//! The limits on the pending deliveries of a group.
+//! The limits on a group's unsettled leases (*deliveries*).
 //!
-//! The client of a blocking pop that finds no room waits on. Once there is more room, the pop's keys count
-//! as written, which wakes their waiters.
+//! A blocking pop that cannot record its lease takes nothing, and its client stays blocked. When capacity becomes
+//! available, the pop's keys are treated as written, which wakes the clients that are blocked on them. If there is
+//! still no capacity in the pop's last attempt, at its timeout, the client gets an error instead of nil.
 
 use crate::activity::Room;
 use crate::bytes::Bytes;

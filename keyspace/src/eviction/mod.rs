@@ -1,8 +1,9 @@
-//! Eviction: deletes keys by the setting `maxmemory-policy`, while the data exceeds `maxmemory`.
+//! Key eviction: deletes keys according to `maxmemory-policy` while the data exceeds `maxmemory`.
 //!
-//! Only the leader sees the reads. So the leader chooses the keys, and an entry of the log carries its choice to all
-//! peers. Writes are not refused meanwhile, so the data exceeds its limit for about the time of two round trips.
-//! The front end lets writers wait that are faster than eviction.
+//! Only the leader sees reads, and recording them in the log would make each read as expensive as a write. So the
+//! leader tracks key usage in its own memory, chooses the keys to evict, and replicates only that choice. Writes are
+//! not refused meanwhile, so the data exceeds its limit for about two round trips. The front end delays clients that
+//! write faster than keys can be evicted.
 //!
 //! - `policy`: which keys may go, and in which order.
 //! - `usage`: when and how often this peer has seen each key used. It is no part of the state.

@@ -1,12 +1,24 @@
 //! Executes a [`Batch`] so that no client's result depends on the other clients in it.
 //!
-//! A *unit* is one command, or one transaction. Each unit gets a budget of its own, whose size is its
-//! [`Allowance`]. A unit that exceeds its budget has no effect. That is an error for the client only if
-//! the unit had the full allowance. Otherwise the unit is postponed, together with the client's later
-//! commands, and the front end sends them again.
+//! The applier executes one log entry at a time, so all clients of a group wait while a command or script runs. One
+//! entry also holds the commands of many clients. Three rules keep that wait short, and keep those clients independent:
 //!
-//! So an ordinary batch takes little time and memory, whatever its clients ask for. Only a batch that
-//! [takes a turn](Batch::takes_turn) may work for long, and the leader admits one of those at a time.
+//! 1. Each *unit*, which is one command or one transaction, has its own budget, whose size is its [`Allowance`]. The
+//!    budget is counted in steps and bytes, never in time, so all replicas reach the same decision. A unit first gets a
+//!    *fast attempt* (a *trial* in the code), with a budget of about 5 ms.
+//! 2. A unit that exceeds its budget is rolled back. That is an error for the client only if the unit had the full
+//!    allowance. Otherwise the unit is *postponed*, together with the client's later commands, and the front end sends
+//!    them again in a batch that asks for the leader's slow-command slot (it [takes a turn](Batch::takes_turn)). Units
+//!    for which the entry has no steps or reply space left are postponed too, but go into the next ordinary batch.
+//! 3. In a batch with that slot, units get the full allowance; in other batches, only an operation that cannot be
+//!    postponed does. The leader admits one such batch at a time, and serves the waiting requests between two of them
+//!    (`kvserver/src/service/queue.rs`).
+//!
+//! So an ordinary batch takes little time and memory, whatever its clients ask for. A command with the full allowance
+//! can extend its budget further (`budget::credit`), and may then run for minutes.
+//!
+//! A request that is not a batch, such as a clerk's, is also logged as a fast attempt first. If it is postponed, its
+//! session does not record it, so the leader can log it again with the slot.
 
 use std::iter::repeat_n;
 

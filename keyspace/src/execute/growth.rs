@@ -1,7 +1,9 @@
-//! Judges a *unit*, which is a command, a script or a transaction, by what it has done to a store with a limit.
+//! Enforces the store's size limit on a *unit*: a command, a script or a transaction.
 //!
-//! The unit is executed first. It stands if it has not made the data larger. Otherwise it needs room for its
-//! [`Claim`], or it is rolled back. Pops and deletions are never judged, so they always work.
+//! The unit is executed first, and the sizes before and after are compared, which requires reading no value. A unit
+//! that has not made the data larger always succeeds. Otherwise its growth must fit into the part of the reserve that
+//! its [`Claim`] allows, or it is rolled back. Pops and deletions are never checked, so they always work in a full
+//! store.
 
 use crate::bytes::Bytes;
 use crate::commands::effects::{Effects, may_grow};

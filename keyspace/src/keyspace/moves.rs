@@ -1,19 +1,19 @@
-//! What a keyspace does for the moves of slots between groups. With several groups there is
-//! database 0 only.
+//! The keyspace's part in migrating slots between groups. A cluster with several groups has only database 0.
 //!
-//! A move copies the *records* of its slots: keys, chunks, deliveries and the garbage list. It
-//! knows no type, and installing or deleting one record never changes another. So the new group
-//! ends up with exactly the records of the old group, in whichever order they travel.
+//! A migration copies the *records* of its slots: keys, chunks of collections, leases and the garbage list. It does not
+//! interpret them, and installing or deleting one record never changes another. So the new group ends up with exactly
+//! the records of the old group, in whichever order they are sent, and a large collection can be copied chunk by chunk
+//! while clients write to it.
 //!
-//! While a slot arrives or is deleted, a collection may lack chunks, and two keys may point to the
-//! same chunks. Such a slot is *foreign*, and only the move changes its records:
+//! While a slot is being received or deleted, a collection may lack chunks, and two keys may point to the same chunks.
+//! Such a slot is *foreign*, and only the migration may change its records:
 //!
-//! - Its garbage is not collected, and its deliveries do not return.
-//! - A key that expires stays, because the old group may have renamed it or given it a longer life.
-//!   The sweep lists the key in the space [`OVERDUE`], and looks again once the slot has arrived.
+//! - Its garbage is not collected, and its expired leases do not return their elements.
+//! - An expired key is not deleted, because the old group may have renamed it or extended its life. The expiry sweep
+//!   lists the key in the space [`OVERDUE`], and checks it again once the slot has arrived.
 //!
-//! A slot is also foreign to the old group from its release on. So a key expires either before the
-//! release, and travels as a deletion, or at the new group: `expired` is published exactly once.
+//! A slot also becomes foreign to the old group when that group releases it. So a key expires either before the
+//! release, and is sent as a deletion, or at the new group. The event `expired` is therefore published exactly once.
 
 use std::ops::Range;
 

@@ -1,13 +1,15 @@
-//! Levels: an entry of the log does what it did when it was answered.
+//! Feature levels, which guarantee that replaying a log entry has the same result as its first execution.
 //!
-//! Every peer executes the commands in the log, and executes them again after a restart. So a build
-//! with a new command, another price or another wording would replay an old log to another state,
-//! and would disagree with older peers.
+//! The log contains commands as their clients sent them. Every replica executes them, and executes them again after a
+//! restart. So a release with a new command, a different cost or a different error text would replay an old log to a
+//! different state, and would disagree with replicas of older releases.
 //!
-//! To prevent that, the replicated state has a *level*, which chooses the commands (by the field
-//! `level` of their rows), the [`Rules`] and the format of snapshots. A state begins at level 1. The
-//! leader raises the level by an entry, [`Op::RaiseLevel`](crate::Op::RaiseLevel), once all members
-//! know the higher one. A level never changes after its release.
+//! To prevent that, each group's replicated state has a *feature level*. It selects the commands (by the field `level`
+//! of their rows), the [`Rules`] and the format of snapshots. A state begins at level 1. Once all members support a
+//! higher level, the leader raises it with an entry, [`Op::RaiseLevel`](crate::Op::RaiseLevel).
+//!
+//! A level never changes after its release. The tests in `kvserver/tests/replay` check that, and those in
+//! `shards/src/node/tests` check it for clusters with several groups.
 
 mod one;
 pub(crate) mod prices;

@@ -1,13 +1,19 @@
-//! Decides which parts of a snapshot are written again.
+//! The compaction policy: decides which files (*parts*) of a snapshot are rewritten.
 //!
-//! To write all of a large state each time would keep the disk busy with data that has not changed. So a
-//! snapshot keeps the parts of the last one, and adds a part with the changes. Parts are merged for two
-//! reasons: a search may have to look into each, and they hold values that have since been replaced.
+//! Writing all of a large state for each snapshot would keep the disk busy with unchanged data. So a snapshot keeps the
+//! parts of the previous one, and adds one part with the changes. Parts are merged for two reasons: a lookup may have
+//! to search each of them, and they contain values that have since been replaced.
 //!
-//! Merges run in the background. Up to level 2, and in tools, the snapshot itself merges the newest parts.
+//! The snapshot thread merges parts in the background, a piece at a time, and a later snapshot lists the result instead
+//! of its inputs (`raft/src/peer/merges.rs`). A merge reads four bytes for each byte that a snapshot writes. So parts
+//! cannot pile up, and writers that are faster than the disk are slowed down evenly. Freeing memory never has to wait
+//! for a merge, and a restart discards an unfinished one. Up to feature level 2, and in offline tools, the snapshot
+//! itself merges the newest parts.
 //!
-//! No part is made longer than 4 % of what the disk has. A larger state is never written as a whole. The parts
-//! with the most dead records are *sifted* instead, a few at a time, so a merge needs room for one part only.
+//! No merge produces a part larger than 4 % of the group's disk space (its snapshot plus its share of the free space),
+//! so a larger state is never rewritten as a whole. Instead, the parts with the most replaced records are rewritten
+//! without them (*sifted*), a few at a time. Compaction therefore needs free space for only one part, and the data can
+//! fill more than half of the disk.
 
 use std::ops::Range;
 

@@ -1,10 +1,15 @@
-//! The records of one moment, which another thread reads to make a digest of them.
+//! A point-in-time view of the records, from which another thread computes a digest in order to compare replicas.
 //!
-//! That thread may take minutes for a large state, and must not keep memtables alive for so long: the
-//! next snapshot is to free their memory. So it reads in two steps. First come the memtables, of which
-//! only 24 bytes a key are kept. Then come the sections, without the keys that the memtables had.
+//! Taking a view is cheap: it shares the sections, and copies a small memtable or freezes a large one.
 //!
-//! Each live record is visited once, in an order that differs between peers.
+//! Computing the digest of a large state may take minutes. The view must not keep memtables alive for that long,
+//! because the next snapshot is supposed to free their memory. So the thread reads in two phases. It reads the
+//! memtables first, keeps only 24 bytes for each key, and releases them. It then reads the sections, with pauses, and
+//! skips the keys that were in the memtables.
+//!
+//! Each live record is visited once, in an order that differs between replicas, so the digest does not depend on the
+//! order. Replicas of different releases compare their digests. The digest of a state at a released feature level must
+//! therefore never change, which `kvserver/tests/replay` checks.
 
 use std::cell::OnceCell;
 use std::io;

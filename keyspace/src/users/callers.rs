@@ -1,8 +1,11 @@
-//! Checks a request again that a node has admitted by older users than the store has.
+//! Checks a request's permissions again if the node that admitted it had an outdated copy of the ACL.
 //!
-//! A change of users is answered only when every group has it. A command that begins after that answer is
-//! executed after the change, whichever node has admitted it, and however far that node lags. So a right
-//! that was taken away is gone at every node at once, and no clock is involved.
+//! A node's copy of the ACL may be stale. So each request names its *callers*: the users on whose behalf its commands
+//! run, and the version of the ACL that the node used. A store that has a newer version repeats the check.
+//!
+//! A change of the ACL is acknowledged only when every group has it. A command that begins after that acknowledgement
+//! is executed after the change, whichever node admitted it and however far that node lags. So a revoked permission is
+//! gone at all nodes at once, without relying on any clock.
 
 use std::ops::Range;
 

@@ -1,9 +1,14 @@
 //! Oarlock's front end for Redis clients, on any [`Store`](resp::Store).
 //!
-//! It has no replica and no log. It knows its cluster in three ways:
-//! - It sends *requests* to the store ([`resp`], and [`command`] for Rust programs).
-//! - Its [`Listeners`] get the groups' *journals*, which wake waiters, and feed subscribers and caches.
-//! - It hears of the other nodes by one *heartbeat*.
+//! It owns no replica and no log, so a gateway runs the same code as a node. It communicates with the cluster in these
+//! ways:
+//! - It sends *requests* to the store ([`resp`], and [`command`] for Rust programs). This is its only access to the
+//!   replicated data.
+//! - Its [`Listeners`] receive each group's change feed (*journal*), which wakes blocked clients, and carries pub/sub
+//!   messages and cache invalidations.
+//! - Its *heartbeat* polls the other nodes. At a node, it gets their connections from the local Raft peer of group 1.
+//! - It calls the front ends of other nodes directly about state that is not replicated: their clients and subscribers
+//!   (`resp::exchange`), and the Sentinel master (`resp::naming`).
 //!
 //! Programs use this crate through `oarlock-kvserver`, which has a store for it, and re-exports its names. Names that
 //! this documentation hides are for Oarlock's other crates.

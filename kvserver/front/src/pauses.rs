@@ -1,8 +1,13 @@
-//! Notices that this process was paused, as by `SIGSTOP`, a frozen container or a stopped virtual machine.
+//! Detects that this process was paused, for example by `SIGSTOP`, a frozen container or a suspended virtual machine.
 //!
-//! The clients of a paused node give up, and go on at another node. What they have left behind must not be executed
-//! when the node wakes: it would overwrite their later writes. The leader watcher looks at the clock five times a
-//! second, so a long time without a look was a pause. Any thread that asks notices it, also before the watcher runs.
+//! The clients of a paused node time out and continue at another node. The writes that they have abandoned must not be
+//! executed when the node resumes, because they would overwrite those clients' later writes. So after a pause, the
+//! front end treats all input as late, and sends a write only if its client is still connected
+//! (`resp::serving::late_writes`). The transport rejects delayed calls from other nodes in a similar way
+//! (`rpc/src/tcp/silence.rs`).
+//!
+//! The leader watcher thread reads the clock five times per second, so a long gap between two readings means that the
+//! process was paused. Any thread that asks detects the gap, even if it resumes before the watcher does.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -1,4 +1,6 @@
-//! Turns the data of one node, or of a backup, into that of a new cluster's first node.
+//! Turns the data of one node, or of a backup, into the data of a new cluster's first node.
+//!
+//! `oarlock log new-cluster`, `oarlock restore`, and the library's `recover` and `restore` all use this module.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

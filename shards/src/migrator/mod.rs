@@ -1,8 +1,28 @@
-//! The migrator carries out the moves of one configuration, on one thread for each pair of groups.
+//! The migrator moves slots between groups to reach a new configuration, with one thread for each pair of groups.
 //!
-//! It asks the old group for a page of keys, hands the page to the new group, and repeats that
-//! until the move is done. It stores nothing, so it may die or be replaced at any moment.
-//! `migration` chooses the steps; this file sends them, and retries.
+//! A command such as `oarlock group add` appends an entry to the controller's log, and the controller computes the next
+//! configuration with the fewest moves. In a cluster of nodes, the leader of group 1 runs the migrator once all
+//! replicas of the new group are voters.
+//!
+//! Up to 256 slots move together, in five steps. Each step consists of entries in the log of the old or the new group:
+//!
+//! 1. **Copy.** The old group exports its keys in pages of 24 KiB, and the new group installs them. The old group keeps
+//!    serving the slots, and records which keys change (the *dirty keys*).
+//! 2. **Catch up.** Additional pages carry the dirty keys and the clerks' sessions. The pages grow if clients write
+//!    faster than the migrator copies.
+//! 3. **Release.** When the remainder fits into one page, or after eight pages without progress, the entry that exports
+//!    the remainder also ends the old group's ownership.
+//! 4. **Take over.** The entry that installs the last page makes the new group the owner. Between steps 3 and 4 neither
+//!    group serves the slots, and a node's router tries both in turn.
+//! 5. **Delete.** The old group deletes the keys, one page at a time.
+//!
+//! Until step 3 a move can be withdrawn: the old group keeps the slots, and the new group discards its copy. Slots that
+//! have already arrived return in an additional configuration. `shards/src/group/ownership.rs` explains why these steps
+//! are safe.
+//!
+//! The migrator only carries pages between the groups, and stores nothing. So it may crash or be replaced at any
+//! moment, and its successor continues where it stopped. `migration` chooses the steps; this file sends and retries
+//! them.
 
 pub(crate) mod migration;
 

@@ -1,7 +1,9 @@
-//! Checks that all members of a group can read the bytes of a [`ShardCommand`].
+//! Checks that all members of a group can decode a [`ShardCommand`].
 //!
-//! A leader appends no command that fails the check. If the log has one all the same, the store's level
-//! decides whether a peer skips it or stops.
+//! A leader does not append a command that it, or another release with the same feature level, could not decode. If the
+//! log contains such a command anyway, a replica skips it at levels 1 and 2, whose leaders could append any bytes that
+//! a clerk sent. At a higher level the command must come from a later release, so the replica stops instead of
+//! diverging (`check_skipped` in `kvserver/src/machine/sharded.rs`).
 
 use std::fmt;
 

@@ -1,10 +1,56 @@
-//! The Redis store in several groups, as the program `oarlock` runs it.
+//! The Redis store with several Raft groups, as the program `oarlock` runs it.
 //!
-//! Each member of a group is a `KvServer` whose state machine has a *shard state*, which applies this
-//! crate's rules for ownership and moves. Group 1, the *first group*, has a member on every node. It is
-//! stored in the node's own directory and also holds the controller. As long as it is the only group,
-//! requests go straight to its store. The other groups have *replicas* on the nodes that the controller
-//! chooses.
+//! Each member of a group is a `KvServer` whose state machine has a *shard state*, which applies this crate's rules for
+//! slot ownership and migration. Group 1, the *first group*, has a member on every node. It is stored in the node's own
+//! directory, and also holds the controller. As long as it is the only group, requests go straight to its store. The
+//! other groups have *replicas* on the nodes that the controller chooses.
+//!
+//! All keys of a command must be in one slot, not merely in one group. Otherwise a command that works today could fail
+//! after the next migration. Nodes forward requests and never reply `MOVED`, because they cannot tell a plain client
+//! from a cluster-aware one.
+//!
+//! Only group 1 negotiates its feature level with the nodes. The other groups follow that level, and copy the settings
+//! of group 1. No slot migrates to a group before it has both.
+//!
+//! # Stale local state
+//!
+//! A node's own replica may lag by any amount without the node knowing. So everything that a node takes from it is
+//! either checked again where the command executes, or is used only while the replica is *in step*. A follower is out
+//! of step if its commit index has not followed its leader's for half a second, or if it is in quarantine
+//! (`kvserver/src/service/step.rs`). Add any new use of local state to this list, with the reason why it is safe.
+//!
+//! - **The feature level, to choose a request's metadata.** A request that omits metadata names the level that it
+//!   assumes. A leader at a higher level replies with that level, and the node sends the request again
+//!   (`kvserver/src/service/messages.rs`).
+//! - **The feature level, to reject a command.** The node rejects it only while the members' latest reports also show a
+//!   lower level.
+//! - **The ACL, for commands on data.** The store checks the request's callers again if its ACL is newer. A node that
+//!   is out of step names no ACL version, so the store always checks its requests.
+//! - **The ACL, for passwords, subscriptions and administrative tools.** The node first reads the ACL from a leader, or
+//!   catches up. If no leader replies, a tool's permissions are checked against the node's own copy.
+//! - **The ACL, for commands about the node itself.** The node uses its copy only while it is in step. Otherwise it
+//!   reads the ACL, at most once per second, from the leader of any group that reports that it owns slots.
+//! - **The ACL, for messages to existing subscribers.** A message carries the version of its group's settings, and is
+//!   held until the node has that version. After two seconds the subscribers are disconnected. Blocked clients are
+//!   still woken meanwhile.
+//! - **The other settings.** The node uses them for nothing that changes data. The store executes each command with its
+//!   own settings, and a pop's receipt tells the node what confirms its lease. A change of settings is acknowledged
+//!   once all groups have it, and the list of those groups comes from group 1, not from the node (`settings`).
+//! - **The change feed, for blocked clients, subscribers and client-side caches.** The node reads its own replica's
+//!   feed only while that is current, and otherwise reads another replica's. While no replica replies, blocked clients
+//!   poll the leader, and all cached keys are invalidated. A node that receives no entries of group 1 disconnects its
+//!   subscribers.
+//! - **The owners of slots, for routing.** A group rejects slots that it does not own, and the results of a command on
+//!   all keys must cover each slot exactly once.
+//! - **The list of groups, for `SCRIPT LOAD` and `SCRIPT FLUSH`.** If a group lacks a script, the script is copied to
+//!   it when it is called. A group that the node does not know yet keeps its scripts after a flush.
+//! - **The desired placement, to create and delete replicas.** See `shards/src/replicas/mod.rs`.
+//! - **The leader, for `SENTINEL` and `/readyz`.** The node relies on it only while it is in step, and can reach every
+//!   leader that the other nodes' reports name.
+//! - **Counters and members, for `INFO`, `CLUSTER` and the console.** They describe one node's view, and no decision
+//!   depends on them.
+//!
+//! # Files
 //!
 //! | file | job |
 //! |---|---|

@@ -1,4 +1,8 @@
-//! Asks nodes whether they are up now, before a tool tells the operator that one is not.
+//! Checks whether nodes are up right now, before a tool tells the operator that one is down.
+//!
+//! A tool must never advise removing a node that is running. A missing report proves nothing, so that advice requires a
+//! failed *inquiry* that was sent for this purpose. Unlike other calls, an inquiry does not fail merely because there
+//! is no connection at that moment (`rpc/src/tcp/client/link.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,11 +1,11 @@
-//! Carries the settings of the first group to the other groups.
+//! Copies the settings of group 1 to the other groups.
 //!
-//! `CONFIG SET` is an entry of the first group alone, so all changes have one order. The node that
-//! took the command then passes the new settings on, and answers once the other groups have them. If one
-//! does not take them, the answer is an error: a right that was taken away would still hold in that group.
+//! `CONFIG SET` is an entry in the log of group 1 only, so all changes have one order. The node that received the
+//! command then sends the new settings to the other groups, and replies once they all have them. If a group does not
+//! accept them, the client gets an error, because a revoked permission would still be valid in that group.
 //!
-//! A group can also miss them because it is new, or the node dies. So the supervisor of each group's leader
-//! passes the settings on too. A group ignores settings that are older than its own.
+//! A group can also miss a change because it is new, or because that node crashes. So the supervisor at each group's
+//! leader sends the settings too. A group ignores settings that are older than its own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,9 +1,12 @@
-//! Which nodes have the replicas of each group, and how they get there. Nothing here reads a clock,
+//! Replica placement: which nodes have the replicas of each group, and how replicas move. Nothing here reads a clock,
 //! takes a lock or sends a message.
 //!
-//! The controller keeps the `desired` placement. The nodes tell each other what they have, which gives
-//! the `observed` placement. Every step follows from these two, so it can be repeated, and any node can
-//! take over.
+//! The controller stores the `desired` placement: the set of replicas that each group should have. Every node asks
+//! every other node which replicas it has, twice per second and more often during a change. The replies form the
+//! `observed` placement. Each step follows from comparing the two, so it can be repeated, and any node can take over.
+//!
+//! Groups own equal shares of the slots, so the planner balances the number of replicas, and ignores their size and
+//! load. An operator can move a hot range of slots with `oarlock group move`.
 //!
 //! | module | who runs it | decides |
 //! |---|---|---|
@@ -13,23 +16,39 @@
 //! | `duties` | every node | which replicas it creates and deletes, and whom its leaders add and remove |
 //! | `leaders` | every node | which replica should lead |
 //!
-//! # Why no answered write is lost
+//! # Moving a replica
 //!
-//! **Members change only through Raft.** A wrong plan costs a copy, and never a write.
+//! 1. The leader of group 1 plans one step, and commits it to the desired placement: a certain node should have a
+//!    replica.
+//! 2. That node creates a directory. The group's leader adds the replica as a learner, and Raft promotes it to a voter
+//!    once it has caught up.
+//! 3. The planner sees one replica too many, and drops the worst. The group's leader removes it. If the leader itself
+//!    is dropped, it transfers its leadership first.
+//! 4. The old node deletes its directory once the observed placement shows that the removal is committed.
 //!
-//! **A replica is wanted once.** Its id names its node and a *generation*, and once the desired placement
-//! has dropped it, it is never wanted again. So a leader whose desired placement lags can delay a change,
-//! but not undo one.
+//! If the old replica's node is dead, the planner already drops that replica in step 1, and the group's leader replaces
+//! it in a single membership change. If the new replica first became a fourth voter beside the dead one, every majority
+//! would need it.
 //!
-//! **A group is bootstrapped once.** The desired placement names one replica as the founder, and the one
-//! process that may create it. That replica bootstraps alone, and adds the others. If a node restarts
-//! meanwhile, the planner begins again with higher generations, which exchange no message with the former
-//! ones. The group gets slots only when all its replicas vote, and from then on the desired placement has
-//! no founder.
+//! A new group is bootstrapped by one replica, which then adds the others in the same way. A node that is being removed
+//! first loses its other replicas, and leaves group 1 last.
 //!
-//! **A replica is deleted last.** The planner drops no sound one before its successor votes, and a node
-//! keeps a dropped replica until the group has committed its removal. A node leaves the first group when it
-//! has no replica left.
+//! # Why no acknowledged write is lost
+//!
+//! **Membership changes only through Raft.** A wrong plan can cost an unnecessary copy of the data, but never a write.
+//!
+//! **A dropped replica never returns.** A replica's id consists of its node and a *generation*, which counts that
+//! node's earlier replicas of the group. Once the desired placement has dropped an id, it never contains that id again.
+//! So a leader with a stale desired placement can delay a change, but cannot undo one.
+//!
+//! **A group is bootstrapped once.** The desired placement names one replica as the founder, and the one process that
+//! may create it. That replica bootstraps alone, and adds the others. If a node restarts meanwhile, the planner begins
+//! again with higher generations, which exchange no messages with the earlier ones. The group receives slots only when
+//! all its replicas are voters, and from then on the desired placement has no founder.
+//!
+//! **A replica is deleted last.** The planner does not drop a healthy replica before its successor is a voter, and a
+//! node keeps a dropped replica until the group has committed its removal. A node leaves group 1 only when it has no
+//! other replica left.
 
 mod allocation;
 mod departures;

@@ -1,7 +1,11 @@
-//! All that the front end knows of client libraries. No other file names one in its code.
+//! The front end's special cases for particular client libraries.
 //!
-//! The rules elsewhere are right for a client of which nothing is known. A row here keeps a behaviour on which the
-//! users of one library rely, and says why that library needs it.
+//! The rules in other modules are correct for an unknown client. Each row here preserves a behaviour that the users of
+//! one library rely on, and says why that library needs it. Other modules of the front end apply these rows without
+//! naming a library in their code; `processor::failover` is one of them.
+//!
+//! The state machine also has knowledge of libraries, which is part of a feature level: the keys that job queue workers
+//! may write in a full store. See `keyspace/src/reserve_keys.rs` and `keyspace/src/level/three/bookkeeping.rs`.
 
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{Group, Spec};

@@ -1,13 +1,15 @@
-//! The users as this node knows them, and the login of one connection.
+//! This node's copy of the ACL, and the login state of one connection.
 //!
-//! A node that has just started, or is out of step, may lack the entries that define the users. So it trusts
-//! its own state only once it has caught up with a leader, and while it is in step. Otherwise it *reads* the
-//! users from a leader, and trusts that answer for a second.
+//! A node that has just started, or whose replica is not keeping up, may lack the entries that define the users. So it
+//! trusts its own copy only after it has caught up with a leader, and only while its replica is in step. Otherwise it
+//! reads the ACL from a leader, and trusts that result for one second.
 //!
-//! That is enough for commands about the node itself. For data it is not, since any node may lag by a
-//! moment: the store checks each request's [`Caller`]. A login is checked again at each change of users until
-//! it is *confirmed*: by a read that began after it, or, if it needs no password, by a request that passes
-//! the store's check.
+//! That is sufficient for commands about the node itself. It is not sufficient for commands on data, because any node
+//! may lag briefly. For those, the store checks each request's [`Caller`].
+//!
+//! A login is checked again after each change of the ACL, until it is *confirmed*. A password is confirmed by an ACL
+//! that was read from a leader after the login began. A login without a password is also confirmed by a request that
+//! passes the store's check.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
