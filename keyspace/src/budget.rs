@@ -1,14 +1,14 @@
-//! The limits on a client's work: how large its answers may be, and how much work it may cause.
+//! The limits on a client's work: how large its results may be, and how much work it may cause.
 //!
-//! All other requests wait while one is executed, and every peer does its work again at each restart.
-//! The charges are part of the log's format: they decide which operations fail or are postponed, and a
-//! script pays steps for them.
+//! All other requests wait while one is executed, and every replica repeats that work when it replays its log. The
+//! charges are effectively part of the log's format: they decide which operations fail or are postponed, and they count
+//! towards a script's step limit.
 //!
-//! In a [`Batch`](crate::Batch) each command or transaction has a budget of its own. The operations of
-//! any other request share one. A budget for a long command grows by its [`credit`].
+//! In a [`Batch`](crate::Batch), each command or transaction has its own budget. The operations of any other request
+//! share one. The budget of a slow command grows by the [`credit`] that it earns.
 //!
-//! The budget also tells [`large_work`] how much memory the request takes. That may make the applier
-//! wait for those of other groups, and changes no result.
+//! The budget also tells [`large_work`] how much memory the request uses. That may make the applier wait for the
+//! appliers of other groups, but never changes a result.
 
 pub(crate) mod credit;
 

@@ -1,10 +1,11 @@
-//! How far the data may still grow.
+//! Decides whether the store is full, and how much its data may still grow.
 //!
-//! Two limits stop it: the setting `maxmemory`, and the *disk limit*, which the leader derives from the members'
-//! disks. The disk limit leaves room for the log and for merges, so a full store can still delete.
+//! There are two limits: the setting `maxmemory`, and the *disk limit*, which the leader derives from the members'
+//! disks. The disk limit leaves space for the log and for compaction, so a full store can still delete data.
 //!
-//! Above a limit lies a *reserve* of a fifth, for the consumers that work the store off. If the limit has been
-//! lowered below the data, the reserve begins at the smallest size that the store has had since.
+//! Above a limit is a *reserve* of about a fifth of it. Queue consumers may use the reserve, because they must write in
+//! order to drain the store. If the limit has been lowered below the size of the data, the reserve begins at the
+//! smallest size that the store has had since then.
 
 use super::Keyspace;
 use crate::key::{DATA_WHEN_FULL, DISK_LIMIT, FULL_SINCE, PIECES, SCRIPTS, SLOTS};

@@ -1,11 +1,10 @@
-//! How the steps of a move, their answers and a group's phases are encoded.
+//! The encodings of a slot migration's steps, of their results, and of a group's migration phases.
 //!
-//! Level 1 has strings only, and its formats can name no other record. Each value that fits into
-//! those formats is written in them, and any other value as a variant that level 2 has added. So a
-//! group at level 1 writes only what its release can read, and a move goes on while the level
-//! rises.
+//! Feature level 1 has only strings, and its formats cannot represent any other record. Every value that fits into
+//! those formats is written in them, and any other value is written as a variant that level 2 has added. So a group at
+//! level 1 writes only what its release can read, and a migration can continue while the level is raised.
 //!
-//! All of this stays in logs and snapshots, so the order of variants and fields must not change.
+//! These encodings are stored in logs and snapshots, so the order of variants and fields must not change.
 
 use oarlock_kvserver::Bytes;
 use oarlock_kvserver::sharding::{Key, Kind, MovingRecord, MovingValue};

@@ -1,8 +1,8 @@
-//! What a node does differently while its cluster is at level 1.
+//! Everything that a node with several groups does differently while its cluster is at feature level 1.
 //!
-//! Nodes of that level know no desired placement, and no planner runs. Every group has a replica on
-//! every node, and follows the members of the first group. After the raise, a group stays like that
-//! until the planner has taken it over.
+//! Nodes of that level have no desired placement, so the planner does not run. Every group has a replica on every node,
+//! and follows the membership of group 1. After the level is raised, a group keeps doing so until the planner has taken
+//! it over.
 
 use oarlock_kvserver::Level;
 

@@ -1,11 +1,11 @@
-//! Carries the steps of a move from the migrator to their groups.
+//! Delivers the steps of a slot migration from the migrator to their groups.
 //!
-//! A step goes to this node's client of the group. If that does not reach the group's leader, another
-//! node *relays* the step through its own client. So one cut link stops no move. A step may then arrive
-//! twice or late, which does no harm.
+//! A step is sent through this node's client of the group. If that client cannot reach the group's leader, another node
+//! *relays* the step through its own client, so a single broken link does not stop a migration. A step may then arrive
+//! twice or late, which is harmless.
 //!
-//! Wherever a completion is dropped unused, the migrator sees a call without a reply, and tries the next
-//! way. That also covers a node of an earlier version, which relays nothing.
+//! If a completion is dropped without being called, the migrator sees a call without a reply, and tries the next route.
+//! That also handles a node of an earlier release, which does not relay steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,8 +1,12 @@
-//! The calls between the front ends of a cluster, which make its counts and lists those of one server.
+//! The calls between the front ends of a cluster, with which commands such as `CLIENT LIST` and `PUBSUB` cover all
+//! nodes.
 //!
-//! The heartbeat sends this node's announcements. The thread `resp-exchange` sends its surveys, awaited keys and barriers,
-//! and answers the surveys of the others. None of that goes through a log: clients belong to a process, and end with it. A node that does
-//! not answer is left out, and so is one of a version that lacks these calls.
+//! The heartbeat announces this node's subscribers to the other nodes. The thread `resp-exchange` sends this node's
+//! fan-out queries (*surveys*), the keys on which its clients are blocked, and its barriers. It also answers the
+//! surveys of the other nodes.
+//!
+//! None of this goes through a log, because clients belong to one process and end with it. A node that does not reply
+//! is left out of the result, and so is a node of a release that lacks these calls.
 
 use std::collections::BTreeMap;
 use std::io;

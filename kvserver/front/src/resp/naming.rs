@@ -1,8 +1,8 @@
-//! The calls by which the nodes of a cluster name one master to Sentinel clients.
+//! The calls with which the nodes agree on the master that they report to Sentinel clients.
 //!
-//! On the leader of the first group, the heartbeat sends each node a notice in each regular beat, a *round*, and
-//! gets that node's candidacy in reply. A new leader keeps the master that it finds, because each change
-//! disturbs clients.
+//! This *named master* need not be a Raft leader. The leader of group 1 chooses it. In each regular heartbeat (a
+//! *round*), that leader sends every node a notice, and each node replies with its candidacy. A new leader keeps the
+//! current master, because every change disturbs clients.
 
 mod chooser;
 #[cfg(test)]

@@ -1,15 +1,16 @@
-//! The deliveries to one connection that are not confirmed yet.
+//! The unconfirmed leases (*deliveries*) of the elements that one connection has popped.
 //!
-//! A reply has arrived once TCP has acknowledged its last byte. With TLS that is the last byte of the
-//! record in which the reply ends, since the client can read no part of a record before it is whole.
+//! A reply has arrived once TCP has acknowledged its last byte. With TLS, that is the last byte of the record in which
+//! the reply ends, because the client cannot read any part of an incomplete record.
 //!
-//! Celery notes a job that has arrived on a second connection, and drops it if the node has died by
-//! then. So a delivery is *held* until its client sends more, or has had the time for such a note. Input
-//! that had arrived when the reply was made is no reaction to it, and does not count.
+//! Arrival is not quite enough. Celery records a job that it has received on a second connection, and drops the job if
+//! the node has crashed by then. So a lease is *held* until its client sends more input, or has had enough time to
+//! record the job. Input that had already arrived when the reply was created is not a reaction to it, and does not
+//! count.
 //!
-//! A proxy acknowledges a reply in its worker's place. So with [`Confirmation::NextCommand`] a delivery
-//! also *awaits* a command: such input, read after the reply's acknowledgement. A worker may take hours
-//! for that, so the delivery is prolonged meanwhile.
+//! A proxy acknowledges a reply on behalf of its worker. So with [`Confirmation::NextCommand`], a lease also *awaits* a
+//! command: new input that is read after the reply was acknowledged. A worker may take hours to send one, so the node
+//! keeps extending the lease meanwhile.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
