@@ -16,18 +16,19 @@ pub trait SnapshotBytes: Send + Sync {
         Ok(())
     }
 
-    /// Whether the bytes are mapped from a file, and so take no memory for good. The default is no.
+    /// Whether the bytes are memory-mapped from a file, so that the kernel can evict them from
+    /// memory. The default is false.
     fn is_mapped(&self) -> bool {
         false
     }
 
-    /// Says that most reads in `range` will be short and far apart, so that reading ahead is wasted.
+    /// Hints that reads in `range` will be small and random, so that read-ahead would be wasted.
     #[doc(hidden)]
     fn expect_lookups(&self, range: Range<usize>) {
         let _ = range;
     }
 
-    /// Says that the bytes in `range` will be read soon.
+    /// Hints that the bytes in `range` will be read soon.
     #[doc(hidden)]
     fn prefetch(&self, range: Range<usize>) {
         let _ = range;

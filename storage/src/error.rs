@@ -28,10 +28,10 @@ pub enum StorageError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// An earlier error made the persister refuse everything.
+    /// The call was rejected because an earlier call failed. The directory must be opened again.
     #[error("the storage failed earlier and accepts nothing more: {0}; start the node again")]
     Latched(String),
-    /// A file is damaged in a way that no crash can explain.
+    /// A file is corrupt or missing, in a way that an interrupted write does not explain.
     #[error("{path}: damaged at offset {offset}: {what}; nothing was changed: {cure}")]
     Damaged {
         /// The file.

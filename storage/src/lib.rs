@@ -1,12 +1,14 @@
-//! The durable state of a Raft peer: log, votes and snapshots.
+//! The durable state of a Raft peer: its log, term, vote and snapshot.
 //!
 //! The trait [`Persister`] has two implementations, which pass the same test suite:
 //! [`DiskPersister`], a segmented write-ahead log with memory-mapped snapshots, and
 //! [`MemoryPersister`], for simulations. `docs/internals/wal-format.md` and
 //! `docs/internals/snapshot-format.md` describe the files.
 //!
-//! **Boundary:** indexes, terms and votes are only numbers here. This crate knows nothing of
-//! leaders or elections.
+//! Indexes, terms and votes are only numbers here: this crate knows nothing about Raft roles or
+//! elections. On disk, the log is only appended to, and a change is reported as successful only
+//! after it has been synced. After a failed write or sync of the log, a persister rejects all
+//! further changes.
 //!
 //! ```
 //! use oarlock_storage::{
@@ -39,7 +41,8 @@
 //! # }
 //! ```
 //!
-//! Names that this documentation hides are for Oarlock's other crates, and not for users.
+//! Items marked `#[doc(hidden)]` exist for Oarlock's other crates, and are not part of the public
+//! API.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,7 +1,8 @@
-//! The shape of a log: its indexes, terms and lengths, without the payloads.
+//! The shape of a log: its indexes, terms and entry sizes, without the payloads.
 //!
-//! Both persisters check each batch against the shape before they write, and get the log's logical
-//! size from it.
+//! Both persisters validate each batch against the shape before they write it, and use the shape to
+//! compute the log's logical size. An invalid batch must be caught at this point: once it is
+//! durable, recovery may reject the whole directory.
 
 use std::collections::VecDeque;
 
@@ -25,8 +26,8 @@ pub(crate) struct LogShape {
     pub(crate) base: EntryId,
     /// The length of each entry's data.
     data_lens: VecDeque<u32>,
-    /// The first entry of each term; there are few, however long the log is. The oldest may lie at
-    /// or below `base`.
+    /// The first entry of each term, in log order. There are few of these, however long the log is.
+    /// The oldest may be at or below `base`.
     terms: VecDeque<EntryId>,
     entry_bytes: u64,
 }

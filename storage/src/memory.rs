@@ -32,7 +32,7 @@ struct State {
     storage_id: StorageId,
 }
 
-/// How much room a persister in memory pretends to have.
+/// The amount of free disk space that a [`MemoryPersister`] simulates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemoryRoom {
     /// No limit.
@@ -62,7 +62,7 @@ impl MemoryPersister {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Sets how much room the persister pretends to have.
+    /// Sets the amount of free disk space to simulate.
     pub fn set_room(&self, room: MemoryRoom) {
         self.state.lock().room = room;
     }

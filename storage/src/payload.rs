@@ -70,12 +70,15 @@ impl Payload {
         }
     }
 
-    /// Whether the bytes are mapped from a file, and so take no memory for good.
+    /// Whether the bytes are memory-mapped from a snapshot or spill file, so that the kernel can
+    /// evict them from memory. This is false for entries recovered from a segment, even if that
+    /// segment is mapped.
     pub fn is_mapped(&self) -> bool {
         matches!(&self.0, Repr::Part { whole, .. } if whole.is_mapped())
     }
 
-    /// Verifies the bytes, if they were spilled to a file. Call it before sending them to another node.
+    /// Verifies the checksums of bytes that were spilled to a file, and succeeds for all other
+    /// payloads. Call it before sending the bytes to another node.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), StorageError> {
         match &self.0 {
@@ -86,7 +89,8 @@ impl Payload {
         }
     }
 
-    /// The offset of `part`, if it is a slice of these very bytes and not of a copy.
+    /// The offset of `part` within this payload, if it points into the payload's memory. Returns
+    /// `None` for equal bytes that are stored elsewhere.
     pub fn position_of(&self, part: &[u8]) -> Option<usize> {
         position_in(self, part)
     }
@@ -97,7 +101,7 @@ impl Payload {
     }
 }
 
-/// The offset of `part`, if it is a slice of `whole` and not of a copy.
+/// The offset of `part` within `whole`, if it points into the same memory.
 pub(crate) fn position_in(whole: &[u8], part: &[u8]) -> Option<usize> {
     let at = part.as_ptr().addr().checked_sub(whole.as_ptr().addr())?;
     let end = at.checked_add(part.len())?;

@@ -40,11 +40,11 @@ pub trait Persister: Send {
         Ok(())
     }
 
-    /// Whether there is room to accept new entries. The call is cheap.
+    /// Whether there is enough disk space to accept new entries. The call is cheap.
     ///
-    /// When this turns false, a reserve is still left: for entries already accepted, for terms and
-    /// votes, and for the snapshot that frees space. It turns true again by itself once there is
-    /// space.
+    /// When this becomes false, a reserve is still available for entries that were already
+    /// accepted, for terms and votes, and for the snapshot that frees space. It becomes true again
+    /// automatically once space is available.
     fn has_room(&self) -> bool {
         true
     }
@@ -83,8 +83,11 @@ pub trait Persister: Send {
         0
     }
 
-    /// Whether [`persist`](Self::persist) never waits, as in memory. A peer then appends entries under its
-    /// lock, on whichever thread has them. The default is no.
+    /// Whether [`persist`](Self::persist) never blocks, as with an in-memory persister. The default
+    /// is false.
+    ///
+    /// If it is true, a peer persists entries directly under its lock, on the thread that appends
+    /// them.
     #[doc(hidden)]
     fn writes_instantly(&self) -> bool {
         false
@@ -95,8 +98,8 @@ pub trait Persister: Send {
         false
     }
 
-    /// The storage id, by which other peers detect that this peer has lost its data. The default is
-    /// no id, and then they cannot detect it.
+    /// The storage id, which lets other peers detect that this peer has lost its data. The default
+    /// implementation returns no id, which disables that detection.
     fn directory(&self) -> StorageId {
         StorageId::default()
     }
@@ -143,19 +146,19 @@ pub struct Recovered {
 /// Any number may be under way at once. An unfinished one is removed when its writer is dropped, or
 /// after a crash at the next opening.
 pub trait SnapshotStage: Send + Sync {
-    /// Begins a snapshot of `meta` that reuses the parts `below`. The bytes written become its last
-    /// part.
+    /// Begins a snapshot of `meta` that reuses the existing parts `below`. The bytes written become
+    /// its last part.
     ///
-    /// `below` must be empty, or a prefix of the current snapshot's parts. A merged part may stand for
-    /// those that it was made of.
+    /// `below` must be empty, or a prefix of the current snapshot's parts. Within that prefix, a
+    /// compacted part may replace the parts from which it was made.
     fn begin(
         &self,
         meta: SnapshotMeta,
         below: &[Part],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Begins a part that is to replace `last` and some parts before it. The default is `None`, for a
-    /// persister that stores no merged parts.
+    /// Begins a compacted part, which will replace `last` and some of the parts before it. The
+    /// default returns `None`, which means that the persister does not support compaction.
     #[doc(hidden)]
     fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
         let _ = last;
@@ -179,44 +182,55 @@ pub trait SnapshotStage: Send + Sync {
         writer.finish()
     }
 
-    /// Copies `pieces` to the disk, and returns the copies, which are mapped and take no memory for
-    /// good. They do not survive the process. The default is `None`, as on a disk without room.
+    /// Copies `pieces` to a temporary file, and returns memory-mapped copies that the kernel can
+    /// evict from memory. The copies do not survive a restart.
+    ///
+    /// Returns `None` if the bytes cannot be spilled, for example because the disk is full. The
+    /// default always returns `None`.
     fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
         let _ = pieces;
         None
     }
 
-    /// Fails if wrong bytes may have been read from a copy that [`spill`](Self::spill) has made.
+    /// Fails if corrupt bytes may have been read from any copy made by [`spill`](Self::spill).
     #[doc(hidden)]
     fn verify_spilled(&self) -> Result<(), StorageError> {
         Ok(())
     }
 }
 
-/// Verifies the files of a running peer, and keeps the mark which says that its state is wrong.
+/// Verifies the files of a running peer, and stores the marker which records that its state has
+/// diverged from the other replicas.
 pub trait Scrubber: Send + Sync {
-    /// Reads all needed files from the disk, and describes each damaged one. An error says nothing about
-    /// a file's content: the process lacks memory or file descriptors, for example.
+    /// Reads all needed files from the disk, and returns a description of each corrupt one.
     ///
-    /// `goes_on` is told the length of each piece that was read. It may pause, and ends the scrub by
-    /// returning false.
+    /// An error means that the scrub itself could not run, for example for lack of memory or file
+    /// descriptors. It does not indicate corruption.
+    ///
+    /// `goes_on` is called repeatedly with the number of bytes just read. It may sleep to limit the
+    /// rate, and stops the scrub by returning false.
     fn scrub(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Vec<String>, StorageError>;
 
     /// Whether the storage was [marked as diverged](Self::set_diverged) when it was opened.
     fn was_diverged(&self) -> bool;
 
-    /// Durably sets or removes the mark which says that the peer's state differs from the others'.
+    /// Durably sets or clears the marker which records that the peer's state has diverged.
     fn set_diverged(&self, is_diverged: bool) -> Result<(), StorageError>;
 }
 
-/// The disk, as a place for a state machine's large values until a snapshot holds them.
+/// Lets a state machine move large values from memory to temporary files, until a snapshot has
+/// stored them.
 pub trait Spill: Send + Sync {
-    /// A mapped copy of `value`, if memory is short for a state machine that holds `held_bytes` of
-    /// unsaved changes in it. With `None` the caller keeps the value in memory.
+    /// Returns a memory-mapped copy of `value` if memory is short. `held_bytes` is the memory that
+    /// the state machine uses for changes that are not in a snapshot yet.
+    ///
+    /// If the result is `None`, the caller keeps the value in memory.
     fn spill_if_short(&self, held_bytes: u64, value: &[u8]) -> Option<Payload>;
 
-    /// Fails if wrong bytes may have been read from any copy. A state machine asks before it gives its
-    /// values away for good.
+    /// Fails if corrupt bytes may have been read from any spilled copy.
+    ///
+    /// A state machine calls this before it hands values to a new owner that will store them
+    /// permanently, as when a slot migrates to another group.
     #[doc(hidden)]
     fn verify_spilled(&self) -> Result<(), StorageError> {
         Ok(())
@@ -243,11 +257,11 @@ pub trait SnapshotWriter: Send {
         Ok(())
     }
 
-    /// Completes and syncs the snapshot. It is then durable, but becomes current only through
-    /// [`Persister::save_state_and_snapshot`].
+    /// Completes and syncs the snapshot. Its content is then on disk, but it becomes current, and
+    /// survives a restart, only through [`Persister::save_state_and_snapshot`].
     ///
-    /// Fails with [`StorageError::Damaged`] if [spilled](SnapshotStage::spill) bytes have changed, of
-    /// which the content may be made.
+    /// Fails with [`StorageError::Damaged`] if [spilled](SnapshotStage::spill) bytes are corrupt,
+    /// because the content may have been derived from them.
     fn finish(self: Box<Self>) -> Result<StagedSnapshot, StorageError>;
 }
 

@@ -1,9 +1,9 @@
-//! Snapshots as readers see them.
+//! Snapshots, as seen by the code that reads them.
 //!
-//! A snapshot's content has one or more parts. Only the last part is written for this snapshot; the
-//! others are shared with an earlier one. A state machine that changes little of a large state thus
-//! need not write all of it again. Consecutive parts can be *merged* into one, which takes their place
-//! in a later snapshot.
+//! A snapshot's content consists of one or more *parts*. Only the last part is written for this
+//! snapshot, and the others are shared with earlier snapshots. A state machine with a large state
+//! can therefore write only what has changed. Compaction (a *merge* in the code) combines
+//! consecutive parts into one, which replaces them in a later snapshot.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::payload::position_in;
 use crate::{EntryId, Payload, SnapshotBytes, StorageError};
 
-/// A snapshot's metadata: its place in the log, and the members at that place.
+/// A snapshot's metadata: its position in the log, and the cluster configuration at that position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The last entry the snapshot covers (`last_included_index` and `last_included_term`).
@@ -23,11 +23,13 @@ pub struct SnapshotMeta {
     pub configuration: Arc<[u8]>,
 }
 
-/// Tells the parts of one persister apart.
+/// Identifies a part within one persister.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartId {
     pub(crate) last_included: EntryId,
-    /// How often the part that was written for that entry has been merged with earlier ones.
+    /// The merge count. It is 0 for a part that a snapshot wrote, and for a compacted part it is
+    /// one higher than that of the last input part. A compacted part has the same `last_included`
+    /// as that input, so the count keeps their file names distinct.
     pub(crate) merges: u32,
 }
 
@@ -56,7 +58,8 @@ pub struct Part {
     pub last_included: EntryId,
     merges: u32,
     content: Arc<dyn SnapshotBytes>,
-    /// What the persister needs to publish a part that was merged since it was opened.
+    /// For a part that was compacted since the persister was opened: the persister's handle to the
+    /// file, which it needs to give the file its final name.
     pub(crate) handle: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -94,7 +97,8 @@ impl Part {
         self.content.check(range)
     }
 
-    /// A payload that shares `bytes`, if they are a slice of this part and not of a copy.
+    /// Returns a payload that refers to `bytes` without copying them. Returns `None` if they do not
+    /// point into this part, or are 4 GiB or longer.
     pub fn share(&self, bytes: &[u8]) -> Option<Payload> {
         let at = position_in(self, bytes)?;
         let slice = Slice { content: Arc::clone(&self.content), range: at..at + bytes.len() };
@@ -107,7 +111,8 @@ impl Part {
     }
 }
 
-/// A range of a part, which may lie beyond the offsets that a [`Payload`] can hold.
+/// A range of a part. A [`Payload`] has only a 32-bit offset, so it needs this indirection to point
+/// into a part that is larger than 4 GiB.
 struct Slice {
     content: Arc<dyn SnapshotBytes>,
     range: Range<usize>,

@@ -1,4 +1,10 @@
-//! The storage id, which tells one data directory from every other.
+//! The storage id, which uniquely identifies a data directory.
+//!
+//! Raft is safe only if a peer remembers its votes and the entries that it has acknowledged. A node
+//! id cannot show that, because a node keeps it when its directory is wiped. The layer above
+//! therefore records each voter's storage id in the configuration, sends the sender's id with every
+//! Raft message, and does not count votes or acknowledgements from any other directory. This crate
+//! only generates and stores the id.
 
 use std::fmt;
 
@@ -6,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// A random id that a data directory gets when it is created.
 ///
-/// A directory that is created again at the same path has another id. The other nodes can thus tell
-/// that the node has lost its log and its votes.
+/// A directory that is created again at the same path has another id. The other nodes can therefore
+/// detect that the node has lost its log and its votes.
 ///
 /// Directories of Oarlock 0.1 had no id, and get an even one when they are opened. All other ids
 /// are odd. The default, 0, means that the storage has no id.

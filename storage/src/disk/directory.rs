@@ -1,4 +1,9 @@
-//! Creates a data directory, and reads which node and cluster it belongs to.
+//! Creates a data directory, and records which node and cluster it belongs to.
+//!
+//! The file `IDENTITY` is written last when a directory is created, so its presence means that
+//! creation has completed. A directory without it is treated as new only if it contains no data.
+//! Otherwise, the loss of this one file would cause a node to start with an empty log and no memory
+//! of its votes.
 
 use std::io;
 
@@ -13,16 +18,17 @@ use crate::fs::OpenMode;
 use crate::{StorageError, StorageId};
 
 const IDENTITY: &str = "IDENTITY";
-/// While a file of this name exists, the peer's state is known to differ from the others'. It is empty,
-/// so that it fits on a full disk.
+/// The marker file that exists while this replica's state is known to have diverged from the other
+/// replicas. It is empty, so that it needs no data block on a full disk.
 pub(crate) const DIVERGED: &str = "DIVERGED";
 /// The suffix of temporary files.
 pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
-/// The file in which a node that finds its cluster by itself notes how far it has come. It is older
-/// than the store, which never reads it.
+/// The file in which a node records its progress during cluster discovery. It is written before the
+/// log is created, and this crate never reads it.
 pub const DISCOVERY_FILE: &str = "DISCOVERY";
-/// The prefix of the subdirectories that keep the files of removed nodes. The store ignores them.
+/// The name prefix of the subdirectories that keep the files of removed nodes. This crate ignores
+/// them.
 pub const SET_ASIDE_PREFIX: &str = "set-aside-";
 
 /// The identity stored in the directory; `None` if it has none.
@@ -71,19 +77,21 @@ pub(crate) fn identity_for(
     }
 }
 
-/// The device and inode of the identity file at opening. While the path still leads to that file,
-/// it leads to the same directory.
+/// Detects that the data directory was removed, moved or unmounted while it was open.
+///
+/// Writes to a file that is already open keep succeeding in that case, but a restart would not find
+/// them at the configured path. The anchor stores the device and inode of the identity file. As
+/// long as the path resolves to that file, the directory is still in place.
 pub(crate) struct DirectoryAnchor((u64, u64));
 
 impl DirectoryAnchor {
-    /// Notes the directory that `files` leads to now.
+    /// Records the directory to which the path of `files` currently resolves.
     pub(crate) fn find(files: &Files) -> Result<Self, StorageError> {
         let found = files.fs().file_id(&files.path(IDENTITY));
         found.map(Self).map_err(|error| files.io("find", error))
     }
 
-    /// Fails if the directory was removed, moved or unmounted since. Writes to open files would
-    /// otherwise succeed and be lost.
+    /// Fails if the path does not resolve to the recorded directory any more.
     pub(crate) fn check(&self, files: &Files) -> Result<(), StorageError> {
         if files.fs().file_id(&files.path(IDENTITY)).is_ok_and(|found| found == self.0) {
             return Ok(());
@@ -108,7 +116,7 @@ pub(crate) fn is_diverged(files: &Files) -> Result<bool, StorageError> {
     Ok(files.open_existing(DIVERGED)?.is_some())
 }
 
-/// Durably sets or removes that mark.
+/// Durably creates or removes the [`DIVERGED`] marker file.
 pub(crate) fn set_diverged(files: &Files, diverged: bool) -> Result<(), StorageError> {
     if diverged {
         files.open(DIVERGED, OpenMode::Create)?.sync()?;

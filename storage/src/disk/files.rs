@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::fs::{Fs, FsFile, OpenMode};
 use crate::{SnapshotBytes, StorageError};
 
-/// The advice in an error about damage.
+/// The advice to the operator in an error about corruption.
 pub(crate) const CURE: &str = "let a new node, with a number of its own and an empty directory, take \
                                its place, or, if no majority is left, begin a new cluster with what can be read here (oarlock log \
                                new-cluster); restore a copy only if the node has not run since it was made";
@@ -22,7 +22,7 @@ pub(crate) fn io_error(operation: &'static str, path: &Path, source: io::Error) 
 pub(crate) struct Files {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
-    /// Whether files that are opened to read are read from the disk, and not from the page cache.
+    /// Whether files opened read-only bypass the page cache, so that reads come from the disk.
     bypasses_cache: bool,
 }
 
@@ -68,7 +68,7 @@ impl Files {
         io_error(operation, &self.dir, source)
     }
 
-    /// The error for damage at `offset` of the file `name`.
+    /// The error for corruption at `offset` of the file `name`.
     pub(crate) fn damaged(&self, name: &str, offset: u64, what: impl Into<String>) -> StorageError {
         StorageError::Damaged { path: self.path(name), offset, what: what.into(), cure: CURE }
     }
@@ -134,8 +134,11 @@ impl Files {
         self.fs.unlink(&path).map_err(|error| io_error("remove", &path, error))
     }
 
-    /// Writes a small file under a temporary name and renames it, so that readers see either the
-    /// old content or the new. The name is durable only after [`sync_dir`](Self::sync_dir).
+    /// Creates or replaces a file atomically: writes it under a temporary name, syncs it and
+    /// renames it. The rename is durable only after [`sync_dir`](Self::sync_dir).
+    ///
+    /// The sync must precede the rename. Otherwise a power failure could preserve the rename and
+    /// lose the content.
     pub(crate) fn write_atomically(&self, name: &str, content: &[u8]) -> Result<(), StorageError> {
         let temp_name = format!("{name}.tmp");
         let file = self.open(&temp_name, OpenMode::Create)?;
@@ -145,7 +148,7 @@ impl Files {
     }
 }
 
-/// An open file that knows its name.
+/// An open file, with its path for error messages.
 #[derive(Clone)]
 pub(crate) struct File {
     file: Arc<dyn FsFile>,

@@ -22,8 +22,8 @@ impl LockFile {
         guard.map(|guard| Self { guard }).map_err(|error| refused(files, error))
     }
 
-    /// Takes a shared lock without writing anything. Returns `None` if there is no lock file, and
-    /// so no owner.
+    /// Takes a shared lock without writing anything, which keeps a node from starting while a tool
+    /// reads the directory. Returns `None` if there is no lock file, and therefore no owner.
     pub(crate) fn acquire_to_read(files: &Files) -> Result<Option<Self>, StorageError> {
         let guard = files.fs().lock_to_read(&files.path(LOCK));
         let guard = guard.map_err(|error| refused(files, error))?;

@@ -1,9 +1,49 @@
-//! Durable state in a directory: a segmented write-ahead log, a second copy of the hard state, and
-//! snapshot files.
+//! [`DiskPersister`]: durable state in a data directory, which contains a segmented write-ahead
+//! log, a second copy of the hard state, and snapshot files.
 //!
-//! Each call of [`Persister::persist`] appends one batch to the log, with one write and one sync. A
-//! new term or vote costs another sync, for the second copy. The log is authoritative: a snapshot
-//! file counts only once a *mark* in a batch refers to it.
+//! The log is the source of truth. Each call that changes the state appends one checksummed *batch*
+//! to it, and recovery either accepts a batch completely or discards it. Changes that must be
+//! atomic are therefore put into the same batch.
+//!
+//! # Order of writes
+//!
+//! [`Persister::persist`] performs these steps:
+//!
+//! 1. It validates the batch and reserves disk space. This does not modify the log, so the call can
+//!    be retried if it fails with `NoSpace`.
+//! 2. It appends the batch with one write and one sync. If the active segment is full, it first
+//!    rotates to a new one (see `wal`).
+//! 3. If the term or vote has changed, it writes the second copy to the file `VOTE`, which costs
+//!    another sync (see `vote`).
+//! 4. It checks that the directory is still at its path (see `DirectoryAnchor`).
+//!
+//! [`Persister::save_state_and_snapshot`] receives a snapshot that is already complete and synced
+//! under a temporary name. After step 1 above, it continues as follows:
+//!
+//! 1. It renames the new snapshot files to their final names, and syncs the directory.
+//! 2. It appends a batch that contains a *snapshot mark*, the record that refers to the new
+//!    snapshot. **The sync of this batch is the commit point.** It makes the snapshot current and
+//!    advances the start of the log in one step.
+//! 3. It removes the segments and snapshot files that have become obsolete.
+//!
+//! The rename cannot be the commit point, because the snapshot must take effect together with the
+//! hard state and log changes in the same call. If the node crashes before the mark is durable,
+//! recovery finds a snapshot file that the log does not refer to, and removes it.
+//!
+//! # The fallback snapshot
+//!
+//! When a snapshot becomes current, the one that it replaces is normally kept as the *previous*
+//! snapshot, together with the log after it. Recovery uses them if the current snapshot is corrupt.
+//! A snapshot that *resets the log* has no such fallback. `save_state_and_snapshot` decides when
+//! that is the case.
+//!
+//! # I/O errors
+//!
+//! If a write or sync fails after the space has been reserved, the persister rejects every further
+//! change. Retrying is unsafe: when a sync fails, the kernel may mark the pages as clean although
+//! they never reached the disk. A second sync would then succeed without writing them, and the node
+//! would acknowledge data that a power failure erases. The directory must be opened again, and
+//! `recovery` then rewrites the data that is in doubt.
 
 pub(crate) mod directory;
 pub(crate) mod files;
@@ -42,7 +82,8 @@ use snapshot::DiskStage;
 use vote::VoteFile;
 use wal::Wal;
 
-/// The previous snapshot is dropped early only if it takes this much more than twice the new one.
+/// A replaced snapshot is not kept as a fallback if removing it would free more than this many
+/// bytes plus twice the size of the newly written snapshot content.
 const OUTGROWN_BYTES_MIN: u64 = 32 << 20;
 
 /// The settings for opening a directory.
@@ -59,7 +100,9 @@ pub struct DiskOptions {
     /// Whether snapshots and recovered segments are memory-mapped; otherwise they are read into
     /// memory. Turn it off where other programs may truncate files, as on network file systems.
     pub map_files: bool,
-    /// Whether a thread fills the next segment with zeros ahead of time.
+    /// Whether background threads preallocate the next segments and remove obsolete files. Without
+    /// them, the thread that writes the log does both, and [`Persister::has_room`] gives no early
+    /// warning of a full disk.
     pub prepare_spares: bool,
 }
 
@@ -76,13 +119,17 @@ impl DiskOptions {
     }
 }
 
-/// The persister on disk.
+/// A [`Persister`] that stores its state in a data directory, in a checksummed write-ahead log and
+/// snapshot files.
 ///
 /// Invariants:
-/// 1. `state` and `shape` are the result of all durable batches.
-/// 2. At most one write and its sync are in flight.
+/// 1. `state` and `shape` are the result of all durable batches. They are updated only after the
+///    sync has succeeded.
+/// 2. At most one log write and its sync are in flight. Recovery relies on this when it concludes
+///    that only the last batch can be torn.
 /// 3. Data that is still needed is never overwritten.
-/// 4. Once `failure` is set, nothing is written.
+/// 4. Once an error is recorded in `failure`, the log, the hard state and the current snapshot
+///    never change.
 pub struct DiskPersister {
     files: Arc<Files>,
     identity: Identity,
@@ -95,11 +142,12 @@ pub struct DiskPersister {
     snapshots: Arc<DiskStage>,
     pub(crate) files_of: FilesOf,
     /// Whether the current snapshot was unreadable, so that recovery fell back on the previous one.
-    /// The next snapshot must not keep the damaged one as its fallback.
+    /// The next snapshot must not keep the corrupt one as its fallback.
     current_is_damaged: bool,
     /// Whether the directory was marked as diverged when it was opened.
     was_diverged: bool,
-    /// What a scrub is to read. A file leaves this list before it is removed.
+    /// The files that a scrub verifies. A file is taken off this list before it is deleted, so that
+    /// a concurrent scrub does not report it as missing.
     needed: Arc<Mutex<NeededFiles>>,
     recovered: Option<Recovered>,
     /// The first error, after which every call is refused.
@@ -112,13 +160,17 @@ pub struct DiskPersister {
 
 impl DiskPersister {
     /// Opens the directory, or creates it. When this returns, the snapshot and the log after it are
-    /// completely verified and durable. Older segments are only a fallback for a damaged snapshot,
-    /// so normally only their heads are read.
+    /// completely verified and durable.
     ///
-    /// A write that a crash cut short was never acknowledged, and is dropped. Errors:
-    /// - [`StorageError::Damaged`] for any other damage. Nothing is changed.
+    /// Older segments are only a fallback for a corrupt snapshot, so normally only their headers
+    /// are read. A write that a crash interrupted was never acknowledged, and is discarded.
+    ///
+    /// Errors:
+    /// - [`StorageError::Damaged`] for corruption from which the directory has no means to recover.
+    ///   Nothing is changed.
     /// - [`StorageError::InUse`] if a process has the directory open.
-    /// - [`StorageError::Foreign`] if the directory belongs to another node or cluster.
+    /// - [`StorageError::Foreign`] if the directory belongs to another node or cluster, or has a
+    ///   newer format.
     pub fn open(dir: &Path, options: DiskOptions) -> Result<Self, StorageError> {
         Self::open_on(Arc::new(RealFs), dir, &options)
     }
@@ -175,7 +227,8 @@ impl DiskPersister {
         self.identity.cluster_id
     }
 
-    /// Whether [`load`](Persister::load), which was not called yet, will find no entry and no snapshot.
+    /// Whether the recovered state has no entries and no snapshot. Always false after
+    /// [`load`](Persister::load) has been called.
     #[doc(hidden)]
     pub fn is_blank(&self) -> bool {
         self.recovered.as_ref().is_some_and(|it| it.snapshot.is_none() && it.entries.is_empty())
@@ -201,8 +254,8 @@ impl DiskPersister {
         }
     }
 
-    /// Reserves space for `batch`, with or without a mark. Any error but `NoSpace` blocks further
-    /// writes.
+    /// Reserves space for `batch`. A snapshot mark is part of the batch header, so it needs no
+    /// additional space. Any error other than `NoSpace` blocks all further writes.
     fn reserve_space(&mut self, batch: &Batch) -> Result<(), StorageError> {
         match self.wal.make_room(extent_of(&batch.entries)) {
             Err(error @ StorageError::NoSpace { .. }) => Err(error),
@@ -228,6 +281,8 @@ impl DiskPersister {
             self.state.hard_state = new;
         }
 
+        // Check after the sync, so that a directory that was removed during the write is detected
+        // too, before the caller acknowledges the batch.
         self.anchor.check(&self.files)?;
         self.shape.apply(batch);
         if let Some(mark) = mark {
@@ -242,6 +297,7 @@ impl DiskPersister {
         Ok(())
     }
 
+    /// Tells the scrubber which segments exist, and how much of the active one is durable.
     fn publish_segments(&self) {
         let mut needed = self.needed.lock();
         needed.sealed = self.wal.closed_numbers();
@@ -264,8 +320,10 @@ impl DiskPersister {
         Ok(freed_bytes > 2 * staged_bytes + OUTGROWN_BYTES_MIN)
     }
 
-    /// Removes obsolete segments and snapshots, and the files `names`. The removals become durable
-    /// with the next sync of the directory.
+    /// Removes obsolete segments and snapshot files, and also the files `names`.
+    ///
+    /// The directory is not synced here. If a crash undoes some of the removals, recovery finds
+    /// that the files are obsolete and removes them again.
     fn remove_obsolete(&mut self, mut names: Vec<String>) -> Result<(), StorageError> {
         names.extend(self.wal.purge(self.state.floor()));
         let known = [self.state.current, self.state.previous].map(|r| r.map(|r| r.last_included));
@@ -281,21 +339,24 @@ impl DiskPersister {
         if let Some(remover) = &mut self.remover
             && self.wal.has_room()
         {
-            // Rename the files first: a leader may send a snapshot of the same name before the
-            // background removal runs.
+            // Rename the files before handing them to the remover thread. A leader may send a
+            // snapshot with the same file name before that thread runs, and the thread would then
+            // delete the new file.
             let renamed = names.iter().map(|name| recovery::rename_for_removal(&self.files, name));
             remover.remove(renamed.filter_map(Result::transpose).collect::<Result<_, _>>()?);
             return Ok(());
         }
 
-        // The space is needed now.
+        // There is no remover thread, or the disk is full and the space is needed immediately.
         self.remover.iter_mut().for_each(Remover::wait);
         names.iter().try_for_each(|name| self.files.unlink(name))
     }
 }
 
-/// The files of each snapshot that the log refers to, by the snapshot's last entry.
-/// `None` means that the snapshot's list of files cannot be read.
+/// The files of each snapshot that the log refers to, keyed by the snapshot's last entry.
+///
+/// `None` means that the snapshot's list of files is unreadable. Such a snapshot could build on any
+/// older file, so all older files are kept.
 type FilesOf = BTreeMap<EntryId, Option<Vec<PartId>>>;
 
 /// Whether any of these snapshots needs, or may need, this `file`.
@@ -349,9 +410,12 @@ impl Persister for DiskPersister {
         self.shape.check(batch);
         let last_included = staged.meta.last_included;
 
-        // Normally the previous snapshot and the log are kept as a fallback. They are given up if
-        // space is short or most of the state was deleted. The log ends at this snapshot, so giving
-        // them up is the same as resetting the log.
+        // A snapshot resets the log if the log does not contain its last entry. Otherwise the
+        // replaced snapshot and the log after it are normally kept as a fallback.
+        //
+        // The fallback is dropped if disk space is low or most of the state was deleted. That is
+        // also recorded as a reset. Because a reset discards every entry, it is allowed only if the
+        // log has no entries after this snapshot.
         let is_whole_log = batch.entries.is_empty() && self.shape.last() == last_included;
         let resets_log = self.shape.resets_log(batch, last_included)
             || is_whole_log && (!self.has_room() || self.is_current_snapshot_oversized(&staged)?);

@@ -1,7 +1,37 @@
-//! Recovery: opens a directory in three phases.
-//! 1. Read and verify everything that is needed, without changing anything.
-//! 2. Make all of it durable again, since some of it may be only in the page cache.
-//! 3. Remove obsolete files, and return the persister.
+//! Crash recovery: opens a data directory and rebuilds the state from its files.
+//!
+//! Recovery first locks the directory, and checks that it belongs to the expected node and cluster.
+//! It then runs in three phases:
+//!
+//! 1. **Verify.** It reads `VOTE`, the log and the current snapshot, and verifies their checksums.
+//!    This phase writes nothing, so a directory that is rejected stays intact for inspection and
+//!    repair.
+//! 2. **Make durable.** It replaces the last segment with a synced copy, writes the preceding
+//!    segment's seal if that is missing, syncs the directory, and rewrites the newest slot of
+//!    `VOTE`.
+//! 3. **Clean up.** It removes obsolete files, and returns the persister.
+//!
+//! A crash during any phase leaves a directory that can be recovered again.
+//!
+//! # Torn writes and corruption
+//!
+//! A torn write at the end of the log is the normal result of a crash. Discarding it is safe,
+//! because its sync never completed and so it was never acknowledged. Any other defect is
+//! corruption, and may affect acknowledged data. Truncating the log at the defect could lose
+//! committed entries, so recovery fails with an error that names the file and the offset.
+//! `reading::scan` explains how the two cases are distinguished.
+//!
+//! The exception is corrupt data that can be rebuilt from elsewhere: a current snapshot that has a
+//! fallback, a slot of `VOTE`, a last batch that contains only a hard state, and the header of a
+//! seal. Corruption in data that recovery does not read, such as the content of the previous
+//! snapshot, does not prevent a start either.
+//!
+//! # Why readable does not mean durable
+//!
+//! After a process crash, the page cache may contain a complete batch that was never synced.
+//! Recovery cannot tell it from a durable batch, and the node may acknowledge its entries after the
+//! restart. A later power failure must not remove them, which is the reason for phase 2. The same
+//! applies to renames and to `VOTE`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -46,7 +76,7 @@ pub(crate) fn open(
     let OpenFiles { wal, vote, leftovers } =
         make_durable(&files, identity, &log, segment_bytes, options)?;
 
-    // A directory of Oarlock 0.1 gets its storage id now.
+    // A directory written by Oarlock 0.1 has no storage id, so assign one.
     if storage_id == StorageId::default() {
         let is_blank = recovered.snapshot.is_none() && recovered.entries.is_empty();
         storage_id = if is_blank { StorageId::of_new() } else { StorageId::of_former() };
@@ -181,8 +211,8 @@ fn make_durable(
     Ok(OpenFiles { wal, vote, leftovers })
 }
 
-/// Opens the current snapshot, if there is one. The inner error is damage that the previous
-/// snapshot and the log can make up for; the outer error is fatal.
+/// Opens the current snapshot, if there is one. The inner error is corruption from which the caller
+/// can recover by using the previous snapshot and the log. The outer error is fatal.
 fn current_snapshot(
     files: &Files,
     identity: Identity,
@@ -197,8 +227,8 @@ fn current_snapshot(
     }
 }
 
-/// Takes the entries after the snapshot out of `replay`, and checks that snapshot and log fit
-/// together.
+/// Moves the entries after the snapshot out of `replay`, and checks that the snapshot and the log
+/// are consistent with each other.
 fn assemble(
     files: &Files,
     replay: &mut Replay,
@@ -255,7 +285,7 @@ fn clear_temp_files(files: &Files, in_background: bool) -> Result<Vec<String>, S
 }
 
 /// Renames an obsolete file to a random temporary name, and returns that name. If the disk has no
-/// room for the rename, removes the file at once.
+/// space for the rename, removes the file at once.
 pub(crate) fn rename_for_removal(
     files: &Files,
     name: &str,
@@ -268,17 +298,22 @@ pub(crate) fn rename_for_removal(
     }
 }
 
-/// Makes the last segment's batches durable by copying them into a new file, which replaces the
-/// segment.
+/// Makes the last segment's batches durable by copying them into a new zero-filled file, which
+/// atomically replaces the segment.
 ///
-/// A sync would not be enough. After a process crash or a failed sync, the batches may be readable
-/// from the page cache on pages that the kernel will never write again. The rest of a torn write
-/// may also follow them.
+/// Syncing the existing file would not be enough, for two reasons:
+/// - If the previous process stopped after a failed sync, the batches may be readable from pages
+///   that the kernel considers clean and will never write. A sync would succeed without making them
+///   durable.
+/// - The remains of a torn write may follow the last valid batch. New batches must be written over
+///   zeros, or the next recovery could not distinguish a torn write from corruption.
 ///
-/// No copy is needed if the segment holds only its born batches, which were synced before it got
-/// its name, and is not a recycled file.
+/// The copied batches become the new file's *born batches*: they are synced before the file gets
+/// its name, so a later defect in them is always corruption. The copy is skipped if the segment
+/// contains nothing but born batches, is not recycled, and has the current block size.
 ///
-/// The space of `leftovers` may be used for the new file; they are all removed in that case.
+/// `leftovers` are obsolete files whose space is needed because the disk is full. One of them may
+/// be reused for the copy, and the others are removed.
 fn rewrite_last_segment(
     files: &Files,
     segment_bytes: u64,
@@ -295,7 +330,8 @@ fn rewrite_last_segment(
         return Ok(Segment::new(files.open(&name, OpenMode::WriteLog)?, head, *end));
     }
 
-    // Copy the good batches, stamped with the new file's salt.
+    // Copy the valid batches, re-encoded with the new file's salt. The salt changes so that a stale
+    // sector of the old file can never be accepted as part of the new one.
     let salt = fastrand::u64(..);
     let mut chain = head.previous_chain;
     let mut content = Vec::with_capacity(bytes.len());
@@ -344,8 +380,12 @@ fn rewrite_last_segment(
     Ok(Segment::new(file, &head, BatchesEnd { at: files.whole_blocks(end_at), next_batch, chain }))
 }
 
-/// Removes `leftovers`, except that one with exactly `len` bytes is renamed to `temp_name` and
-/// returned for reuse. The space of a removed file is not always free at once.
+/// Removes `leftovers`, except that one file of exactly `len` bytes is renamed to `temp_name` and
+/// returned for reuse.
+///
+/// Some file systems free the space of a deleted file only after a delay. Overwriting an existing
+/// file lets a node start on a full disk regardless. The caller overwrites the whole file, so none
+/// of its old content survives.
 fn reuse_leftover(
     files: &Files,
     leftovers: &[String],
@@ -373,10 +413,11 @@ fn reuse_leftover(
     Ok(taken)
 }
 
-/// Writes the seal of the segment before the last, if a crash prevented it.
+/// Writes the seal of the second-to-last segment, if it is missing or invalid.
 ///
-/// A seal proves that the next segment exists. That segment's name may be only in the page cache,
-/// so the directory is synced first.
+/// A seal asserts that the next segment exists, and that segment's name may so far be only in the
+/// page cache. The directory is therefore synced first. Otherwise a power failure could keep the
+/// seal and lose the name, and the next recovery would report a lost segment.
 fn seal_previous_segment(
     files: &Files,
     before: Option<&ClosedSegment>,

@@ -1,7 +1,13 @@
-//! Scrubbing: reads the files of a running peer from the disk, and verifies their checksums.
+//! Scrubbing: reads the files of a running peer and verifies their checksums, so that corruption is
+//! found before a restart depends on those files.
 //!
-//! The log writer goes on meanwhile. It publishes which files it needs, and how far the active segment
-//! is written. A file is only reported if it fails twice, and is still needed after that.
+//! Reads bypass the page cache where the file system supports that, because the cache may hold a
+//! correct copy of data that is corrupt on disk.
+//!
+//! The log writer keeps running during a scrub. It publishes which files are needed and how much of
+//! the active segment is durable ([`NeededFiles`]), and the scrub verifies no batch beyond that
+//! point. A file may still be removed while it is being read. A file is therefore reported only if
+//! its verification fails twice, and it is still needed afterward.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -19,7 +25,7 @@ use super::{directory, segment, snapshot};
 use crate::snapshot::PartId;
 use crate::{Identity, Scrubber, StorageError};
 
-/// The files that a start would read, or could fall back on.
+/// The files that recovery would read, or could fall back on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NeededFiles {
     /// The numbers of the sealed segments. The active segment has the next number.
@@ -30,9 +36,9 @@ pub(crate) struct NeededFiles {
     pub(crate) snapshots: BTreeSet<PartId>,
 }
 
+/// A file that a scrub verifies. `VOTE` is not included, because recovery rewrites it from the log.
 #[derive(Clone, Copy, PartialEq)]
 enum Needed {
-    /// `VOTE` is not needed: a start writes it anew from the log.
     Identity,
     Segment(u64),
     Snapshot(PartId),
@@ -101,7 +107,8 @@ impl DiskScrubber {
         }
     }
 
-    /// Verifies the batches of a segment up to its seal, or those of the active one that are durable.
+    /// Verifies a closed segment up to its seal, or the active segment up to the end of its durable
+    /// batches.
     fn verify_segment(
         &self,
         number: u64,
@@ -136,7 +143,7 @@ impl DiskScrubber {
     }
 }
 
-/// A sentence for the damage that `error` shows. Returns the error if it shows none.
+/// Describes the corruption that `error` indicates. If it indicates none, returns the error itself.
 fn describe_damage(error: StorageError) -> Result<String, StorageError> {
     match error {
         StorageError::Damaged { path, offset, what, .. } => {
@@ -152,7 +159,8 @@ fn describe_damage(error: StorageError) -> Result<String, StorageError> {
     }
 }
 
-/// Whether `error` says that the process lacks memory or file descriptors, and nothing about the file.
+/// Whether `error` means that the process ran out of memory or file descriptors. Such an error says
+/// nothing about the state of the file.
 fn is_shortage(error: &io::Error) -> bool {
     error.kind() == ErrorKind::OutOfMemory
         || matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))

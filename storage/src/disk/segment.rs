@@ -1,4 +1,15 @@
-//! Segment files: their names, their creation, and appending to the active one.
+//! Segment files: naming them, creating them, and appending to the active one.
+//!
+//! A segment has a fixed size, and is filled with zeros and synced before it is used. It is created
+//! under a temporary name, and is renamed only after its header is durable. A file with a segment's
+//! name therefore always has a valid header unless it is corrupt.
+//!
+//! Each appended batch starts in a new disk block, and its last block is padded with zeros. A power
+//! failure can destroy the whole block that is being written, so packing batches more tightly would
+//! put the previous, acknowledged batch at risk.
+//!
+//! The log never writes batches over the old content of an obsolete segment. Recovery can still
+//! read such *recycled* segments, which Oarlock 0.1 wrote (see `format::sector_sums`).
 
 use super::files::{File, Files};
 use crate::format::{
@@ -29,10 +40,11 @@ pub(crate) fn number_of(name: &str) -> Option<u64> {
     digits.parse().ok()
 }
 
-/// A durable file of zeros that can become a segment.
+/// A synced, zero-filled file that can become a segment.
 ///
-/// The zeros are really written, not only allocated, so that syncing a later batch needs no update
-/// of file system metadata.
+/// The zeros are actually written, and not merely allocated with `fallocate`. The first write to an
+/// allocated but unwritten extent changes file system metadata, which every sync of a batch would
+/// then have to commit as well.
 pub(crate) struct Blank {
     pub(crate) name: String,
     pub(crate) file: File,
@@ -93,7 +105,7 @@ impl Segment {
         }
     }
 
-    /// Turns `blank` into a segment: writes the head and renames the file, durably.
+    /// Turns `blank` into a segment: writes the header and renames the file, durably.
     pub(crate) fn make(
         files: &Files,
         blank: Blank,
@@ -148,7 +160,8 @@ impl Segment {
         Ok(end_at - at)
     }
 
-    /// Durably writes the seal. From now on, a missing next segment is damage.
+    /// Durably writes the seal. The next segment must already be durable, because recovery treats a
+    /// seal without a next segment as a lost file.
     pub(crate) fn seal(&self) -> Result<(), StorageError> {
         let mut block = Page([0; PAGE_BYTES]);
         let frame = seal_frame(self.salt, self.end.next_batch, self.end.chain);
@@ -158,7 +171,9 @@ impl Segment {
     }
 }
 
-/// Writes `head` to `file`, and durably renames it from `temp_name` to the segment's name.
+/// Writes `head` to `file` and syncs the file, then renames it from `temp_name` to the segment's
+/// name and syncs the directory. The first sync also covers everything that the caller has written
+/// to the file.
 pub(crate) fn publish(
     files: &Files,
     temp_name: &str,

@@ -1,10 +1,18 @@
-//! Spare segments. A background thread fills them with zeros in advance, so that the log writer
-//! does not have to wait for that.
+//! Spare segments: files that a background thread fills with zeros in advance, so that the log
+//! writer does not have to wait for that when it rotates.
 //!
-//! Writing into a zero-filled segment needs no new space. So a full disk shows up in this thread
-//! first, where no acknowledgement depends on it. The thread retries every half second. Meanwhile
-//! the finished spares are a reserve: for terms and votes, and for the snapshot that frees space
-//! ([`ReservedSpace`]).
+//! Overwriting a zero-filled segment needs no new disk space, except on a copy-on-write file
+//! system. A full disk therefore shows up first as a spare that cannot be created, while no
+//! acknowledgement depends on the space yet. [`Persister::has_room`](crate::Persister::has_room)
+//! then returns false, so that a leader can reject writes while it still has a reserve. The thread
+//! retries every half second.
+//!
+//! # Lending space to a snapshot
+//!
+//! A snapshot frees disk space, but needs some first. If a snapshot runs out of space, it takes a
+//! [`Loan`]: the pool deletes its spares, and creates no new ones until the loan ends. Without that
+//! pause, the thread would compete with the snapshot for the space that was just freed. A spare
+//! that the log is about to need is not deleted.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -51,7 +59,7 @@ struct State {
     wanted: usize,
     /// How many ready spares must not be lent.
     kept: usize,
-    /// How many spares have been started; also the number in the newest one's name.
+    /// How many spares have been started. The newest spare has this number in its file name.
     begun: u64,
     /// Whether an unfinished spare exists.
     is_filling: bool,
@@ -61,7 +69,8 @@ struct State {
     retry_at: Option<Instant>,
     /// How many snapshots have borrowed the space.
     loans: usize,
-    /// How many borrowers are still removing the spares' files.
+    /// How many borrowers are still deleting the spares' files. Dropping the pool waits until this
+    /// is zero, so that no deletion happens after the directory is unlocked.
     lending: usize,
     /// Whether the thread should end, or has ended.
     is_stopped: bool,
@@ -72,7 +81,8 @@ impl State {
         self.wanted.saturating_sub(self.ready.len())
     }
 
-    /// Takes the spares that may be lent. They then count as missing for lack of space.
+    /// Takes the spares whose space may be lent. If requested spares are missing as a result, the
+    /// pool reports that it is short of space.
     fn take_lendable(&mut self) -> VecDeque<Blank> {
         let lendable = self.ready.split_off(self.kept.min(self.ready.len()));
         if self.missing() > 0 {
@@ -167,8 +177,10 @@ impl SegmentPool {
 }
 
 impl Drop for SegmentPool {
-    /// Ends the thread and forgets the spares. A snapshot may still try to borrow afterwards, but
-    /// must not remove files: the directory's next owner uses the same names.
+    /// Stops the thread, and closes the spares without deleting them; the next recovery does that.
+    ///
+    /// A snapshot writer can outlive the pool and still request a loan. It must find no spares to
+    /// delete, because the directory's next owner uses the same file names.
     fn drop(&mut self) {
         self.shared.state.lock().is_stopped = true;
         self.shared.changed.notify_all();
@@ -210,7 +222,8 @@ impl Shared {
     fn run(&self) {
         let _exit = ThreadExit(self);
         let mut filling = None;
-        // A loan sets `retry_at` too, and a snapshot that does not fit borrows at each attempt.
+        // Warn once for each shortage. `retry_at` cannot track that, because a loan sets it too,
+        // and a snapshot that does not fit takes a loan on every attempt.
         let mut has_warned = false;
         while let Some(number) = self.wait_until_wanted(&mut filling) {
             let made = self.fill(&mut filling, number);
@@ -258,10 +271,11 @@ impl Shared {
     }
 
     /// Continues the unfinished spare, or starts spare `number`. Returns `None` if the work is
-    /// interrupted by a loan or by the pool's end.
+    /// interrupted because a loan has begun or the pool is stopping.
     ///
-    /// After running out of space, the zeros written so far are kept, so that a retry writes
-    /// little. After a failed sync, the file is discarded.
+    /// If a write runs out of space, the zeros written so far are kept, so that a retry has little
+    /// to write. If a sync fails, the file is discarded, because a later sync would not guarantee
+    /// that the zeros are on disk.
     fn fill(
         &self,
         filling: &mut Option<UnfinishedSpare>,

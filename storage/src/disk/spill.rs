@@ -1,16 +1,32 @@
-//! Moves bytes out of memory: into a file without a name, from which they are mapped.
+//! Spilling: moves bytes out of memory into an unlinked temporary file, and memory-maps that file.
 //!
-//! The kernel can drop mapped pages and read them again, so they count neither as the process's data
-//! nor against its control group for good. The file is gone with its last payload or with the process.
+//! When a snapshot takes long and memory is short, the applier spills large entries and values
+//! until the snapshot has stored them. The kernel can evict mapped pages and read them back on
+//! demand, so spilled bytes do not count as anonymous memory, and can be reclaimed under a cgroup's
+//! memory limit. The file's space is freed after its last payload is dropped, or when the process
+//! exits. Spilled data need not survive a crash, because replaying the log recreates it.
 //!
-//! The file is not synced, because the applier would wait for that. So a page may come back changed, or
-//! may never have reached the disk. Checksums, which stay in memory, find both. A state machine can copy
-//! spilled bytes anywhere, so every file that was read is verified: after it is dropped, before a
-//! snapshot is finished, and when the state machine asks. After one wrong checksum the directory finishes
-//! no snapshot any more.
+//! # Detecting corruption
 //!
-//! A verification may have to read the file from the disk, and it is often the applier that drops a file. So
-//! a thread of its own verifies the dropped files, and runs only while there are any.
+//! A spill file is not synced, because the applier would have to wait for that. A failed write-back
+//! therefore goes unreported, and an evicted page may come back with the wrong content. To detect
+//! this, a CRC of each page is kept in memory.
+//!
+//! **Corrupt spilled bytes must never enter a snapshot,** where they would get a valid checksum and
+//! replace the correct data in the log. Verifying only the files that are still in use is not
+//! enough, because a state machine may have copied bytes out of a file and then dropped it. Every
+//! file that has been read since its last verification is therefore verified:
+//!
+//! - after it is dropped;
+//! - before a snapshot is finished, if the file was created before that snapshot began;
+//! - when the state machine requests it.
+//!
+//! After one checksum mismatch, every later snapshot fails until the directory is opened again,
+//! because there is no way to know where the corrupt bytes were copied.
+//!
+//! A verification may have to read the file from disk, and it is often the applier that drops a
+//! file. Dropped files are therefore verified by a background thread, which runs only while there
+//! are such files.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,7 +42,8 @@ use super::files::{File, Files};
 use crate::fs::{OpenMode, PAGE_BYTES};
 use crate::{Payload, SnapshotBytes, StorageError};
 
-/// The most files that the process has spilled to at a time. Linux allows a process 65,530 mappings.
+/// The maximum number of spill files that the process has at one time. Each needs a memory mapping,
+/// and by default Linux allows a process 65,530 of those.
 const FILES_MAX: usize = 16 << 10;
 
 static FILES: AtomicUsize = AtomicUsize::new(0);
@@ -44,9 +61,9 @@ struct Ledger {
     files: BTreeMap<u64, Arc<Content>>,
     /// The numbers of the files that were dropped, and stay in `files` until they are verified.
     dropped: Vec<u64>,
-    /// Whether a thread is going through those.
+    /// Whether a thread is currently verifying the files in `dropped`.
     has_checker: bool,
-    /// The offset of the first page that was found wrong, in any file.
+    /// The offset of the first corrupt page that was found, in any file. It is never reset.
     damaged_at: Option<usize>,
 }
 
@@ -57,12 +74,14 @@ struct Content {
     crcs: Box<[u32]>,
     /// Whether the bytes were handed out since they were last verified.
     was_read: AtomicBool,
-    /// Held during a verification, so that a second one does not end before the result is known.
+    /// Held during a verification. A verification clears `was_read` when it starts, so without this
+    /// lock a second thread would consider the file verified before the result is known.
     verifying: Mutex<()>,
 }
 
 impl Content {
-    /// Whether all bytes that were handed out have been verified. It does not wait for a verification.
+    /// Whether all bytes that were handed out have been verified. It does not wait for a
+    /// verification.
     fn is_verified(&self) -> bool {
         self.verifying.try_lock().is_some_and(|_verifying| !self.was_read.load(Ordering::Acquire))
     }
@@ -116,7 +135,7 @@ impl Spills {
         Arc::new(Self { dir: files.dir().to_owned(), ledger: Mutex::default() })
     }
 
-    /// Mapped copies of `pieces`; `None` if the disk has no room, or too much is spilled already.
+    /// Mapped copies of `pieces`; `None` if the disk has no space, or too much is spilled already.
     pub(crate) fn spill(self: &Arc<Self>, files: &Files, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
         let len: usize = pieces.iter().map(|piece| piece.len()).sum();
         if FILES.load(Ordering::Relaxed) >= FILES_MAX || u32::try_from(len).is_err() {
@@ -156,7 +175,8 @@ impl Spills {
         FILES.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Has the dropped file with this `number` verified, and then forgotten.
+    /// Queues the dropped file `number` for verification in the background, after which it is
+    /// unmapped.
     fn check_later(self: &Arc<Self>, number: u64) {
         let mut ledger = self.ledger.lock();
         ledger.dropped.push(number);
@@ -193,7 +213,8 @@ impl Spills {
         self.ledger.lock().count
     }
 
-    /// Fails if wrong bytes may have been read from any of the first `count` files.
+    /// Verifies those of the first `count` files that have been read since their last verification.
+    /// Fails if this or any earlier verification has found corruption.
     pub(crate) fn verify_first(&self, count: u64) -> Result<(), StorageError> {
         let contents: Vec<Arc<Content>> =
             self.ledger.lock().files.range(..count).map(|(_, it)| Arc::clone(it)).collect();
@@ -222,7 +243,7 @@ impl Spills {
     }
 }
 
-/// Creates an empty file, and removes its name.
+/// Creates an empty file and unlinks it, so that its space is freed once it is closed and unmapped.
 pub(crate) fn create_nameless(files: &Files) -> Result<File, StorageError> {
     let name = format!("spill-{:016x}{TEMP_SUFFIX}", fastrand::u64(..));
     let file = files.open(&name, OpenMode::Create)?;

@@ -1,8 +1,16 @@
-//! The file `VOTE`: a second copy of the hard state, in two slots that are written alternately.
+//! The file `VOTE`, which holds a second copy of the hard state (the current term and vote).
 //!
-//! A term or a vote is acknowledged only when it is both in the log and here. The log is written
-//! first, so a slot proves that its batch was durable. If that batch is the last one, held only the
-//! hard state, and is damaged, it is rebuilt from the slot.
+//! A lost log entry can be fetched from another node, but a lost vote cannot, and a node that
+//! forgets its vote could vote twice in one term. With the log alone, a last batch that the disk
+//! has lost looks the same as one that was never written. The second copy closes that gap.
+//!
+//! A new hard state is synced to the log first, then synced to this file, and only then
+//! acknowledged. Because of this order, a valid slot proves that its batch was durable. If that
+//! batch is the last one and is missing or corrupt, recovery rebuilds it from the slot, provided
+//! that it contained only the hard state. If it contained more, recovery fails.
+//!
+//! The file has two slots in separate disk blocks, which are written alternately. A torn write can
+//! therefore destroy only the older of the two stored states.
 
 use super::files::{File, Files};
 use crate::format::{BlockFault, Generation, Identity, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};
@@ -13,7 +21,7 @@ use crate::{HardState, StorageError};
 pub(crate) const VOTE: &str = "VOTE";
 const FILE_BYTES: usize = 2 * SLOT_STRIDE;
 
-/// Reads the valid slot with the newest generation, if any. A damaged slot is not an error, because
+/// Reads the valid slot with the newest generation, if any. A corrupt slot is not an error, because
 /// the log has the same state and recovery rewrites the slot.
 pub(crate) fn read(files: &Files) -> Result<Option<VoteSlot>, StorageError> {
     let Some(bytes) = files.read_small(VOTE, FILE_BYTES as u64)? else { return Ok(None) };

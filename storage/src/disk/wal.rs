@@ -1,9 +1,23 @@
-//! The write-ahead log: appends to the active segment, rotates to a new one, and purges the oldest.
+//! The write-ahead log: appends batches to the active segment, rotates to a new segment when that
+//! one is full, and purges the oldest segments.
 //!
-//! Space is reserved before anything is written. With spare segments, long batches also leave a
-//! reserve: they use the last eighth of a segment only if the next spare is ready, and start no new
-//! segment while the disk has no space for spares. Short batches, such as a vote or a snapshot's
-//! mark, thus still fit on a full disk.
+//! The log is only appended to. Even a truncation is stored as a record in a new batch, and the
+//! discarded entries stay in their segment until it is purged. Overwriting them in place would put
+//! acknowledged data at risk if the write were torn.
+//!
+//! # Disk space
+//!
+//! A failed write to the log is fatal, but a full disk should not be. Each append therefore has two
+//! steps. [`Wal::make_room`] allocates any file that the batch needs, and can fail without changing
+//! the log. [`Wal::append`] then writes only over zeros that are already on disk.
+//!
+//! If spare segments are enabled, some space is also held in reserve for short batches, such as a
+//! vote or a snapshot mark. A node with a full disk needs those to take part in elections and to
+//! save the snapshot that frees space. While the disk has no space for a spare, a long batch is
+//! subject to two restrictions:
+//!
+//! - It may use the last eighth of the active segment only if a spare is already available.
+//! - It may not start a new segment.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -73,7 +87,8 @@ impl Wal {
         wal
     }
 
-    /// Whether the log may grow: false once a segment is wanted and there is no space for it.
+    /// Whether the log may grow. This is false while a requested spare segment is missing for lack
+    /// of disk space.
     pub(crate) fn has_room(&self) -> bool {
         !self.pool.is_short()
     }
@@ -137,8 +152,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes one batch durable and returns its number. `state` is the result of all earlier
-    /// batches.
+    /// Makes one batch durable and returns its number. `make_room` must have succeeded for this
+    /// batch. `state` is the result of all earlier batches, and goes into the segment header if the
+    /// log rotates.
     pub(crate) fn append(
         &mut self,
         state: &LogState,
@@ -163,8 +179,8 @@ impl Wal {
         Ok(number)
     }
 
-    /// Asks for a spare once the active segment is half full. While that segment is nearly full,
-    /// the spare must not be lent.
+    /// Requests a spare once the active segment is half full. When the segment is nearly full, the
+    /// log is about to need that spare, so a snapshot must not borrow its space.
     fn prepare_ahead(&mut self) {
         if self.uses_spares && self.active.is_half_full() {
             self.pool.prepare(1);
@@ -174,9 +190,15 @@ impl Wal {
 
     /// Rotates to the file that `make_room` has prepared.
     ///
-    /// The order matters: first the new segment becomes durable under its name, then the old one is
-    /// sealed durably, and only then is a batch written to the new one. So a seal proves that a
-    /// successor existed, and a batch in the successor proves that the old segment was complete.
+    /// The steps must become durable in this order:
+    /// 1. The new segment gets its header and its final name.
+    /// 2. The old segment is sealed.
+    /// 3. The caller writes the first batch to the new segment.
+    ///
+    /// A seal therefore proves that the next segment existed, which lets recovery detect that the
+    /// newest segment has been lost. If the seal were written first, a crash between the two steps
+    /// would look exactly like that loss. In this order, such a crash leaves an unsealed segment
+    /// followed by an empty one, and recovery writes the missing seal.
     fn rotate(&mut self, state: &LogState) -> Result<(), StorageError> {
         let old = &self.active;
         let blank = self.next.take().expect("room was made for the batch");
@@ -238,16 +260,18 @@ impl Wal {
         Err(StorageError::NoSpace { operation: "make", path, source })
     }
 
-    /// Forgets the oldest segments whose entries are all at or below `floor`, and returns their
-    /// file names. The caller removes the files in this order. If a crash undoes some removals, the
-    /// next recovery recognises the stragglers.
+    /// Drops the oldest segments that the log no longer needs because they end at or below index
+    /// `floor`, and returns their file names, oldest first. The caller removes the files.
+    ///
+    /// A power failure can undo any subset of those removals, which may leave a gap in the segment
+    /// numbers. Recovery ignores and removes the segments before the gap.
     pub(crate) fn purge(&mut self, floor: u64) -> Vec<String> {
         let count = self.closed.partition_point(|closed| closed.last_index <= floor);
         self.closed.drain(..count).map(|oldest| segment::name(oldest.number)).collect()
     }
 }
 
-/// The size of a segment that holds a head, `needed` bytes and a seal: at least `segment_bytes`.
+/// The size of a segment that holds a header, `needed` bytes and a seal: at least `segment_bytes`.
 pub(crate) fn segment_bytes_for(segment_bytes: u64, needed: u64) -> u64 {
     let least = HEAD_BYTES as u64 + needed + SECTOR_BYTES as u64;
     segment_bytes.max(least.next_multiple_of(HEAD_BYTES as u64))

@@ -1,8 +1,19 @@
-//! The layout of a batch: header, entries, padding, trailer.
+//! The layout of a batch, the log's unit of atomic writes: header, entries, padding and trailer.
 //!
-//! A batch begins and ends at a sector boundary, so a durable sector is never written again. The
-//! header has its own CRC and names the batch's entries, so an error can name them even if the body
-//! is damaged.
+//! A batch begins and ends at a sector boundary, so a durable sector is never written again. Its
+//! header has a separate CRC and identifies the batch's entries, so an error message can name them
+//! even if the body is corrupt.
+//!
+//! Checksums alone would accept a valid batch in the wrong place, for example after a misdirected
+//! write. Three header fields tie a batch to its position:
+//!
+//! - The *salt* is a random number that identifies the segment file.
+//! - The *batch number* is consecutive across all segments.
+//! - The *chain value* is the CRC of the previous batch's header, which in turn covers the CRC of
+//!   that batch's payload and its own chain value.
+//!
+//! `disk::reading::scan` explains how the count of unchanged sectors and the trailer distinguish a
+//! torn write from corruption.
 
 use std::fmt;
 
@@ -31,11 +42,11 @@ const REPLACES_DAMAGED: u32 = 16;
 const SEAL: u32 = 32;
 const KNOWN_FLAGS: u32 = 63;
 
-/// A record in a batch that makes a snapshot the current one.
+/// A snapshot mark: the record in a batch that makes a snapshot the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) snapshot: SnapshotRef,
-    /// Whether the replaced snapshot is damaged. If so, it is not kept as the previous snapshot.
+    /// Whether the replaced snapshot is corrupt. If so, it is not kept as the previous snapshot.
     pub(crate) replaces_damaged: bool,
 }
 
@@ -59,8 +70,9 @@ pub(crate) struct BatchHeader {
     pub(crate) payload_crc: u32,
     /// The chain value before this batch: the header CRC of the batch before it.
     pub(crate) previous_chain: u32,
-    /// How many of the batch's sectors were written with the bytes that they already had, normally
-    /// zeros. If recovery finds more such sectors, the write was torn.
+    /// The number of sectors in this batch whose new content equals their old content, which is all
+    /// zeros unless the segment is recycled. If recovery finds more such sectors than this, some
+    /// sectors were never written, and the write was torn.
     pub(crate) unchanged_sectors: u32,
     pub(crate) changes: Changes,
     /// Whether this is a seal and not a batch. A seal ends its segment, and says that the next
@@ -139,7 +151,7 @@ impl BatchHeader {
     }
 
     /// The header at the beginning of `block` and its chain value; `None` if there is none, or it
-    /// is damaged.
+    /// is corrupt.
     pub(crate) fn decode(block: &[u8]) -> Option<(Self, u32)> {
         let block = block.get(..BATCH_HEADER_BYTES)?;
         if get_u32(block, 0) != MAGIC {
@@ -210,12 +222,14 @@ pub(super) fn trailer(salt: u64, number: u64) -> u64 {
     (salt ^ number) & (u64::MAX >> 8) | u64::from(END) << 56
 }
 
-/// Whether `batch`, which has a good header and a bad body, has sectors that were never written.
+/// Whether `batch`, which has a valid header and an invalid body, has sectors that were never
+/// written.
 pub(crate) fn lacks_sectors(header: &BatchHeader, batch: &[u8]) -> bool {
     zero_sectors(batch) > header.unchanged_sectors
 }
 
-/// Whether the trailer of `batch` is correct up to some byte, and zeros from there on.
+/// Whether the trailer of `batch` is a prefix of the expected trailer followed by zeros, which
+/// means that the write ended early.
 pub(crate) fn has_no_end(header: &BatchHeader, batch: &[u8]) -> bool {
     let found = &batch[batch.len() - TRAILER_BYTES..];
     let written = found.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -238,8 +252,8 @@ pub(crate) fn is_header_cut_short(sector: &[u8], salt: u64, number: u64) -> bool
     [0..4, 8..24].into_iter().flatten().all(|at| at >= written || sector[at] == expected[at])
 }
 
-/// Rewrites a complete batch for a zero-filled segment with another salt and chain. Returns the new
-/// chain value.
+/// Re-encodes a valid batch in place, so that it can be copied to a zero-filled segment with a
+/// different salt and chain value. Returns the chain value after the batch.
 pub(crate) fn restamp(batch: &mut [u8], salt: u64, previous_chain: u32) -> u32 {
     let (header, _) = BatchHeader::decode(batch).expect("only verified batches are moved");
     let trailer_at = batch.len() - TRAILER_BYTES;

@@ -1,19 +1,28 @@
 //! The common layout of all fixed-size blocks: magic (8 bytes), CRC-32 (4), major version (2),
 //! minor version (2), then the fields. The CRC covers the whole block except itself.
+//!
+//! A reader rejects a block whose major version is newer than it supports. Each block is written
+//! with the lowest version that can represent its content, and not with the newest one. An older
+//! release can therefore still open a directory as long as no block uses a newer feature.
 
 use std::fmt;
 
 /// The newest major version that this build reads.
 const MAJOR: u16 = 5;
-/// The major version that introduced a block's layout. Programs that know only older versions
-/// refuse the block.
+/// The major version that introduced a block's layout. Releases that support only older versions
+/// reject the block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub(crate) enum Since {
+    /// The original layout.
     First = 1,
+    /// The header of a recycled segment.
     Second = 2,
+    /// The header of a snapshot that builds on another snapshot.
     Third = 3,
+    /// A segment header that specifies a block size.
     Fourth = 4,
+    /// The header of a compacted snapshot file, or of a snapshot that lists its parts.
     Fifth = 5,
 }
 const MINOR: u16 = 0;
@@ -27,7 +36,7 @@ pub(crate) const FIELDS_AT: usize = 16;
 /// Why a block cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BlockFault {
-    /// Its CRC or its magic is wrong: damage.
+    /// Its CRC or its magic is wrong: corruption.
     Damaged,
     /// It was written by a newer major version, and must not be changed.
     Newer(u16),
@@ -56,8 +65,8 @@ pub(crate) fn seal_as(since: Since, block: &mut [u8], magic: [u8; 8]) {
     put_u32(block, CRC_AT, crc);
 }
 
-/// Checks a block's magic and CRC, and only then its version, so that damage is never mistaken for
-/// a newer version.
+/// Checks a block's magic and CRC, and only then its version, so that corruption is never mistaken
+/// for a newer version.
 pub(crate) fn check(block: &[u8], magic: [u8; 8]) -> Result<(), BlockFault> {
     if block[..8] != magic || get_u32(block, CRC_AT) != block_crc(block) {
         return Err(BlockFault::Damaged);

@@ -1,4 +1,4 @@
-//! The small blocks: `IDENTITY`, and the two slots of `VOTE`.
+//! The layout of the `IDENTITY` file, and of the two slots of the `VOTE` file.
 
 use super::SECTOR_BYTES;
 use super::block::{self, BlockFault, FIELDS_AT, get_u32, get_u64, put_u32, put_u64};

@@ -1,6 +1,12 @@
-//! The layout of every file. Fields are little-endian and at fixed offsets, so that a directory
-//! depends on no serialisation library. This module does no I/O. `docs/internals/wal-format.md` and
-//! `docs/internals/snapshot-format.md` have the tables.
+//! The byte layout of every file. This module does no I/O.
+//!
+//! Fields are little-endian and at fixed offsets, so that the format does not depend on a
+//! serialization library. `docs/internals/wal-format.md` and `docs/internals/snapshot-format.md`
+//! list the offsets.
+//!
+//! Every release must be able to open the directories of earlier releases, and the tests check this
+//! with the reference directories in `storage/testdata`. A layout change that older releases must
+//! not misread gets a new major version (see `block`).
 
 mod batch;
 mod block;
@@ -31,14 +37,14 @@ pub(crate) use state::{Generation, LogState, SnapshotRef};
 /// The logical sector. A disk writes it completely or not at all, but a power cut can also destroy
 /// the other sectors of the same block ([`crate::fs::Fs::block_bytes`]).
 pub(crate) const SECTOR_BYTES: usize = 512;
-/// The size of a segment's or snapshot's head: one page.
+/// The size of the header of a segment or snapshot file: one page.
 pub(crate) const HEAD_BYTES: usize = 4096;
 /// The size of a chunk: the piece of a snapshot's content that one CRC covers.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Whether `bytes` are zeros only.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
-    // The C library compares slices by vector instructions, however this crate is optimised.
+    // Slice comparison calls `memcmp`, which is vectorized at any optimization level of this crate.
     static ZEROS: [u8; 4096] = [0; _];
     bytes.chunks(ZEROS.len()).all(|chunk| chunk == &ZEROS[..chunk.len()])
 }

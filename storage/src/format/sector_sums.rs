@@ -1,7 +1,9 @@
-//! The checksums of a recycled segment's old sectors.
+//! The checksums of the old sectors of a recycled segment.
 //!
-//! Oarlock 0.1 reused old segment files without zeroing them. In such a file, these checksums tell
-//! a sector that was never rewritten from a damaged one.
+//! Oarlock 0.1 reused old segment files without zeroing them. After a torn write in such a file,
+//! the unwritten sectors contain old data instead of zeros. These checksums let recovery
+//! distinguish such a sector from a corrupt one. Recycled segments are only read; the log never
+//! creates one.
 
 use super::SECTOR_BYTES;
 use super::block::get_u32;
@@ -33,9 +35,11 @@ impl SectorSums {
         self.0[sector_of(at)] == crc32fast::hash(sector)
     }
 
-    /// Translates `bytes`, the file from offset `at` to its end, into what a zero-filled segment
-    /// would hold. A sector with its old content becomes zeros, and a sector that was overwritten
-    /// with zeros becomes non-zero.
+    /// Translates `bytes`, which run from offset `at` to the end of the file, into the equivalent
+    /// content of a zero-filled segment, so that the same rules for torn writes apply.
+    ///
+    /// A sector that still has its old content becomes zeros, which means "never written". A sector
+    /// that was overwritten with zeros becomes non-zero, because it was written.
     pub(crate) fn as_if_zero_filled(&self, at: usize, bytes: &[u8]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
         let sums = &self.0[sector_of(at as u64)..];

@@ -1,7 +1,8 @@
-//! The head of a segment: its first 4 KiB.
+//! The header of a segment, which occupies its first 4 KiB.
 //!
-//! The head holds the state after all earlier segments, except for their entries. So the log can be
-//! read from any segment on, and removing old segments never loses the hard state.
+//! The header records the state of the log after all earlier segments, except for their entries.
+//! The log can therefore be read starting at any segment, and removing old segments never loses the
+//! hard state or the snapshot references.
 
 use super::block::{self, BlockFault, FIELDS_AT, Since, get_u32, get_u64, put_u32, put_u64};
 use super::sector_sums::sums_bytes;
@@ -21,26 +22,27 @@ const KNOWN_FLAGS: u32 = 31;
 const SUMS_CRC_AT: usize = 120 + 2 * REF_BYTES;
 const BLOCK_BYTES_AT: usize = SUMS_CRC_AT + 4;
 
-/// The head of one segment.
+/// The header of one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHead {
     pub(crate) identity: Identity,
     pub(crate) number: u64,
-    /// A random number in every batch, so that stale bytes of another file cannot pass for this
-    /// one's.
+    /// A random number that is repeated in every batch of this segment, so that stale bytes from
+    /// another file are never accepted as one of its batches.
     pub(crate) salt: u64,
     pub(crate) file_bytes: u64,
     pub(crate) first_batch: u64,
     /// The chain value at the end of the previous segment.
     pub(crate) previous_chain: u32,
-    /// The number of *born* batches: those that were already in the file, and synced, when it got
-    /// its name. Recovery creates such files.
+    /// The number of *born batches*: batches that were already written and synced before the file
+    /// was renamed to its final name. They cannot be torn, so a defect in one is always corruption.
+    /// Recovery creates such files when it copies the last segment.
     pub(crate) born_batches: u64,
-    /// For a recycled segment, the CRC of the old sectors' checksums, which follow the head. `None`
-    /// for a zero-filled segment.
+    /// For a recycled segment, the CRC of the old sectors' checksums, which follow the header.
+    /// `None` for a zero-filled segment.
     pub(crate) sums_crc: Option<u32>,
-    /// Appended batches begin at a multiple of this size. Born batches follow each other without
-    /// padding.
+    /// Appended batches begin at a multiple of this size. Born batches are aligned only to sectors,
+    /// because no block of theirs is written after the file has its final name.
     pub(crate) block_bytes: u32,
     pub(crate) state: LogState,
 }

@@ -1,4 +1,10 @@
-//! A snapshot file: head (4 KiB), content, configuration, table of chunk CRCs, footer.
+//! The layout of a snapshot file: header (4 KiB), content, configuration, table of chunk CRCs, and
+//! footer.
+//!
+//! The checksums form a tree. Each 64 KiB chunk of the content has a CRC in the table. The footer
+//! contains a CRC of that table, the configuration, and the header's references to earlier files.
+//! The footer's own CRC therefore identifies the whole content, including that of the earlier
+//! files, while any range can be verified without reading the rest.
 
 use super::block::{self, BlockFault, FIELDS_AT, Since, get_u32, get_u64, put_u32, put_u64};
 use super::state::{REF_BYTES, SnapshotRef};
@@ -12,10 +18,11 @@ const FOOTER_MAGIC: [u8; 8] = *b"OARLKSNE";
 /// The length of the footer, which ends the file.
 pub(crate) const FOOTER_BYTES: usize = 64;
 
-/// The most files that a head can list.
+/// The most files that a header can list.
 pub(crate) const LISTED_PARTS_MAX: usize = (HEAD_BYTES - LIST_AT) / REF_BYTES;
 
-/// Where the links of a head begin: a reference, or else the fields of format 5.
+/// The offset of the header's links to other files: either a single reference (format 3), or a
+/// merge count and a list of references after an empty reference (format 5).
 const LINKS_AT: usize = FIELDS_AT + 24;
 const MERGES_AT: usize = LINKS_AT + REF_BYTES;
 const COUNT_AT: usize = MERGES_AT + 4;
@@ -26,7 +33,7 @@ const LIST_AT: usize = COUNT_AT + 4;
 pub(crate) struct PartRef {
     pub(crate) id: PartId,
     pub(crate) content_bytes: u64,
-    /// The CRC of the file's footer, which covers everything else in the file.
+    /// The CRC of the file's footer, which depends on all of the file's content.
     pub(crate) footer_crc: u32,
 }
 
@@ -56,20 +63,21 @@ impl From<&SnapshotRef> for PartRef {
     }
 }
 
-/// The files whose content comes before that of a snapshot's own file.
+/// The earlier files of a snapshot, whose content precedes that of its own file.
 ///
-/// Each variant has a major version of its own, because an older program would mistake a part for the whole.
+/// `Chain` and `List` each have their own major version. An older release would otherwise ignore
+/// the references, and mistake one part for the whole snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Below {
     Nothing,
-    /// This file, and those that its head names.
+    /// The preceding file. Its header may in turn refer to earlier files.
     Chain(PartRef),
-    /// These files, oldest first, whatever their heads name.
+    /// All earlier files, oldest first. The references in their own headers are ignored.
     List(Vec<PartRef>),
 }
 
 impl Below {
-    /// The files that the head itself names, oldest first.
+    /// The files that the header itself names, oldest first.
     pub(crate) fn references(&self) -> &[PartRef] {
         match self {
             Self::Nothing => &[],
@@ -79,8 +87,8 @@ impl Below {
     }
 }
 
-/// The head. It names the cluster and not the node, so that equal snapshots are equal files on
-/// every node.
+/// The header of a snapshot file. It records the cluster id but not the node id, so that the same
+/// snapshot produces an identical file on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotHead {
     pub(crate) cluster_id: u64,
@@ -119,8 +127,8 @@ impl SnapshotHead {
         }
     }
 
-    /// The CRC of `table`, which is the configuration and the chunks' CRCs. It also covers the
-    /// links, so that the footer vouches for the earlier files too.
+    /// The CRC of the header's links and of `table`, which consists of the configuration and the
+    /// chunk CRCs. Including the links makes the footer's CRC depend on the earlier files too.
     pub(crate) fn table_crc(&self, table: &[u8]) -> u32 {
         let mut block = [0; HEAD_BYTES];
         let (_, links_end) = self.encode_links(&mut block);
@@ -150,7 +158,8 @@ impl SnapshotHead {
         Ok(Self { cluster_id: field(0), id, below })
     }
 
-    /// Whether this can be the head of the file `id`. Each named file must end before the next one.
+    /// Whether this is a plausible header for the file `id`. The referenced files and this file
+    /// must end at strictly increasing log indexes, which also rules out a cycle of references.
     pub(crate) fn fits(&self, id: PartId) -> bool {
         let ids = self.below.references().iter().map(|below| below.id).chain([id]);
         self.id == id && ids.is_sorted_by(|a, b| a.last_included.index < b.last_included.index)

@@ -3,13 +3,15 @@
 use super::block::{get_u32, get_u64, put_u32, put_u64};
 use crate::{EntryId, HardState};
 
-/// How many times the hard state has changed since the directory was made.
+/// The sequence number of a hard state: how many times it has changed since the directory was
+/// created. It orders the copies in the log and in `VOTE`. The term is not enough for that, because
+/// a vote changes the hard state within a term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Generation(pub(crate) u64);
 
 impl Generation {
     pub(crate) fn next(self) -> Self {
-        // One change a nanosecond would take five centuries to get there.
+        // At one change per nanosecond, an overflow would take five centuries.
         Self(self.0.saturating_add(1))
     }
 }
@@ -60,13 +62,16 @@ pub(crate) struct LogState {
     /// The current snapshot.
     pub(crate) current: Option<SnapshotRef>,
     /// The previous snapshot, kept as a fallback. It does not help if a file that both share is
-    /// damaged.
+    /// corrupt.
     pub(crate) previous: Option<SnapshotRef>,
 }
 
 impl LogState {
-    /// The index after which the log must be kept, so that the previous snapshot and the log can
-    /// replace the current snapshot.
+    /// The index after which all entries must be retained, so that the previous snapshot and the
+    /// log can replace the current snapshot if it is corrupt.
+    ///
+    /// Without a previous snapshot, the whole log is the fallback. A snapshot that reset the log
+    /// has no fallback, so only the entries after it are retained.
     pub(crate) fn floor(&self) -> u64 {
         match (self.current, self.previous) {
             (None, _) => 0,
@@ -75,8 +80,9 @@ impl LogState {
         }
     }
 
-    /// Makes `mark` the current snapshot. The old one becomes the previous snapshot, unless
-    /// `replaces_damaged` is set.
+    /// Makes `mark` the current snapshot. The replaced snapshot becomes the previous one, unless it
+    /// is corrupt (`replaces_damaged`), in which case the existing previous snapshot is kept. A
+    /// snapshot that resets the log has no previous snapshot.
     pub(crate) fn take_mark(&mut self, mark: SnapshotRef, replaces_damaged: bool) {
         if !replaces_damaged {
             self.previous = self.current;

@@ -1,15 +1,16 @@
-//! Writes the log with direct I/O (`O_DIRECT`), where the file system supports it.
+//! Direct I/O (`O_DIRECT`) for log writes and for scrubbing, on Linux file systems that support it.
 //!
-//! The log is not read until the next recovery, so a copy in the page cache only wastes memory.
-//! Making the copy also costs a third of the kernel's processor time for a 4 KiB write and its
-//! sync, and half for 1 MiB.
+//! A segment that is being written is not read through the page cache until the next recovery, so
+//! caching it only wastes memory. Copying the data into the cache also accounts for a third of the
+//! kernel's CPU time for a 4 KiB write and its sync, and for half with a 1 MiB write.
 //!
-//! A direct write must consist of whole sectors, from page-aligned memory (see `write_buffer`). All
-//! other writes go through the page cache, as do all writes on a file system without direct I/O.
-//! The two kinds can be mixed, and a sync makes both durable.
+//! A direct write must consist of whole sectors, and come from page-aligned memory (see
+//! `write_buffer`). All other writes go through the page cache, as do all writes on a file system
+//! without direct I/O. The two kinds can be mixed. Both need a sync to become durable, because a
+//! direct write may still be in the drive's cache.
 //!
-//! A scrub reads with direct I/O too. It is to see what the disk holds, and the page cache cannot be
-//! told to drop pages that are mapped.
+//! A scrub reads with direct I/O because it must see what is on the disk. Evicting the file from
+//! the page cache first would not work, because the kernel keeps pages that are mapped.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -78,7 +79,7 @@ impl DirectFile {
 pub(super) struct DirectReader(File);
 
 impl DirectReader {
-    /// The most bytes that one call of the system reads.
+    /// The number of bytes that one system call fetches, not counting the padding to whole pages.
     const PIECE_BYTES: usize = 256 << 10;
 
     /// Opens a second handle to an existing file. Returns `None` if the file system has no direct
@@ -87,8 +88,8 @@ impl DirectReader {
         OpenOptions::new().read(true).custom_flags(DIRECT_FLAG?).open(path).ok().map(Self)
     }
 
-    /// Fills `buffer` from `offset`, by way of whole pages. Returns false if direct I/O cannot do it;
-    /// the caller then uses an ordinary read.
+    /// Fills `buffer` from `offset`, by reading whole pages into an aligned buffer and copying from
+    /// there. Returns false if direct I/O cannot do it; the caller then uses an ordinary read.
     pub(super) fn read(&self, buffer: &mut [u8], mut offset: u64) -> io::Result<bool> {
         let mut memory = vec![0; buffer.len().min(Self::PIECE_BYTES) + 3 * PAGE_BYTES];
         let aligned_at = memory.as_ptr().addr().wrapping_neg() % PAGE_BYTES;

@@ -1,4 +1,11 @@
-//! Memory-mapped snapshots and old segments: the only `unsafe` of this crate.
+//! Memory-maps snapshot files, closed segments and spill files. This is the only `unsafe` code in
+//! this crate.
+//!
+//! A mapping is exposed as a `&[u8]`, so its bytes must not change for as long as it exists. The
+//! compiler cannot check that for a file. It holds because this crate never modifies or truncates a
+//! range that it has mapped, and discards such a file only by removing its name. In particular,
+//! zeroing an obsolete segment to reuse it as a spare would be unsound, because entries that point
+//! into it may still be alive.
 #![expect(unsafe_code, reason = "mapping a file is unsafe by nature; the argument is at the call")]
 
 use std::fs::File;
@@ -10,10 +17,11 @@ use memmap2::{Advice, Mmap, MmapOptions};
 
 use crate::SnapshotBytes;
 
-/// Linux cuts each request to read ahead to a size of the disk's, which by default is at least this.
+/// The size of each prefetch request. Linux limits a request to the device's read-ahead size, which
+/// by default is at least this large.
 const PREFETCH_BYTES: usize = 128 << 10;
 
-// Advice that the system refuses only costs time, so its errors are ignored.
+// Errors from `madvise` are ignored, because the advice affects only performance.
 impl SnapshotBytes for Mmap {
     fn bytes(&self) -> &[u8] {
         self
@@ -53,18 +61,20 @@ pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn Sn
     // SAFETY: The mapped bytes must not change while they are borrowed.
     // - Only this crate writes the file, and the directory's lock keeps other Oarlock processes
     //   out.
-    // - A snapshot is mapped when its only writer has finished and made it read-only. After that it
-    //   is only renamed and unlinked.
+    // - A snapshot file is mapped after its only writer has finished and made it read-only. After
+    //   that it is only renamed and unlinked.
     // - A segment is mapped only up to the end of its last batch, and only if it is not the last
-    //   segment. The one later write, the seal, lies after that end. Then it is only unlinked.
-    // - A spilled file has no name, and its only descriptor is closed once it is mapped.
+    //   segment read. Recovery may still write its seal, but the seal lies beyond the mapped range.
+    //   After that the file is only renamed and unlinked.
+    // - A spill or scratch file is already unlinked, and its only descriptor is closed once it is
+    //   mapped.
     // - Unlinking leaves the mapping and its pages intact.
     // - The mapping is read-only, `offset + len` lies within the file (checked above), and the
     //   `Mmap` owns the address range until its last `Arc` is dropped.
     //
-    // Two risks remain: another program changes or truncates the file, or the disk fails to read
-    // data again. Access then raises SIGBUS. The manual tells operators to turn `map_files` off
-    // where that can happen.
+    // Two risks remain. Another program could modify or truncate the file, and the disk could fail
+    // when an evicted page is read again. A truncation or a read failure raises SIGBUS on the next
+    // access. Where that can happen, `DiskOptions::map_files` should be turned off.
     let map = unsafe { MmapOptions::new().offset(offset).len(len).map(file)? };
     Ok(Arc::new(map))
 }

@@ -1,5 +1,15 @@
-//! The file operations that the storage needs. All I/O in this crate goes through [`Fs`], so that
-//! tests can substitute a disk that loses writes, tears them, and fails on command.
+//! The file system interface. The persister does all of its I/O through [`Fs`], so that tests can
+//! substitute a disk that loses writes, tears them, or fails on command.
+//!
+//! The persister assumes only the following about durability:
+//!
+//! - Written data is durable after a successful [`FsFile::sync_data`]. Until then, a power failure
+//!   may preserve any subset of the written sectors, or destroy a block that is being written
+//!   ([`Fs::block_bytes`]).
+//! - A file's creation, renaming or removal is durable after a successful [`Fs::sync_dir`]. Until
+//!   then, a power failure may preserve any subset of those changes. A single rename is atomic.
+//! - After a failed sync, the affected data may remain readable but never reach the disk, even if a
+//!   later sync succeeds.
 
 mod direct_io;
 mod mmap;
@@ -53,12 +63,13 @@ impl OpenMode {
 
 /// The file system operations that the storage uses.
 pub(crate) trait Fs: Send + Sync {
-    /// The size of a physical sector: the aligned block that a power cut can destroy while any part
-    /// of it is being written.
+    /// The size of a physical sector: the aligned block that a power failure can destroy while any
+    /// part of it is being written.
     ///
-    /// This is the largest size that disks have, whatever the actual disk reports. Virtual disks,
-    /// loop devices and USB adapters claim 512 bytes regardless of the hardware; tmpfs, NFS,
-    /// overlayfs and btrfs have no device to ask; and a directory can be moved to another disk.
+    /// This is the largest size that disks use, and the actual device is deliberately not queried.
+    /// Virtual disks, loop devices and USB adapters report 512 bytes regardless of the hardware.
+    /// File systems such as tmpfs, NFS, overlayfs and btrfs have no single device to query. A
+    /// directory can also be moved to another disk.
     fn block_bytes(&self) -> usize {
         4096
     }
@@ -66,7 +77,7 @@ pub(crate) trait Fs: Send + Sync {
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn FsFile>>;
-    /// Opens a file to read what the disk holds, whatever the page cache has.
+    /// Opens a file for reads that bypass the page cache, where the file system supports that.
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn FsFile>> {
         self.open(path, OpenMode::Read)
     }

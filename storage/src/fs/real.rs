@@ -1,7 +1,8 @@
 //! The real file system. It uses the standard library, plus `direct_io` for logs and `mmap` for
-//! maps.
+//! memory mappings.
 //!
-//! On macOS `fsync` leaves data in the drive's cache. There both syncs of the standard library are `F_FULLFSYNC`.
+//! On macOS, a plain `fsync` leaves data in the drive's cache. The standard library implements both
+//! `sync_data` and `sync_all` with `F_FULLFSYNC` there, so no special handling is needed.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -95,7 +96,8 @@ impl Fs for RealFs {
     }
 }
 
-/// Creates `dir` with this `mode`. Missing parents get the usual one, since they may hold other things too.
+/// Creates `dir` with permissions `mode`, and syncs its parent so that the new entry is durable.
+/// Missing parents are created with the default permissions, because they may hold other files too.
 fn create_durably(dir: &Path, mode: u32) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());

@@ -1,11 +1,12 @@
-//! The memory from which the log is written: a huge page, if the system has one.
+//! The buffer in which log batches are encoded. It is backed by a huge page if the system provides
+//! one.
 //!
-//! For direct I/O, the kernel gives the disk one address per physically contiguous range, and a
-//! huge page is a single range. That saves a fifth of the time of a 64 KiB write and its sync, and
-//! a third from 256 KiB on.
+//! For direct I/O, the kernel passes the device one address for each physically contiguous range of
+//! memory, and a huge page is a single range. That saves a fifth of the time of a 64 KiB write and
+//! its sync, and a third for writes of 256 KiB or more.
 //!
-//! Successive writes use successive parts of the buffer. Memory that a device has just read can be
-//! slow to write again, because of caches on the host.
+//! Successive writes use successive regions of the buffer instead of reusing its start. Memory that
+//! a device has just read can be slow to write again, because of caches on the host.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Creates a directory from a snapshot and a log that come from a backup or a damaged directory.
+//! Creates a directory from a snapshot and a log that come from a backup or a corrupt directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ impl Copy {
         Self::begin_for(dir, identity, current_term, u64::MAX)
     }
 
-    /// Like [`begin`](Self::begin), for about `entry_count` entries. A short log then takes little room.
+    /// Like [`begin`](Self::begin), but sizes the segments for about `entry_count` entries, so that
+    /// a short log takes little disk space.
     #[doc(hidden)]
     pub fn begin_for(
         dir: &Path,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::StorageError;
 
-/// A place where a file is not as it was written.
+/// A location at which a file is corrupt or missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Defect {
     /// The file.
@@ -23,7 +23,8 @@ impl fmt::Display for Defect {
 }
 
 impl Defect {
-    /// Converts an error about damage or a foreign file into a defect. Other errors are returned.
+    /// Converts an error about corruption or a foreign file into a defect. Other errors are
+    /// returned.
     pub(super) fn of(error: StorageError) -> Result<Self, StorageError> {
         match error {
             StorageError::Damaged { path, offset, what, .. } => Ok(Self { path, offset, what }),

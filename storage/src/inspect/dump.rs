@@ -30,7 +30,7 @@ pub enum Record {
     Identity { cluster_id: u64, node_id: u64 },
     /// The newest slot of `VOTE`, the second copy of the hard state.
     Vote { generation: u64, current_term: u64, voted_for: Option<u64>, batch: u64 },
-    /// The head of a segment.
+    /// The header of a segment.
     Segment { number: u64, file_bytes: u64, first_batch: u64, born_batches: u64, after: EntryId },
     /// A batch. Its entries follow.
     Batch {
@@ -51,7 +51,7 @@ pub enum Record {
     End { segment: u64, offset: u64, what: &'static str },
     /// A snapshot file.
     Snapshot { last_included: EntryId, defects: usize },
-    /// Damage.
+    /// Corruption.
     Defect { file: String, offset: u64, what: String },
 }
 
@@ -124,13 +124,14 @@ impl Record {
 
 /// Passes every record in `dir` to `visit`. Changes nothing, not even the lock file.
 ///
-/// Damage is reported as a record. An error means that the directory is unreadable, is in use, or
-/// has no log.
+/// Corruption is reported as a record. An error means that the directory is unreadable, is in use,
+/// or has no log.
 pub fn dump(dir: &Path, visit: &mut dyn FnMut(&Record)) -> Result<(), StorageError> {
     dump_with_data(dir, &mut |record, _| visit(record))
 }
 
-/// Like [`dump`], and passes the whole data of an entry beside its record. Other records have none.
+/// Like [`dump`], but also passes each entry's complete data. For all other records, the data is
+/// empty.
 pub fn dump_with_data(
     dir: &Path,
     visit_with_data: &mut dyn FnMut(&Record, &[u8]),
@@ -208,7 +209,7 @@ fn of_batch(segment: u64, offset: u64, header: &BatchHeader) -> Record {
     }
 }
 
-/// Visits the entries of a good batch, up to the first incomplete one.
+/// Visits the entries of a valid batch, up to the first incomplete one.
 fn entries(header: &BatchHeader, batch: &[u8], visit: &mut dyn FnMut(&Record, &[u8])) {
     let mut payload = &batch[BATCH_HEADER_BYTES..][..header.payload_bytes as usize];
     for nth in 0..u64::from(header.entry_count) {

@@ -1,4 +1,6 @@
-//! Reads a directory from an earlier snapshot on. A node keeps the one before its newest, and the log behind that.
+//! Reads a directory starting at an earlier snapshot, for point-in-time recovery.
+//!
+//! This is possible because a node normally keeps its previous snapshot and the log after it.
 
 use std::path::Path;
 
@@ -10,16 +12,19 @@ use crate::{Entry, Snapshot, StorageError};
 /// A snapshot, and all entries after it. No node can use the directory while this value exists.
 #[derive(Default)]
 pub struct History {
-    /// `None` if the entries begin with the first.
+    /// The snapshot, or `None` if `entries` starts at the beginning of the log.
     pub snapshot: Option<Snapshot>,
-    /// In a node's directory, the last ones may be uncommitted.
+    /// The entries after the snapshot. In a node's directory, the last ones may be uncommitted.
     pub entries: Vec<Entry>,
     _reading: Option<LockedDirectory>,
 }
 
 impl History {
-    /// Reads `dir` from its newest snapshot up to `index_max` on, and changes nothing. Returns `None` if the directory
-    /// does not reach back that far. Fails if a node would refuse it.
+    /// Reads the newest snapshot in `dir` that ends at or before `index_max`, and all entries after
+    /// it. Modifies nothing.
+    ///
+    /// Returns `None` if the directory does not reach back that far. Fails if a node would refuse
+    /// to start from it.
     pub fn read(dir: &Path, index_max: u64) -> Result<Option<Self>, StorageError> {
         let reading = LockedDirectory::begin(dir)?;
         let saved = match save(&reading.files, reading.identity()?, index_max) {

@@ -1,11 +1,13 @@
-//! Tools for the directory of a stopped node.
+//! Offline tools for the data directory of a stopped node.
 //!
-//! [`verify()`] finds every defect and [`dump()`] shows every record; neither changes a byte.
-//! [`repair()`] saves the readable part of a damaged directory in a new one, and
-//! [`Copy`](struct@Copy) creates a directory from a backup.
+//! [`verify()`] reports every defect and [`dump()`] lists every record, without modifying anything.
+//! [`repair()`] copies the readable part of a corrupt directory into a new one, and
+//! [`Copy`](struct@Copy) creates a directory from a backup. The commands `oarlock log verify`,
+//! `dump`, `repair` and `new-cluster` are built on this module.
 //!
-//! A directory in use is refused, and the error names the process that uses it. If a node would
-//! refuse the directory, these tools report the same error.
+//! The tools reject a directory that is in use, with an error that names the owning process.
+//! Verification runs the same code as recovery, so it reports the same error with which a node
+//! would refuse to start.
 
 mod copy;
 mod defect;

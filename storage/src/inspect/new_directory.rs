@@ -1,4 +1,7 @@
-//! Creates a whole directory in one step, so that an interrupted copy is never taken for a complete one.
+//! Creates a complete data directory atomically.
+//!
+//! A copy that was interrupted would look like a valid directory with a shorter log. The directory
+//! is therefore built under another name, and renamed once it is complete.
 
 use std::io;
 use std::path::Path;
@@ -11,10 +14,12 @@ use crate::disk::files::{Files, io_error};
 use crate::fs::{Fs as _, RealFs};
 use crate::{Entry, Identity, Snapshot, StorageError};
 
-/// Creates `dir` for `identity`, with `snapshot` and the `entries` after it. `dir` may exist if it is empty.
+/// Creates `dir` for `identity`, with `snapshot` and the `entries` after it. `dir` may already
+/// exist if it is empty.
 ///
-/// The files are written to `DIR.unfinished`, which gets its name when all are durable. If this is
-/// interrupted, repeat it. If it `is_backup`, the directory also says [where it ends](super::Salvage::is_whole_backup).
+/// The files are written to `DIR.unfinished`, which is renamed once all of them are durable. An
+/// interrupted call can be repeated. If `is_backup` is set, the directory also records its last
+/// index, which [`is_whole_backup`](super::Salvage::is_whole_backup) checks.
 pub fn create_directory(
     dir: &Path,
     identity: Identity,
@@ -29,7 +34,7 @@ pub fn create_directory(
     let parent = parent_of(dir);
     RealFs.create_dir(parent).map_err(|error| io_error("create", parent, error))?;
 
-    // Damaged bytes would get a new, valid checksum.
+    // Verify the input first, because the copy would give corrupt bytes a new, valid checksum.
     snapshot.map_or(Ok(()), |snapshot| snapshot.check(0, snapshot.len()))?;
     entries.iter().try_for_each(|entry| entry.data.check())?;
 
@@ -48,7 +53,8 @@ pub fn create_directory(
         }
         Ok(())
     };
-    // The remains may fill the disk of a node. A removal that fails leaves them for the next attempt.
+    // Remove an incomplete copy, which could otherwise fill a node's disk. If the removal fails,
+    // the next attempt clears the directory.
     write().inspect_err(|_| _ = std::fs::remove_dir_all(&staging.new_dir))?;
     staging.publish()
 }

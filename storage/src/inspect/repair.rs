@@ -1,7 +1,8 @@
-//! Repairs a directory that a node refuses to start from.
+//! Repairs a directory from which a node refuses to start.
 //!
-//! The new directory gets a new node id, because a node that has lost entries or votes must not
-//! vote under its old id again. The damaged directory is kept unchanged beside the new one.
+//! The repaired directory gets a new node id. The node may have lost votes or entries that it had
+//! acknowledged, so under its old id it could vote twice in a term, or help to elect a leader that
+//! lacks a committed entry. The corrupt directory is kept unchanged next to the new one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::fs::{Fs, RealFs};
 use crate::{Identity, StorageError};
 
 /// Replaces `dir` with a directory that holds its readable part, for the node `new_node_id`, an id
-/// that was never used. The damaged directory is kept beside it. Repeat an interrupted repair with
+/// that was never used. The corrupt directory is kept next to it. Repeat an interrupted repair with
 /// the same id.
 ///
 /// Fails with [`StorageError::Foreign`] if a node could start from the directory as it is, or if

@@ -16,10 +16,11 @@ use crate::disk::{DiskOptions, directory, segment, snapshot};
 use crate::fs::{Fs, RealFs};
 use crate::{Entry, EntryId, Identity, Snapshot, StorageError};
 
-/// The file in which a backup names its last entry. A log alone cannot tell a damaged end from an interrupted write.
+/// The file in which a backup records its last index. Without it, a backup that has lost its last
+/// batch could not be distinguished from a log that ends in a torn write.
 pub(super) const BACKUP_END: &str = "BACKUP_END";
 
-/// The content of that file.
+/// The content of the [`BACKUP_END`] file for a backup of `snapshot` and `entries`.
 pub(super) fn end_of(snapshot: Option<&Snapshot>, entries: &[Entry]) -> String {
     let base = snapshot.map_or(0, |snapshot| snapshot.meta.last_included.index);
     format!("{}\n", entries.last().map_or(base, |entry| entry.id.index))
@@ -56,7 +57,7 @@ pub struct Repaired {
     pub snapshot: Option<EntryId>,
     /// The first and last of the entries that were saved.
     pub entries: Option<(EntryId, EntryId)>,
-    /// Descriptions of the lost data; empty if the old directory was not damaged.
+    /// Descriptions of the lost data; empty if the old directory was not corrupt.
     pub given_up: Vec<String>,
 }
 
@@ -67,7 +68,8 @@ impl Salvage {
         Self::read_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &place_of(dir)?)
     }
 
-    /// Like [`read`](Self::read), for a directory that is not to be replaced, and so may be a mount point.
+    /// Like [`read`](Self::read), for a directory that will not be replaced, and may therefore be a
+    /// mount point.
     #[doc(hidden)]
     pub fn read_only(dir: &Path) -> Result<Self, StorageError> {
         Self::read_on(
@@ -125,7 +127,7 @@ impl Salvage {
     }
 
     /// Replaces the old directory with a new one for `identity`, which holds the salvaged data. The
-    /// old directory is kept beside it.
+    /// old directory is kept next to it.
     ///
     /// If this is interrupted, repeat it from the beginning with the same node id.
     pub fn put_in_place(self, identity: Identity) -> Result<Repaired, StorageError> {
@@ -192,7 +194,11 @@ pub(super) struct Saved {
     pub(super) entries: Vec<Entry>,
 }
 
-/// Reads the newest intact snapshot up to `index_max`, and the entries that continue it up to the first defect.
+/// Reads the newest intact snapshot that ends at or before `index_max`, and the entries that follow
+/// it, up to the first defect.
+///
+/// Snapshots are found by file name, because the log that refers to them may be corrupt. If the log
+/// does not match the snapshot's last entry, no entries are returned.
 pub(super) fn save(
     files: &Files,
     identity: Identity,

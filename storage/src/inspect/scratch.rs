@@ -1,4 +1,4 @@
-//! Files without a name, for a tool that works on more data than fits in memory.
+//! Unlinked temporary files, for a tool that processes more data than fits in memory.
 
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -13,8 +13,8 @@ use crate::{Payload, SnapshotBytes, Spill};
 /// The size of each write.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A place on the disk for what exceeds a tool's memory. Each file is gone with its last reader, or
-/// with the process.
+/// Temporary disk storage for data that exceeds a tool's memory limit. A file's space is freed
+/// after its last reader is dropped, or when the process exits.
 pub struct Scratch {
     files: Files,
     spills: Arc<Spills>,
@@ -22,7 +22,8 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Uses the directory that `dir` is in, for a tool that may hold `memory_bytes_max` of data.
+    /// Creates the temporary files in the parent directory of `dir`, for a tool that may hold up to
+    /// `memory_bytes_max` of data in memory.
     pub fn beside(dir: &Path, memory_bytes_max: u64) -> Self {
         let files = Files::new(Arc::new(RealFs), parent_of(dir));
         Self { spills: Spills::new(&files), files, memory_bytes_max }
@@ -33,8 +34,8 @@ impl Scratch {
         held_bytes > self.memory_bytes_max
     }
 
-    /// Lets `produce` write a new file, and returns its mapped content. Fails if spilled bytes have
-    /// changed, of which the content may be made.
+    /// Calls `produce` to write a new file, and returns the file's memory-mapped content. Fails if
+    /// spilled bytes are corrupt, because the content may have been derived from them.
     pub fn write(
         &self,
         produce: impl FnOnce(&mut dyn Write) -> io::Result<()>,

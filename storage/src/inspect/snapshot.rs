@@ -29,7 +29,7 @@ pub struct SnapshotReport {
     /// The checksum by which the log refers to the file. Equal files have the same one on every
     /// node.
     pub checksum: Option<u32>,
-    /// The defects, with one for each damaged chunk.
+    /// The defects, with one for each corrupt chunk.
     pub defects: Vec<Defect>,
 }
 
@@ -41,7 +41,7 @@ pub fn inspect_snapshot(path: &Path) -> Result<SnapshotReport, StorageError> {
     check_file(&files, &name.unwrap_or_default())
 }
 
-/// The length of all files of snapshots in `dir`, also of those that are being written.
+/// The total size of the snapshot files in `dir`, including those that are still being written.
 #[doc(hidden)]
 pub fn snapshot_bytes_in(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();

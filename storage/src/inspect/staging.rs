@@ -1,6 +1,9 @@
-//! The directories that a repair uses beside `DIR`: the new directory is staged as
-//! `DIR.unfinished`, and the old one is kept as `DIR.old-N`. Their presence also shows how far an
-//! interrupted repair had come.
+//! Replaces a data directory `DIR` in a crash-safe way.
+//!
+//! The new directory is built as `DIR.unfinished`. The old one is then renamed to `DIR.old-N`, and
+//! finally the new one is renamed to `DIR`. The names that exist show how far an interrupted repair
+//! got, so no separate progress record is needed. If `DIR` is missing while the other two exist,
+//! the repair stopped between the two renames, and the next attempt reads from `DIR.old-N`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -41,7 +41,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether everything is as it was written.
+    /// Whether no defect was found and a node would start from the directory.
     pub fn is_clean(&self) -> bool {
         self.refusal.is_none() && self.defects.is_empty()
     }

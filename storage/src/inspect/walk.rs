@@ -1,4 +1,4 @@
-//! Walks one segment from its head to its end, skipping over defects.
+//! Walks one segment from its header to its end, skipping over defects.
 
 use super::Defect;
 use crate::StorageError;
@@ -11,15 +11,15 @@ use crate::format::{BatchHeader, Identity, SegmentHead};
 /// A piece of a segment.
 pub(super) enum Item<'a> {
     Head(&'a SegmentHead),
-    /// A good batch: its offset, its header, and all its bytes.
+    /// A valid batch: its offset, its header, and all its bytes.
     Batch(usize, &'a BatchHeader, &'a [u8]),
     Defect(Defect),
     /// The offset after the last batch, and what is there.
     End(usize, End),
 }
 
-/// Passes every item of segment `number` to `visit`, in order. Damage is an item; an error means
-/// that the file could not be read.
+/// Passes every item of segment `number` to `visit`, in order. Corruption is an item; an error
+/// means that the file could not be read.
 pub(super) fn walk(
     files: &Files,
     identity: Identity,

@@ -122,7 +122,7 @@ fn every_crash_of_a_compacted_log_leaves_the_old_state_or_the_new() {
     });
 }
 
-/// How many distinct states of the disk are tried; `OARLOCK_CRASH_STATES` asks for more.
+/// The number of distinct disk states to test. Set `OARLOCK_CRASH_STATES` to test more.
 fn crash_states() -> usize {
     std::env::var("OARLOCK_CRASH_STATES").map_or(40_000, |count| count.parse().expect("a number"))
 }

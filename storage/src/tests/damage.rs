@@ -36,7 +36,8 @@ fn a_flipped_bit_in_any_byte_is_refused_or_harmless() {
     GROUNDS.into_iter().for_each(flip_bits);
 }
 
-/// Every fifth bit is flipped, and so one of each byte at least. `OARLOCK_ALL_BITS` asks for all.
+/// Flips every fifth bit, which includes at least one bit of each byte. Set `OARLOCK_ALL_BITS` to
+/// flip all of them.
 fn flip_bits(ground: Ground) {
     let stride = if std::env::var_os("OARLOCK_ALL_BITS").is_some() { 1 } else { 5 };
     let reference = reference(ground, next(900, 3));

@@ -24,7 +24,7 @@ fn entry(index: u64, term: u64) -> Entry {
     Entry { id: EntryId::new(index, term), tag: 2, data: data.into() }
 }
 
-/// A directory whose batches have blocks of their own.
+/// A directory in which each batch starts in a new disk block.
 fn write_fourth(dir: &Path) {
     let mut persister = DiskPersister::open(dir, golden_options()).unwrap();
     for index in 1..3 {

@@ -1,4 +1,5 @@
-//! A scrub finds each changed byte that a checksum covers, and nothing in a directory that is in use.
+//! A scrub detects every changed byte that a checksum covers, and reports no false positives while
+//! the directory is being written.
 
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Bytes that a spilled file has not kept enter no snapshot.
+//! Corrupt bytes from a spill file never enter a snapshot.
 
 use std::io;
 use std::os::unix::fs::FileExt as _;

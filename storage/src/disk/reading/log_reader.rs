@@ -1,5 +1,21 @@
-//! Reads the log for recovery: the head of every segment, every batch after the current snapshot,
-//! and the way in which the log ends.
+//! Reads the whole log for recovery, and performs the checks that involve more than one file.
+//!
+//! Valid checksums within each segment do not show that the log is complete. This module also
+//! detects missing and misplaced data:
+//!
+//! - Each segment's header must match the batch number, chain value and state at the end of the
+//!   previous segment. This detects batches lost from the end of a closed segment.
+//! - The last segment must not be sealed, because a seal proves that another segment followed.
+//! - The last segment must contain all of its born batches, and the log must reach the batch to
+//!   which `VOTE` refers. Those batches are known to have been durable, so they cannot be torn.
+//! - The oldest segment must reach back to `LogState::floor`. Segments before a gap in the
+//!   numbering are left over from an interrupted removal, and are ignored.
+//!
+//! # Standby segments
+//!
+//! *Standby segments* are the oldest segments, whose entries are all covered by the current
+//! snapshot. They are kept only as a fallback for that snapshot, and can make up half of the log.
+//! To shorten a restart, recovery normally reads only their headers.
 
 use std::sync::Arc;
 
@@ -13,9 +29,9 @@ use crate::disk::vote;
 use crate::format::{Generation, Identity, SegmentHead, SnapshotRef, VoteSlot};
 use crate::{Entry, StorageError};
 
-/// The advice for a last batch that holds bytes which were never written. A disk can leave such
-/// bytes when it loses power during the write. From this disk alone, that cannot be told from
-/// damage to an acknowledged batch.
+/// The advice for a last batch that contains bytes which the node never wrote. A disk can leave
+/// such bytes when it loses power during the write. The directory alone does not show whether that
+/// happened, or whether an acknowledged batch was corrupted.
 const CURE_OF_LAST_BATCH: &str = "type `oarlock log repair DIR --as-node ID` to save everything before it for a node \
                                   with a new ID; if the power failed during the last write, that is all that was acknowledged";
 
@@ -38,8 +54,8 @@ pub(crate) struct Log {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     All,
-    /// Read only the heads of the standby segments. They are needed only if the current snapshot is
-    /// lost.
+    /// Read only the headers of the standby segments. They are needed only if the current snapshot
+    /// is lost.
     WithoutStandby,
 }
 
@@ -64,10 +80,10 @@ pub(crate) struct ClosedSegment {
 /// The last segment, which was the active one.
 pub(crate) struct LastSegment {
     pub(crate) head: SegmentHead,
-    /// The file up to the end of its last good batch.
+    /// The file up to the end of its last valid batch.
     pub(crate) bytes: Arc<Vec<u8>>,
     pub(crate) end: BatchesEnd,
-    /// Whether the remains of a torn write follow the last good batch.
+    /// Whether the remains of a torn write follow the last valid batch.
     pub(crate) is_torn: bool,
     /// The vote slot from which to rebuild the next batch. That batch was durable, held only this
     /// hard state, and has been lost.
@@ -100,7 +116,7 @@ pub(crate) fn read(
     let standby = match extent {
         Extent::All => Vec::new(),
         Extent::WithoutStandby => match standby(&segments, &run) {
-            // Read everything, to locate the damage exactly.
+            // Read everything, to locate the corruption exactly.
             Err(StorageError::Damaged { .. }) => Vec::new(),
             found => found?,
         },
@@ -122,9 +138,10 @@ pub(crate) fn read(
     let last = last.expect("the last segment was read");
 
     if let Some(oldest) = standby.first() {
-        // Two cases need the standby segments after all. A later truncation can make them reach
-        // further back than their heads say. And the current snapshot can be an older one that has
-        // replaced a damaged one.
+        // The headers can be misleading in two cases, and the whole log must then be read. A later
+        // truncation can make the log reach further back than the oldest header says. Also, the
+        // current snapshot may have replaced a corrupt one that covered more entries, so that some
+        // entries of the skipped segments are needed.
         let covers = |current: SnapshotRef| current.last_included.index >= replay.start_index();
         if oldest.start_index > replay.state.floor() || !replay.state.current.is_some_and(covers) {
             drop((replay, closed, last));
@@ -143,11 +160,14 @@ pub(crate) fn read(
     Ok(log)
 }
 
-/// The leading segments of `run` that the current snapshot covers, judging by their heads.
+/// Finds the standby segments at the start of `run`, using only segment headers.
 ///
-/// A mark in the last segment may name a newer snapshot. That covers at least as much, unless it
-/// replaces a damaged one. The segment before the last is always read, because it may lack its
-/// seal.
+/// The last segment's header names the snapshot that was current when that segment was created. A
+/// snapshot mark within the segment may name a newer one, which covers at least as many entries
+/// unless it replaces a corrupt snapshot. The caller checks for that exception.
+///
+/// The last two segments are never standby segments. The second-to-last must be read because its
+/// seal may be missing.
 fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<Standby>, StorageError> {
     let mut standby = Vec::new();
     let [others @ .., _, last] = run else { return Ok(standby) };
@@ -254,7 +274,7 @@ impl<'a> Reader<'a> {
         self.progress.tell(format_args!("opening {dir}: {done} of {count} segments are read"));
     }
 
-    /// Adds the last good entry to an error about damage.
+    /// Adds the last valid entry to an error about corruption.
     fn add_position(&self, mut error: StorageError) -> StorageError {
         if let StorageError::Damaged { what, .. } = &mut error {
             let place = match &self.log {
@@ -266,6 +286,8 @@ impl<'a> Reader<'a> {
         error
     }
 
+    /// Checks that the segment with this header starts exactly where the previous one ended. The
+    /// header of the first segment initializes the replay instead.
     fn check_continues(&mut self, head: &SegmentHead) -> Result<(), StorageError> {
         let files = self.files;
         let (Some(before), Some(replay)) = (self.closed.last(), &mut self.log) else {
@@ -297,8 +319,9 @@ impl<'a> Reader<'a> {
         let head = segment.head;
         let end = segment.end;
 
-        // After the last good batch only the seal can be torn or damaged. A lost batch would show
-        // when the next segment's head is checked.
+        // A closed segment should end with a seal. If the seal is missing or torn, or its header is
+        // corrupt, the segment is accepted as unsealed. The invalid bytes could also be a lost
+        // batch, but `check_continues` detects that from the next segment's header.
         let found = match self.apply(&name, segment)? {
             Err(defect) if defect.last_batch.is_none() => return Err(self.damaged(&name, defect)),
             found => found.unwrap_or(End::Torn),
@@ -313,6 +336,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Applies the last segment, and decides whether it is safe to continue from its last valid
+    /// batch. That is not the case if a seal, a slot of `VOTE` or the count of born batches proves
+    /// that more data was durable, unless that data can be rebuilt from the slot.
     fn add_last(&mut self, mut segment: ReadSegment) -> Result<(), StorageError> {
         let name = segment::name(segment.head.number);
         let head = segment.head;
@@ -357,8 +383,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Applies the batches of a segment. The outer error ends the recovery. The inner result says
-    /// how the segment ends, which the caller judges.
+    /// Applies the batches of a segment. The outer error is fatal. The inner result describes what
+    /// follows the last valid batch, and the caller decides whether that is acceptable.
     fn apply(
         &mut self,
         name: &str,
@@ -389,8 +415,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Checks that the vote slot is not ahead of the log, and agrees with it if both have the same
-/// generation.
+/// Checks that the slot of `VOTE` is not ahead of the log, and that they agree if they have the
+/// same generation. The slot may be behind, because the log is written first.
 fn check_slot(
     files: &Files,
     identity: Identity,

@@ -1,4 +1,9 @@
 //! Replays the batches of a log in order, to compute the resulting state.
+//!
+//! Replay starts from the state in a segment's header, so earlier segments need not exist. The
+//! changes in a batch are applied in this order: hard state, truncation, entries, snapshot mark. A
+//! batch that violates an invariant of the log causes an error and not a panic, because it comes
+//! from a file and may be invalid even though its checksums match.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +21,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// The state before the first batch of a segment, from its head.
+    /// The state before the first batch of a segment, from its header.
     pub(crate) fn new(state: LogState) -> Self {
         Self { start_term: state.last_term, state, entries: Vec::new() }
     }
@@ -26,7 +31,7 @@ impl Replay {
         self.state.last_index - self.entries.len() as u64
     }
 
-    /// Applies a batch whose checksums are right. Its entries are the next `split.entry_count` of
+    /// Applies a batch whose checksums match. Its entries are the next `split.entry_count` of
     /// `entries`. An error means that the batch does not fit the batches before it.
     pub(crate) fn apply(
         &mut self,
@@ -85,8 +90,8 @@ impl Replay {
         self.entries.truncate(usize::try_from(kept).expect("no more than there were"));
         self.state.last_index = last_index;
 
-        // If no entry is left, the last term is unknown. That entry was purged, so a snapshot
-        // covers it.
+        // If no entry is left, the last entry of the log is in a segment that was purged or
+        // skipped, so its term is unknown here. A snapshot covers that entry.
         self.state.last_term = self.entries.last().map(|entry| entry.id.term);
         Ok(())
     }

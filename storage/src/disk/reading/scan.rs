@@ -1,24 +1,47 @@
 //! Scans one segment batch by batch, and decides whether it ends normally, with a torn write, or
-//! with damage. It does no I/O.
+//! with corruption. This module does no I/O.
 //!
-//! The decision rests on four facts about the writer:
-//! - A segment is filled with zeros before it is used.
-//! - A batch is written only after the previous one is synced.
-//! - No two batches share a sector.
-//! - A batch's header says how many of its sectors were written as all zeros.
+//! A checksum mismatch in the last batch is not enough to conclude that the write was torn. The
+//! batch may have been synced and acknowledged, and corrupted afterward, in which case discarding
+//! it would silently lose data. The scan therefore requires evidence that part of the batch was
+//! never written. It relies on four properties of the writer:
 //!
-//! So a crash can only leave zeros in the *last* batch: in any of its sectors, or from some byte to
-//! its end. Anything else is damage.
+//! - A segment is filled with zeros before it is used, so bytes that were never written are zeros.
+//! - A batch is written only after the previous one is synced, so only the last batch can be torn.
+//! - No two batches share a sector, so a torn write cannot affect an earlier batch.
+//! - A batch's header records how many of its sectors consist of zeros anyway, so zeros in an
+//!   entry's data are not mistaken for missing sectors.
 //!
-//! Oarlock 0.1 also *recycled* old segment files without zeroing them, and stored the checksum of
-//! each sector's old content. A sector that still has that checksum is treated as zeros. In a
-//! recycled segment, no write ends inside a sector.
+//! # What counts as a torn write
+//!
+//! A power failure can lose any subset of the sectors of a write, and the operating system can end
+//! a write early at any byte. An invalid batch is thus considered torn in these cases:
+//!
+//! - Its header is valid, only zeros follow the batch, and either it has more all-zero sectors than
+//!   the header records, or its trailer is correct up to some byte and zero from there on.
+//! - Its first sector is all zeros, and no header of a later batch follows.
+//! - It consists of a prefix of the expected header, followed only by zeros.
+//!
+//! Anything else is corruption.
+//!
+//! # Limits
+//!
+//! If the disk loses a whole sector of an acknowledged last batch and returns zeros, the result is
+//! identical to a torn write. `log_reader` can detect this only if a slot of `VOTE` refers to the
+//! batch, or if it is a born batch. Conversely, a power failure that leaves garbage in the last
+//! block is reported as corruption, although the batch was never acknowledged.
+//!
+//! # Recycled segments
+//!
+//! Oarlock 0.1 also reused old segment files without zeroing them, and stored the checksum of each
+//! sector's old content. A sector that still matches that checksum is treated as zeros. In such a
+//! segment, a partial write is assumed to end at a sector boundary.
 
 use crate::format::{
     BatchHeader, SECTOR_BYTES, SegmentHead, has_no_end, is_header_cut_short, is_zero, lacks_sectors,
 };
 
-/// What follows the last good batch of a segment.
+/// What follows the last valid batch of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The seal: the segment ends here, and another one follows.
@@ -29,14 +52,14 @@ pub(crate) enum End {
     Torn,
 }
 
-/// Damage: bytes that no crash can have left.
+/// Corruption: bytes that a torn write cannot explain.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Defect {
     /// The offset in the file.
     pub(crate) offset: usize,
     pub(crate) what: String,
-    /// The number of the damaged batch, if it is the last one in the segment. All earlier batches
-    /// are good, so this one can be rebuilt if its content is known from elsewhere.
+    /// The number of the corrupt batch, if it is the last one in the segment. The caller may then
+    /// be able to rebuild it, if it was a seal or contained only a hard state.
     pub(crate) last_batch: Option<u64>,
 }
 
@@ -46,7 +69,8 @@ pub(crate) struct Scan {
     /// Whether the file was zero-filled, and not recycled.
     was_zero_filled: bool,
     file_bytes: usize,
-    /// Batches from this number on are aligned to `block_bytes`; earlier ones only to sectors.
+    /// The number of the first batch after the born batches. From this batch on, batches are
+    /// aligned to `block_bytes`. Born batches are aligned only to sectors.
     aligned_from: u64,
     block_bytes: usize,
     at: usize,
@@ -69,7 +93,7 @@ impl Scan {
         }
     }
 
-    /// Skips a defect, and continues at offset `at` with the good batch `header`.
+    /// Skips a defect, and continues at offset `at` with the valid batch `header`.
     pub(crate) fn skip_to(&mut self, at: usize, header: &BatchHeader) {
         assert!(at > self.at && header.number >= self.number, "a later batch is further on");
         self.at = at;
@@ -104,7 +128,7 @@ impl Scan {
         self.chain
     }
 
-    /// Returns the batch at the cursor and advances, if the batch is good and completely within
+    /// Returns the batch at the cursor and advances, if the batch is valid and completely within
     /// `rest`. `rest` begins at the cursor.
     pub(crate) fn batch<'a>(&mut self, rest: &'a [u8]) -> Option<(BatchHeader, &'a [u8])> {
         let (header, chain) = BatchHeader::decode(rest)?;
@@ -118,7 +142,8 @@ impl Scan {
         Some((header, batch))
     }
 
-    /// Whether `rest` may be only the beginning of a good batch or of the seal.
+    /// Whether `rest` is too short to decide, because it may be the beginning of a valid batch or
+    /// seal.
     pub(crate) fn needs_more(&self, rest: &[u8]) -> bool {
         let is_cut = |(header, _): (BatchHeader, u32)| {
             self.check_order(&header).is_ok() && header.extent() > rest.len()
@@ -126,7 +151,8 @@ impl Scan {
         rest.len() < SECTOR_BYTES || BatchHeader::decode(rest).is_some_and(is_cut)
     }
 
-    /// Whether `rest`, where [`batch`](Self::batch) found no good batch, begins with an intact seal.
+    /// Whether `rest`, where [`batch`](Self::batch) found no valid batch, begins with an intact
+    /// seal.
     pub(crate) fn is_seal(&self, rest: &[u8]) -> bool {
         let is_seal = BatchHeader::decode(rest).is_some_and(|(header, _)| header.is_seal);
         is_seal && rest.get(..SECTOR_BYTES).is_some_and(|frame| self.judge(frame) == Ok(End::Seal))
@@ -139,7 +165,7 @@ impl Scan {
         (self.at + header.extent()).next_multiple_of(unit) - self.at
     }
 
-    /// Classifies the bytes at the cursor, where [`batch`](Self::batch) found no good batch.
+    /// Classifies the bytes at the cursor, where [`batch`](Self::batch) found no valid batch.
     ///
     /// `rest` reaches to the end of the file. For a recycled segment, it must have passed through
     /// [`SectorSums::as_if_zero_filled`](crate::format::SectorSums::as_if_zero_filled).
@@ -176,7 +202,7 @@ impl Scan {
         Err(Defect { last_batch: Some(self.number), ..self.defect(what) })
     }
 
-    /// Whether `batch`, with a good header and a bad body, was cut short.
+    /// Whether `batch`, with a valid header and an invalid body, was cut short.
     fn is_cut_short(&self, header: &BatchHeader, batch: &[u8]) -> bool {
         lacks_sectors(header, batch) || self.was_zero_filled && has_no_end(header, batch)
     }
@@ -214,14 +240,15 @@ impl Scan {
     }
 
     /// Classifies bytes without a valid header: the end, a torn write that lacks its first sector,
-    /// or damage.
+    /// or corruption.
     fn without_header(&self, rest: &[u8]) -> Result<End, Defect> {
         let number = self.number;
         let (first, after) = rest.split_at(SECTOR_BYTES);
 
-        // A later batch proves that this one was synced. A client cannot forge a header inside an
-        // entry, because it does not know the salt, and copies of this file's earlier headers have
-        // lower numbers.
+        // A later batch proves that this one was synced, so it cannot be torn. The search also
+        // covers the data of this batch's entries, but that cannot produce a false match. A client
+        // cannot forge a header because it does not know the salt, and copies of this file's
+        // earlier headers have lower batch numbers.
         if let Some((offset, _)) = self.later(rest) {
             let what = format!("batch {number} is unreadable, and a later one follows at {offset}");
             return Err(self.defect(what));
@@ -235,7 +262,7 @@ impl Scan {
             return Ok(End::Torn);
         }
 
-        // The header was written as a whole, and damaged later.
+        // The sector was written, and is not a prefix of the expected header, so it is corrupt.
         let what = format!("the header of batch {number}, the last of the file, is wrong");
         Err(Defect { last_batch: Some(number), ..self.defect(what) })
     }

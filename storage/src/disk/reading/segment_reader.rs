@@ -1,5 +1,10 @@
-//! Reads one segment and verifies all its checksums. A segment can be verified without the others,
-//! so several are read in parallel.
+//! Reads segments and verifies their checksums.
+//!
+//! A segment's header contains everything that is needed to verify it, so several segments can be
+//! read in parallel. Verification uses `read` and not a memory mapping, so that a disk failure
+//! produces an error instead of `SIGBUS`. A segment is mapped only afterward, up to the end of its
+//! last valid batch. The last segment is copied into memory instead, because its file may still be
+//! replaced or appended to.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -18,14 +23,15 @@ use crate::format::{
 };
 use crate::{Entry, StorageError};
 
-/// A segment that begins beyond this is damaged. So the numbers of further batches cannot overflow.
+/// A segment whose first batch number exceeds this is considered corrupt. The limit ensures that
+/// incrementing batch numbers cannot overflow.
 const BATCH_NUMBER_MAX: u64 = 1_000_000_000_000_000_000;
 
 /// A log of at least this size is read by [`THREADS_MAX`] threads.
 const THREADED_BYTES_MIN: u64 = 32 << 20;
 const THREADS_MAX: usize = 2;
 
-/// How many threads are worth while for `segments` segments of `segment_bytes`.
+/// The number of threads to use for reading `segments` segments of `segment_bytes` each.
 pub(crate) fn threads_for(segments: usize, segment_bytes: u64) -> usize {
     let bytes = segment_bytes.saturating_mul(segments as u64);
     if bytes < THREADED_BYTES_MIN { 1 } else { THREADS_MAX }
@@ -38,13 +44,13 @@ pub(crate) struct ReadSegment {
     /// The entries of all its batches, one after the other.
     pub(crate) entries: Vec<Entry>,
     pub(crate) end: BatchesEnd,
-    /// What follows the last good batch.
+    /// What follows the last valid batch.
     pub(crate) found: Result<End, Defect>,
-    /// The file up to the end of its last good batch, if it is kept in memory.
+    /// The file up to the end of its last valid batch, if it is kept in memory.
     pub(crate) bytes: Option<Arc<Vec<u8>>>,
 }
 
-/// A batch whose checksums are right.
+/// A batch whose checksums match.
 pub(crate) struct ReadBatch {
     pub(crate) header: BatchHeader,
     /// The batch's offset in the file.
@@ -106,7 +112,9 @@ impl SegmentReader<'_> {
                 }
             });
 
-            // The scope would not wait for the threads' own values to be freed, which a leak checker sees.
+            // Dropping the receivers unblocks any reader that is still sending. Join the readers
+            // explicitly, because the scope does not wait for their thread-local values to be
+            // freed, and a leak checker would report those.
             drop(receivers);
             for reader in readers {
                 reader.join().unwrap_or_else(|panic| resume_unwind(panic));
@@ -123,7 +131,7 @@ impl SegmentReader<'_> {
         buffer: &mut Vec<u8>,
     ) -> Result<ReadSegment, StorageError> {
         let Opened { file, head, old_content } = self.open(number)?;
-        // `open` has verified the head, and this length against the file.
+        // `open` has verified the header, and this length against the file.
         let file_bytes = usize::try_from(head.file_bytes).expect("it was compared with the file's");
         let keep = is_last || !self.map;
         let mut window = Window::new(&file, file_bytes, keep, std::mem::take(buffer))?;
@@ -162,7 +170,7 @@ impl SegmentReader<'_> {
         Ok(ReadSegment { head, batches, entries, end, found, bytes })
     }
 
-    /// Opens a segment, and checks its number and length against its head.
+    /// Opens a segment, and checks its number and length against its header.
     pub(crate) fn open(&self, number: u64) -> Result<Opened, StorageError> {
         let (file, head) = self.open_head(number)?;
         let files = self.files;
@@ -183,7 +191,7 @@ impl SegmentReader<'_> {
         Ok(Opened { file, head, old_content })
     }
 
-    /// Like [`open`](Self::open), but reads only the head.
+    /// Like [`open`](Self::open), but reads only the header.
     pub(crate) fn open_head(&self, number: u64) -> Result<(File, SegmentHead), StorageError> {
         let files = self.files;
         let name = segment::name(number);
@@ -225,7 +233,7 @@ impl SegmentReader<'_> {
     }
 }
 
-/// A segment whose head is good.
+/// A segment whose header is valid.
 pub(crate) struct Opened {
     pub(crate) file: File,
     pub(crate) head: SegmentHead,
@@ -247,7 +255,8 @@ impl OldContent {
         sectors.all(|(nth, sector)| is_zero(sector) || is_as_before((nth, sector)))
     }
 
-    /// Lets `scan` classify `rest`, where it found no good batch.
+    /// Classifies `rest`, in which `scan` found no valid batch. Sectors of a recycled segment that
+    /// still have their old content count as zeros.
     pub(crate) fn judge(&self, scan: &Scan, rest: &[u8]) -> Result<End, Defect> {
         match &self.0 {
             None => scan.judge(rest),

@@ -1,6 +1,10 @@
-//! Verifies the content of a snapshot file: all of it on opening, and a range again before it is
-//! sent to another node. A mapped page can be evicted and read back months later, when the disk may
-//! have corrupted it.
+//! Verifies the content of a snapshot file against the CRCs of its chunks.
+//!
+//! The whole content is verified when recovery opens the file. That is not enough for a mapped
+//! file: a page can be evicted and read back months later, after the disk has corrupted it. The
+//! CRCs are therefore kept in memory, so that a range can be verified again before it is sent to
+//! another node or copied into a new snapshot. Either operation would give corrupt bytes a new,
+//! valid checksum.
 
 use std::ops::Range;
 use std::panic::resume_unwind;
@@ -123,8 +127,8 @@ impl Unverified<'_> {
         })
     }
 
-    /// Like [`verify`](Self::verify), on this thread alone. `goes_on` is told the length of each piece,
-    /// and ends the work by returning false.
+    /// Like [`verify`](Self::verify), but on the calling thread only. `goes_on` is called with the
+    /// buffer size after each read, and stops the verification by returning false.
     pub(super) fn verify_while(
         &self,
         goes_on: &mut dyn FnMut(u64) -> bool,
@@ -138,7 +142,7 @@ impl Unverified<'_> {
         Ok(Ok(()))
     }
 
-    /// Verifies the pieces that begin at `chunks`.
+    /// Verifies the range `chunks`, rounded up to whole reads of [`PIECE_CHUNKS`] chunks.
     fn verify_chunks(
         &self,
         chunks: Range<usize>,

@@ -14,9 +14,9 @@ use crate::{EntryId, Part, Snapshot, SnapshotBytes, SnapshotMeta, StorageError};
 
 const WRONG_CONTENT: &str = "the checksum of the content does not match";
 
-/// The reference to the file of the part `id`, and the files that its head names.
+/// The reference to the file of the part `id`, and the files that its header names.
 ///
-/// Reads the head and the footer, so that no new snapshot depends on a missing or damaged file.
+/// Reads the header and the footer, so that no new snapshot depends on a missing or corrupt file.
 pub(super) fn reference_to(files: &Files, id: PartId) -> Result<(PartRef, Below), StorageError> {
     let name = name(id);
     let damaged = |what: &str| files.damaged(&name, 0, what);
@@ -30,7 +30,7 @@ pub(super) fn reference_to(files: &Files, id: PartId) -> Result<(PartRef, Below)
     Ok((PartRef { id, content_bytes: footer.content_bytes, footer_crc }, head.below))
 }
 
-/// The head of the file of the part `id`; `None` if it is invalid.
+/// The header of the file of the part `id`; `None` if it is invalid.
 fn head_of(file: &File, id: PartId) -> Result<Option<SnapshotHead>, StorageError> {
     if file.len()? < HEAD_BYTES as u64 {
         return Ok(None);
@@ -40,7 +40,7 @@ fn head_of(file: &File, id: PartId) -> Result<Option<SnapshotHead>, StorageError
 }
 
 /// Lists the files of the snapshot up to `last_included`: its own, and those it builds on. Returns
-/// `None` if a head that names some of them is missing or bad.
+/// `None` if a header that names some of them is missing or invalid.
 pub(crate) fn files_of(
     files: &Files,
     last_included: EntryId,
@@ -56,8 +56,10 @@ pub(crate) fn files_of(
     }
 }
 
-/// Opens and verifies the snapshot that the log refers to. Only after [`StorageError::Damaged`] may
-/// the caller fall back on another snapshot.
+/// Opens and verifies the snapshot that the log refers to.
+///
+/// The caller may fall back on another snapshot only after [`StorageError::Damaged`]. An I/O error
+/// or a newer format does not show that the file is corrupt.
 pub(crate) fn open(
     files: &Files,
     reference: &SnapshotRef,
@@ -105,7 +107,7 @@ fn verified(
     Ok(Snapshot::on(&below, meta, newest.content))
 }
 
-/// A file whose checksums are right.
+/// A file whose checksums match.
 struct VerifiedFile {
     content: Arc<dyn SnapshotBytes>,
     configuration: Arc<[u8]>,
@@ -139,7 +141,8 @@ fn verified_file(
     Ok(VerifiedFile { content, configuration, below })
 }
 
-/// Verifies the one file of the part `id`, for a [scrub](crate::Scrubber::scrub).
+/// Verifies the file of the part `id` for a [scrub](crate::Scrubber::scrub), without the files that
+/// it builds on.
 pub(crate) fn scrub(
     files: &Files,
     id: PartId,
@@ -152,7 +155,7 @@ pub(crate) fn scrub(
         .map_err(|at| files.damaged(&name(id), at, WRONG_CONTENT))
 }
 
-/// A file of which all is verified but the content.
+/// A file whose header, footer and checksum table are verified, but whose content is not.
 struct OpenFile {
     file: File,
     content_bytes: u64,

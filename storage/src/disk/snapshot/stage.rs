@@ -1,4 +1,5 @@
-//! Stages snapshots and merged parts, and publishes a snapshot together with its new parts.
+//! Stages snapshots and compacted parts, and publishes a snapshot together with the compacted parts
+//! that it is the first to include. The parent module describes the lifecycle of these files.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use crate::{
     SnapshotWriter, StagedSnapshot, StorageError,
 };
 
-/// Writes snapshots into files of their own, from any thread.
+/// Writes snapshots to temporary files. Any thread may use it.
 ///
-/// On a full disk a snapshot frees space, so it may borrow the space of the spare segments. A
-/// merge may not.
+/// On a full disk, a snapshot may borrow the space of the spare segments, because saving it allows
+/// old segments to be removed. A compaction may not borrow that space.
 pub(crate) struct DiskStage {
     pub(crate) files: Arc<Files>,
     pub(crate) cluster_id: u64,
@@ -30,7 +31,9 @@ pub(crate) struct DiskStage {
 }
 
 impl DiskStage {
-    /// How a head names `parts`: as a chain, which older programs can read, unless one is merged.
+    /// Builds the header's references to the earlier `parts`. They form a chain, which older
+    /// releases can read, unless one of the parts is compacted. In that case they are listed
+    /// explicitly.
     fn name_parts(&self, parts: &[Part]) -> Result<Below, StorageError> {
         if parts.iter().any(|part| part.id().is_merged()) {
             assert!(parts.len() <= LISTED_PARTS_MAX, "a head cannot list {} parts", parts.len());
@@ -100,7 +103,8 @@ struct DiskWriter {
     below: Vec<Part>,
     map: bool,
     spills: Arc<Spills>,
-    /// How many files were spilled before the snapshot began. Later ones hold nothing of its state.
+    /// The number of spill files created before the snapshot began. Later files cannot contain any
+    /// of its state, so `finish` does not verify them.
     spilled_before: u64,
 }
 
@@ -154,7 +158,7 @@ impl PartWriter for MergedWriter {
     }
 }
 
-/// The file of a merged part on which no snapshot has been published yet.
+/// The file of `part`, if it is a compacted part that still has its temporary name.
 fn unpublished_file(part: &Part) -> Option<&WrittenFile> {
     part.handle.as_ref()?.downcast_ref::<WrittenFile>().filter(|file| !file.is_published())
 }
@@ -166,7 +170,8 @@ struct Staged {
     content: Arc<dyn SnapshotBytes>,
 }
 
-/// The published parts that a staged snapshot builds on, and the size of its other content.
+/// Returns the ids of the already published parts that a staged snapshot reuses, and the total
+/// content size of its new files.
 pub(crate) fn extent_of(staged: &StagedSnapshot) -> (Vec<PartId>, u64) {
     let staged = staged.handle.downcast_ref::<Staged>().expect("staged by this persister");
     let reused = staged.below.iter().filter(|part| unpublished_file(part).is_none());

@@ -11,8 +11,9 @@ use crate::format::{CHUNK_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHe
 use crate::fs::OpenMode;
 use crate::{SnapshotBytes, StorageError};
 
-/// The number of chunks between two syncs: 2 MiB. Each such sync holds up the log's syncs for a few
-/// milliseconds; one sync of a whole large snapshot would do so for seconds.
+/// The number of chunks written between two syncs: 2 MiB. Each of these syncs delays the log's
+/// syncs by a few milliseconds. A single sync at the end of a large snapshot would delay them for
+/// seconds.
 const CHUNKS_UNSYNCED: usize = (2 << 20) / CHUNK_BYTES;
 
 /// The spare segments' space, which a snapshot borrows when the disk is full.
@@ -78,8 +79,8 @@ impl FileWriter {
         configuration: Arc<[u8]>,
         reserved: Option<ReservedSpace>,
     ) -> Result<Self, StorageError> {
-        // The name is random because two snapshots of one entry may be under way, and an earlier
-        // owner of the directory may still be writing one.
+        // The name is random for two reasons: two snapshots of the same entry may be in progress,
+        // and a previous owner of the directory may still be writing one.
         let random = fastrand::u64(..);
         let temp = TempFile {
             name: format!("{}.{random:016x}{TEMP_SUFFIX}", name(head.id)),
@@ -151,7 +152,8 @@ impl FileWriter {
         (self.crcs.len() * CHUNK_BYTES + self.chunk.len()) as u64
     }
 
-    /// Writes all that follows the content. It may be called again.
+    /// Writes the rest of the file: the last partial chunk, the configuration, the checksum table
+    /// and the footer. It may be retried after a failure, and does nothing after it has succeeded.
     pub(super) fn complete(&mut self) -> Result<(), StorageError> {
         if self.footer_crc.is_some() {
             return Ok(());
@@ -178,8 +180,8 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Completes and syncs the file. Returns it with its content, which is mapped or read now, so that
-    /// the log writer does not have to do that.
+    /// Completes the file, makes it read-only and syncs it. The content is also mapped or read
+    /// here, on the calling thread, so that publishing the snapshot does not delay the log writer.
     pub(super) fn finish(
         mut self,
         map: bool,

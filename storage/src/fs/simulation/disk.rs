@@ -120,7 +120,8 @@ impl SimFs {
         self
     }
 
-    /// Plans a fault for the `operation`th change from now, counted from 0.
+    /// Schedules a fault for a later operation that modifies the disk. `operation` counts those
+    /// operations from now, starting at 0.
     pub fn plan(&self, operation: u64, fault: Fault) {
         let mut disk = self.0.lock();
         let at = disk.operations + operation;
@@ -174,7 +175,7 @@ impl SimFs {
         self.0.lock().after_failure.clone()
     }
 
-    /// Whether the planned fault has come.
+    /// Whether the scheduled fault has occurred.
     pub fn has_failed(&self) -> bool {
         self.0.lock().failed
     }
@@ -349,7 +350,8 @@ impl Disk {
         self.after_failure.clear();
     }
 
-    /// Forgets the content of files that no name leads to, now or after any loss.
+    /// Frees the content of files that are unreachable by name, and would stay so after a power
+    /// cut.
     fn drop_unnamed(&mut self) {
         let mut named: BTreeSet<usize> =
             self.names.values().chain(self.durable_names.values()).copied().collect();

@@ -229,7 +229,7 @@ impl Fs for ForgetfulFs {
         undo_log.names = left;
         let settled: Vec<NameChange> = settled;
         for change in &settled {
-            // A file that is gone for good has no writes to undo, and must not stay open.
+            // A file that is durably removed has no writes to undo, and must not stay open.
             if let NameChange::Removed { path, .. } = change
                 && !path.exists()
             {
