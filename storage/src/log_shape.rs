@@ -39,7 +39,7 @@ impl LogShape {
     }
 
     /// The log of `entries` after `base`.
-    pub(crate) fn of(hard_state: HardState, base: EntryId, entries: &[Entry]) -> Self {
+    pub(crate) fn from_entries(hard_state: HardState, base: EntryId, entries: &[Entry]) -> Self {
         let mut shape = Self::new(hard_state, base);
         shape.append(entries);
         shape
@@ -226,7 +226,8 @@ mod tests {
         for terms in [&[][..], &[1], &[1, 1, 2, 2, 5]] {
             let entries: Vec<Entry> =
                 terms.iter().zip(1..).map(|(term, index)| entry(index, *term)).collect();
-            let at_once = LogShape::of(HardState::default(), EntryId::default(), &entries);
+            let at_once =
+                LogShape::from_entries(HardState::default(), EntryId::default(), &entries);
             assert_eq!(format!("{at_once:?}"), format!("{:?}", shape(terms)));
         }
     }

@@ -228,7 +228,7 @@ impl PartWriter for MergedContent {
     }
 
     fn finish_part(self: Box<Self>) -> Result<Part, StorageError> {
-        Ok(Part::of(self.id, Arc::new(self.content)))
+        Ok(Part::with_id(self.id, Arc::new(self.content)))
     }
 }
 

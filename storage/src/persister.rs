@@ -207,9 +207,12 @@ pub trait Scrubber: Send + Sync {
     /// An error means that the scrub itself could not run, for example for lack of memory or file
     /// descriptors. It does not indicate corruption.
     ///
-    /// `goes_on` is called repeatedly with the number of bytes just read. It may sleep to limit the
-    /// rate, and stops the scrub by returning false.
-    fn scrub(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Vec<String>, StorageError>;
+    /// `should_continue` is called repeatedly with the number of bytes just read. It may sleep to
+    /// limit the rate, and stops the scrub by returning false.
+    fn scrub(
+        &self,
+        should_continue: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Vec<String>, StorageError>;
 
     /// Whether the storage was [marked as diverged](Self::set_diverged) when it was opened.
     fn was_diverged(&self) -> bool;

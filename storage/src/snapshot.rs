@@ -66,10 +66,10 @@ pub struct Part {
 impl Part {
     /// The part that was written for the snapshot up to `last_included`.
     pub fn new(last_included: EntryId, content: Arc<dyn SnapshotBytes>) -> Self {
-        Self::of(last_included.into(), content)
+        Self::with_id(last_included.into(), content)
     }
 
-    pub(crate) fn of(id: PartId, content: Arc<dyn SnapshotBytes>) -> Self {
+    pub(crate) fn with_id(id: PartId, content: Arc<dyn SnapshotBytes>) -> Self {
         Self { last_included: id.last_included, merges: id.merges, content, handle: None }
     }
 

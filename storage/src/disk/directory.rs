@@ -9,10 +9,10 @@ use std::io;
 
 use super::files::Files;
 use super::lock_file::LockFile;
-use super::segment::{self, Blank};
+use super::segment::{self, ZeroedFile};
 use super::{snapshot, vote};
 use crate::format::{
-    BlockFault, HEAD_BYTES, IDENTITY_BYTES, Identity, LogState, SegmentHead, is_zero,
+    BlockError, HEAD_BYTES, IDENTITY_BYTES, Identity, LogState, SegmentHead, is_zero,
 };
 use crate::fs::OpenMode;
 use crate::{StorageError, StorageId};
@@ -43,8 +43,8 @@ fn read(files: &Files) -> Result<Option<(Identity, StorageId)>, StorageError> {
     };
     match Identity::decode(&block) {
         Ok(found) => Ok(Some(found)),
-        Err(fault @ BlockFault::Newer(_)) => Err(files.foreign(IDENTITY, fault.to_string())),
-        Err(fault @ BlockFault::Damaged) => Err(files.damaged(IDENTITY, 0, fault.to_string())),
+        Err(fault @ BlockError::Newer(_)) => Err(files.foreign(IDENTITY, fault.to_string())),
+        Err(fault @ BlockError::Damaged) => Err(files.damaged(IDENTITY, 0, fault.to_string())),
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn identity_for(
 ) -> Result<(Identity, StorageId), StorageError> {
     let Some((found, storage_id)) = read(files)? else {
         let identity = Identity { cluster_id: cluster_id.unwrap_or(0), node_id };
-        check_nothing_is_lost(files)?;
+        check_has_no_data(files)?;
         let storage_id = StorageId::of_new();
         initialise(files, (identity, storage_id), segment_bytes)?;
         return Ok((identity, storage_id));
@@ -128,7 +128,7 @@ pub(crate) fn set_diverged(files: &Files, diverged: bool) -> Result<(), StorageE
 
 /// Checks a directory without an identity file. It must be empty, or hold only the files that a
 /// crash during [`initialise`] can leave.
-pub(crate) fn check_nothing_is_lost(files: &Files) -> Result<(), StorageError> {
+pub(crate) fn check_has_no_data(files: &Files) -> Result<(), StorageError> {
     for name in files.list()? {
         if LockFile::is_name(&name) || name.ends_with(TEMP_SUFFIX) || name == "lost+found" {
             continue;
@@ -174,7 +174,7 @@ fn initialise(
     segment_bytes: u64,
 ) -> Result<(), StorageError> {
     let temp_name = format!("{}{TEMP_SUFFIX}", segment::name(1));
-    let Blank { file, .. } = Blank::make(files, temp_name.clone(), segment_bytes)?;
+    let ZeroedFile { file, .. } = ZeroedFile::make(files, temp_name.clone(), segment_bytes)?;
     let head = SegmentHead {
         identity,
         number: 1,

@@ -9,7 +9,7 @@ use crate::fs::{Fs, FsFile, OpenMode};
 use crate::{SnapshotBytes, StorageError};
 
 /// The advice to the operator in an error about corruption.
-pub(crate) const CURE: &str = "let a new node, with a number of its own and an empty directory, take \
+pub(crate) const CORRUPTION_ADVICE: &str = "let a new node, with a number of its own and an empty directory, take \
                                its place, or, if no majority is left, begin a new cluster with what can be read here (oarlock log \
                                new-cluster); restore a copy only if the node has not run since it was made";
 
@@ -70,7 +70,12 @@ impl Files {
 
     /// The error for corruption at `offset` of the file `name`.
     pub(crate) fn damaged(&self, name: &str, offset: u64, what: impl Into<String>) -> StorageError {
-        StorageError::Damaged { path: self.path(name), offset, what: what.into(), cure: CURE }
+        StorageError::Damaged {
+            path: self.path(name),
+            offset,
+            what: what.into(),
+            cure: CORRUPTION_ADVICE,
+        }
     }
 
     /// The error for a file of another node or cluster, or of a newer format.

@@ -65,7 +65,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::format::{Changes, LogState, Mark, extent_of};
+use crate::format::{Changes, LogState, SnapshotMark, extent_of};
 use crate::fs::{Fs, RealFs};
 use crate::log_shape::LogShape;
 use crate::snapshot::PartId;
@@ -84,7 +84,7 @@ use wal::Wal;
 
 /// A replaced snapshot is not kept as a fallback if removing it would free more than this many
 /// bytes plus twice the size of the newly written snapshot content.
-const OUTGROWN_BYTES_MIN: u64 = 32 << 20;
+const OVERSIZED_BYTES_MIN: u64 = 32 << 20;
 
 /// The settings for opening a directory.
 #[derive(Clone, Debug)]
@@ -140,7 +140,7 @@ pub struct DiskPersister {
     pub(crate) wal: Wal,
     vote: VoteFile,
     snapshots: Arc<DiskStage>,
-    pub(crate) files_of: FilesOf,
+    pub(crate) snapshot_files: SnapshotFiles,
     /// Whether the current snapshot was unreadable, so that recovery fell back on the previous one.
     /// The next snapshot must not keep the corrupt one as its fallback.
     current_is_damaged: bool,
@@ -214,7 +214,7 @@ impl DiskPersister {
     /// Checks that [`open`](Self::open) would make a new store in `dir`, which exists and has no
     /// identity. Fails if it holds the remains of a store, or another program's files.
     pub fn check_is_empty(dir: &Path) -> Result<(), StorageError> {
-        directory::check_nothing_is_lost(&Files::new(Arc::new(RealFs), dir))
+        directory::check_has_no_data(&Files::new(Arc::new(RealFs), dir))
     }
 
     /// The node and cluster that this directory belongs to.
@@ -240,14 +240,14 @@ impl DiskPersister {
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        self.check_alive()?;
+        self.check_not_failed()?;
         self.failure = Some("an earlier call panicked".to_owned());
         let result = change(self);
         self.failure = result.as_ref().err().map(ToString::to_string);
         result
     }
 
-    fn check_alive(&self) -> Result<(), StorageError> {
+    fn check_not_failed(&self) -> Result<(), StorageError> {
         match &self.failure {
             Some(failure) => Err(StorageError::Latched(failure.clone())),
             None => Ok(()),
@@ -264,7 +264,7 @@ impl DiskPersister {
     }
 
     /// Makes `batch` and `mark` durable in one step. The caller has reserved the space.
-    fn write(&mut self, batch: &Batch, mark: Option<Mark>) -> Result<(), StorageError> {
+    fn write(&mut self, batch: &Batch, mark: Option<SnapshotMark>) -> Result<(), StorageError> {
         // An unchanged hard state is not written, which saves a sync.
         let new = batch.hard_state.filter(|new| *new != self.state.hard_state);
         let hard_state = new.map(|new| (self.state.generation.next(), new));
@@ -287,7 +287,7 @@ impl DiskPersister {
         self.shape.apply(batch);
         if let Some(mark) = mark {
             self.shape.compact(mark.snapshot.last_included);
-            self.state.take_mark(mark.snapshot, mark.replaces_damaged);
+            self.state.apply_mark(mark.snapshot, mark.replaces_damaged);
         }
 
         let last = self.shape.last();
@@ -308,16 +308,16 @@ impl DiskPersister {
     /// needs.
     fn is_current_snapshot_oversized(&self, staged: &StagedSnapshot) -> Result<bool, StorageError> {
         let Some(current) = self.state.current else { return Ok(false) };
-        let (below, staged_bytes) = snapshot::extent_of(staged);
+        let (below, staged_bytes) = snapshot::reused_parts_and_new_bytes(staged);
         let mut freed_bytes = 0;
-        for id in self.files_of.get(&current.last_included).into_iter().flatten().flatten() {
+        for id in self.snapshot_files.get(&current.last_included).into_iter().flatten().flatten() {
             if !below.contains(id)
                 && let Some(file) = self.files.open_existing(&snapshot::name(*id))?
             {
                 freed_bytes += file.len()?;
             }
         }
-        Ok(freed_bytes > 2 * staged_bytes + OUTGROWN_BYTES_MIN)
+        Ok(freed_bytes > 2 * staged_bytes + OVERSIZED_BYTES_MIN)
     }
 
     /// Removes obsolete segments and snapshot files, and also the files `names`.
@@ -325,15 +325,15 @@ impl DiskPersister {
     /// The directory is not synced here. If a crash undoes some of the removals, recovery finds
     /// that the files are obsolete and removes them again.
     fn remove_obsolete(&mut self, mut names: Vec<String>) -> Result<(), StorageError> {
-        names.extend(self.wal.purge(self.state.floor()));
+        names.extend(self.wal.purge(self.state.retention_floor()));
         let known = [self.state.current, self.state.previous].map(|r| r.map(|r| r.last_included));
-        self.files_of.retain(|id, _| known.contains(&Some(*id)));
+        self.snapshot_files.retain(|id, _| known.contains(&Some(*id)));
         self.publish_segments();
         self.needed.lock().snapshots =
-            self.files_of.values().flatten().flatten().copied().collect();
+            self.snapshot_files.values().flatten().flatten().copied().collect();
 
         let is_obsolete = |name: &String| {
-            snapshot::part_id_of(name).is_some_and(|id| !is_kept(&self.files_of, id))
+            snapshot::part_id_of(name).is_some_and(|id| !is_kept(&self.snapshot_files, id))
         };
         names.extend(self.files.list()?.into_iter().filter(is_obsolete));
         if let Some(remover) = &mut self.remover
@@ -357,11 +357,11 @@ impl DiskPersister {
 ///
 /// `None` means that the snapshot's list of files is unreadable. Such a snapshot could build on any
 /// older file, so all older files are kept.
-type FilesOf = BTreeMap<EntryId, Option<Vec<PartId>>>;
+type SnapshotFiles = BTreeMap<EntryId, Option<Vec<PartId>>>;
 
 /// Whether any of these snapshots needs, or may need, this `file`.
-fn is_kept(files_of: &FilesOf, file: PartId) -> bool {
-    files_of.iter().any(|(id, files)| match files {
+fn is_kept(snapshot_files: &SnapshotFiles, file: PartId) -> bool {
+    snapshot_files.iter().any(|(id, files)| match files {
         Some(files) => files.contains(&file),
         None => file.last_included.index <= id.index,
     })
@@ -373,14 +373,14 @@ impl Persister for DiskPersister {
     }
 
     fn persist(&mut self, batch: &Batch) -> Result<(), StorageError> {
-        self.check_alive()?;
+        self.check_not_failed()?;
         self.shape.check(batch);
         self.reserve_space(batch)?;
         self.latched(|this| this.write(batch, None))
     }
 
     fn make_room(&mut self, batch: &Batch) -> Result<(), StorageError> {
-        self.check_alive()?;
+        self.check_not_failed()?;
         self.reserve_space(batch)
     }
 
@@ -406,7 +406,7 @@ impl Persister for DiskPersister {
         batch: &Batch,
         staged: StagedSnapshot,
     ) -> Result<Snapshot, StorageError> {
-        self.check_alive()?;
+        self.check_not_failed()?;
         self.shape.check(batch);
         let last_included = staged.meta.last_included;
 
@@ -421,16 +421,16 @@ impl Persister for DiskPersister {
             || is_whole_log && (!self.has_room() || self.is_current_snapshot_oversized(&staged)?);
         self.reserve_space(batch)?;
         self.latched(|this| {
-            let (reused, _) = snapshot::extent_of(&staged);
+            let (reused, _) = snapshot::reused_parts_and_new_bytes(&staged);
             assert!(
-                reused.iter().all(|id| is_kept(&this.files_of, *id)),
+                reused.iter().all(|id| is_kept(&this.snapshot_files, *id)),
                 "the snapshot reuses a removed file: {reused:?}"
             );
             let (snapshot, reference) = snapshot::publish(&this.snapshots, staged, resets_log)?;
             let files = snapshot.parts().iter().map(Part::id).collect();
-            this.files_of.insert(last_included, Some(files));
+            this.snapshot_files.insert(last_included, Some(files));
             let replaces_damaged = this.current_is_damaged;
-            this.write(batch, Some(Mark { snapshot: reference, replaces_damaged }))?;
+            this.write(batch, Some(SnapshotMark { snapshot: reference, replaces_damaged }))?;
             this.current_is_damaged = false;
             this.remove_obsolete(Vec::new())?;
             Ok(snapshot)

@@ -39,7 +39,7 @@ use std::sync::Arc;
 use super::directory::{self, DirectoryAnchor, TEMP_SUFFIX};
 use super::files::{File, Files};
 use super::lock_file::LockFile;
-use super::reading::log_reader::{self, ClosedSegment, Extent, LastSegment, Log};
+use super::reading::log_reader::{self, ClosedSegment, LastSegment, Log, ReadScope};
 use super::reading::replay::Replay;
 use super::reading::scan::Scan;
 use super::remover::Remover;
@@ -47,10 +47,10 @@ use super::segment::{self, BatchesEnd, Segment, zero};
 use super::spill::Spills;
 use super::vote::{self, VoteFile};
 use super::wal::{Closed, Wal, segment_bytes_for};
-use super::{DiskOptions, DiskPersister, DiskStage, FilesOf, snapshot};
+use super::{DiskOptions, DiskPersister, DiskStage, SnapshotFiles, snapshot};
 use crate::format::{
-    BatchHeader, Changes, HEAD_BYTES, Identity, LogState, SECTOR_BYTES, SegmentHead, bare_batch,
-    restamp, seal_frame,
+    BatchHeader, Changes, HEAD_BYTES, Identity, LogState, SECTOR_BYTES, SegmentHead,
+    batch_without_entries, reencode_batch, seal_frame,
 };
 use crate::fs::OpenMode;
 use crate::log_shape::LogShape;
@@ -69,7 +69,7 @@ pub(crate) fn open(
         directory::identity_for(&files, options.node_id, options.cluster_id, segment_bytes)?;
     let VerifiedDirectory { log, shape, recovered, current_is_damaged } =
         read_and_verify(&files, identity, options.map_files, segment_bytes)?;
-    let files_of = files_of(&files, &log.replay.state, recovered.snapshot.as_ref());
+    let snapshot_files = snapshot_files(&files, &log.replay.state, recovered.snapshot.as_ref());
     let was_diverged = directory::is_diverged(&files)?;
 
     lock.describe(&files, options.node_id)?;
@@ -85,7 +85,7 @@ pub(crate) fn open(
 
     let mut persister = DiskPersister {
         anchor: DirectoryAnchor::find(&files)?,
-        files_of,
+        snapshot_files,
         snapshots: Arc::new(DiskStage {
             files: Arc::clone(&files),
             cluster_id: identity.cluster_id,
@@ -112,19 +112,19 @@ pub(crate) fn open(
         remover.remove(leftovers);
     }
 
-    let stragglers = log.stragglers.iter().map(|number| segment::name(*number));
-    persister.remove_obsolete(stragglers.collect())?;
+    let segments_before_gap = log.segments_before_gap.iter().map(|number| segment::name(*number));
+    persister.remove_obsolete(segments_before_gap.collect())?;
     Ok(persister)
 }
 
 /// Lists the files of the snapshots that `state` refers to. `opened` is the snapshot that is
 /// already open.
-fn files_of(files: &Files, state: &LogState, opened: Option<&Snapshot>) -> FilesOf {
+fn snapshot_files(files: &Files, state: &LogState, opened: Option<&Snapshot>) -> SnapshotFiles {
     let known = [state.current, state.previous].into_iter().flatten();
     let of = |id: EntryId| match opened.filter(|opened| opened.meta.last_included == id) {
         Some(opened) => Some(opened.parts().iter().map(Part::id).collect()),
         // This snapshot is only a fallback, so an unreadable one does not prevent the start.
-        None => snapshot::files_of(files, id).unwrap_or_else(|error| {
+        None => snapshot::snapshot_files(files, id).unwrap_or_else(|error| {
             log::warn!("{error}; older snapshots stay for now");
             None
         }),
@@ -150,14 +150,14 @@ pub(crate) fn read_and_verify(
 ) -> Result<VerifiedDirectory, StorageError> {
     let slot = vote::read(files)?;
     let read = |extent| log_reader::read(files, identity, slot, (map, segment_bytes), extent);
-    let mut log = read(Extent::WithoutStandby)?;
+    let mut log = read(ReadScope::WithoutStandby)?;
     let (snapshot, current_is_damaged) = match current_snapshot(files, identity, &log, map)? {
         Ok(current) => (current, false),
         Err(damage) => {
             log::warn!("{damage}; the previous snapshot and the log are to stand in for it");
             // Read the log again, this time from the end of the previous snapshot.
             drop(log);
-            log = read(Extent::All)?;
+            log = read(ReadScope::All)?;
             let previous = log.replay.state.previous;
             let open = |reference| snapshot::open(files, reference, identity.cluster_id, map);
             (previous.as_ref().map(open).transpose()?, true)
@@ -242,7 +242,7 @@ fn assemble(
         Err(files.damaged(&name, 0, what))
     };
 
-    let floor = replay.state.floor();
+    let floor = replay.state.retention_floor();
     if floor > base.index {
         return contradiction(format!("{base} lies before the previous snapshot, at {floor}"));
     }
@@ -262,7 +262,7 @@ fn assemble(
     }
 
     let hard_state = replay.state.hard_state;
-    let shape = LogShape::of(hard_state, base, &entries);
+    let shape = LogShape::from_entries(hard_state, base, &entries);
     replay.state.last_term = Some(shape.last().term);
     assert_eq!(end, shape.last().index, "the log and its shape agree");
     Ok((shape, Recovered { hard_state, snapshot, entries }))
@@ -340,7 +340,7 @@ fn rewrite_last_segment(
         let (_, batch) = scan.batch(&bytes[scan.at()..]).expect("the batch was verified");
         let at = content.len();
         content.extend_from_slice(batch);
-        chain = restamp(&mut content[at..], salt, chain);
+        chain = reencode_batch(&mut content[at..], salt, chain);
     }
 
     // Rebuild a lost last batch from the second copy of the hard state.
@@ -355,7 +355,7 @@ fn rewrite_last_segment(
             ..BatchHeader::default()
         };
         let batch;
-        (batch, chain) = bare_batch(header);
+        (batch, chain) = batch_without_entries(header);
         content.extend_from_slice(&batch);
         next_batch += 1;
     }

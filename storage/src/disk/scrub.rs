@@ -74,14 +74,18 @@ impl Scrubber for DiskScrubber {
         directory::set_diverged(&self.files, is_diverged)
     }
 
-    fn scrub(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Vec<String>, StorageError> {
+    fn scrub(
+        &self,
+        should_continue: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Vec<String>, StorageError> {
         let needed = self.needed.lock().clone();
         let mut damage = Vec::new();
         for file in needed.all() {
-            if !goes_on(0) {
+            if !should_continue(0) {
                 break;
             }
-            let verified = self.verify(file, goes_on).or_else(|_| self.verify(file, goes_on));
+            let verified =
+                self.verify(file, should_continue).or_else(|_| self.verify(file, should_continue));
             if let Err(error) = verified
                 && self.needed.lock().all().any(|it| it == file)
             {
@@ -96,13 +100,13 @@ impl DiskScrubber {
     fn verify(
         &self,
         file: Needed,
-        goes_on: &mut dyn FnMut(u64) -> bool,
+        should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), StorageError> {
         match file {
             Needed::Identity => directory::read_identity(&self.files).map(drop),
-            Needed::Segment(number) => self.verify_segment(number, goes_on),
+            Needed::Segment(number) => self.verify_segment(number, should_continue),
             Needed::Snapshot(id) => {
-                snapshot::scrub(&self.files, id, self.identity.cluster_id, goes_on)
+                snapshot::scrub(&self.files, id, self.identity.cluster_id, should_continue)
             }
         }
     }
@@ -112,7 +116,7 @@ impl DiskScrubber {
     fn verify_segment(
         &self,
         number: u64,
-        goes_on: &mut dyn FnMut(u64) -> bool,
+        should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), StorageError> {
         let active_end = {
             let needed = self.needed.lock();
@@ -128,11 +132,11 @@ impl DiskScrubber {
             let at = scan.at();
             let rest = window.rest(at);
             if scan.batch(rest).is_some() {
-                if !goes_on((scan.at() - at) as u64) {
+                if !should_continue((scan.at() - at) as u64) {
                     return Ok(());
                 }
             } else if scan.needs_more(rest) && !window.is_complete() {
-                window.read_on(at)?;
+                window.read_more(at)?;
             } else if active_end.map_or_else(|| scan.is_seal(rest), |_| at >= end) {
                 return Ok(());
             } else {

@@ -45,13 +45,13 @@ pub(crate) fn number_of(name: &str) -> Option<u64> {
 /// The zeros are actually written, and not merely allocated with `fallocate`. The first write to an
 /// allocated but unwritten extent changes file system metadata, which every sync of a batch would
 /// then have to commit as well.
-pub(crate) struct Blank {
+pub(crate) struct ZeroedFile {
     pub(crate) name: String,
     pub(crate) file: File,
     pub(crate) file_bytes: u64,
 }
 
-impl Blank {
+impl ZeroedFile {
     /// Creates the file, fills it with zeros and syncs it.
     pub(crate) fn make(files: &Files, name: String, file_bytes: u64) -> Result<Self, StorageError> {
         let file = files.open(&name, OpenMode::CreateLog)?;
@@ -108,7 +108,7 @@ impl Segment {
     /// Turns `blank` into a segment: writes the header and renames the file, durably.
     pub(crate) fn make(
         files: &Files,
-        blank: Blank,
+        blank: ZeroedFile,
         head: &SegmentHead,
     ) -> Result<Self, StorageError> {
         let file = publish(files, &blank.name, blank.file, head)?;

@@ -23,7 +23,7 @@ use oarlock_sync::threads::Thread;
 use oarlock_sync::{Condvar, Mutex, MutexGuard, now, planted};
 
 use super::files::Files;
-use super::segment::{Blank, zero};
+use super::segment::{ZeroedFile, zero};
 use crate::StorageError;
 use crate::fs::OpenMode;
 
@@ -54,7 +54,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    ready: VecDeque<Blank>,
+    ready: VecDeque<ZeroedFile>,
     /// How many spares the log has asked for and not yet taken.
     wanted: usize,
     /// How many ready spares must not be lent.
@@ -83,7 +83,7 @@ impl State {
 
     /// Takes the spares whose space may be lent. If requested spares are missing as a result, the
     /// pool reports that it is short of space.
-    fn take_lendable(&mut self) -> VecDeque<Blank> {
+    fn take_lendable(&mut self) -> VecDeque<ZeroedFile> {
         let lendable = self.ready.split_off(self.kept.min(self.ready.len()));
         if self.missing() > 0 {
             self.retry_at = Some(now());
@@ -141,7 +141,7 @@ impl SegmentPool {
 
     /// Takes a spare, and waits for the unfinished one if none is ready. Returns `None` if none was
     /// asked for, or none can be made now.
-    pub(crate) fn take(&self) -> Option<Blank> {
+    pub(crate) fn take(&self) -> Option<ZeroedFile> {
         let mut state = self.shared.wait_for_one();
         let taken = state.ready.pop_front()?;
         state.wanted = state.wanted.saturating_sub(1);
@@ -154,7 +154,7 @@ impl SegmentPool {
     }
 
     /// Whether the last attempt to make a wanted spare ran out of space.
-    pub(crate) fn is_short(&self) -> bool {
+    pub(crate) fn is_short_of_space(&self) -> bool {
         self.shared.state.lock().retry_at.is_some()
     }
 
@@ -199,7 +199,7 @@ impl Drop for SegmentPool {
 
 /// A spare that is being filled with zeros.
 struct UnfinishedSpare {
-    blank: Blank,
+    blank: ZeroedFile,
     /// The number of bytes filled so far.
     at: u64,
 }
@@ -280,12 +280,13 @@ impl Shared {
         &self,
         filling: &mut Option<UnfinishedSpare>,
         number: u64,
-    ) -> Result<Option<Blank>, StorageError> {
+    ) -> Result<Option<ZeroedFile>, StorageError> {
         let file_bytes = self.file_bytes;
         if filling.is_none() {
             let name = format!("spare-{number}.tmp");
             let file = self.files.open(&name, OpenMode::CreateLog)?;
-            *filling = Some(UnfinishedSpare { blank: Blank { name, file, file_bytes }, at: 0 });
+            *filling =
+                Some(UnfinishedSpare { blank: ZeroedFile { name, file, file_bytes }, at: 0 });
         }
 
         let UnfinishedSpare { blank, at } = filling.as_mut().expect("the spare was started above");
@@ -355,8 +356,8 @@ impl Shared {
         self.remove(filling.take().map(|filling| filling.blank));
     }
 
-    fn remove(&self, blanks: impl IntoIterator<Item = Blank>) {
-        for Blank { name, file, .. } in blanks {
+    fn remove(&self, blanks: impl IntoIterator<Item = ZeroedFile>) {
+        for ZeroedFile { name, file, .. } in blanks {
             // The system frees the space once the file is closed.
             drop(file);
             if let Err(error) = self.files.unlink(&name) {

@@ -51,11 +51,11 @@ static FILES: AtomicUsize = AtomicUsize::new(0);
 /// The spilled files of one directory.
 pub(crate) struct Spills {
     dir: PathBuf,
-    ledger: Mutex<Ledger>,
+    registry: Mutex<Registry>,
 }
 
 #[derive(Default)]
-struct Ledger {
+struct Registry {
     /// How many files there have been. They are numbered from 0.
     count: u64,
     files: BTreeMap<u64, Arc<Content>>,
@@ -98,7 +98,7 @@ impl Content {
     }
 }
 
-/// A mapped file. It counts in [`FILES`] for as long as it is in the ledger.
+/// A mapped file. It counts toward [`FILES`] for as long as it is in the registry.
 struct Spilled {
     number: u64,
     content: Arc<Content>,
@@ -132,7 +132,7 @@ impl Drop for Spilled {
 
 impl Spills {
     pub(crate) fn new(files: &Files) -> Arc<Self> {
-        Arc::new(Self { dir: files.dir().to_owned(), ledger: Mutex::default() })
+        Arc::new(Self { dir: files.dir().to_owned(), registry: Mutex::default() })
     }
 
     /// Mapped copies of `pieces`; `None` if the disk has no space, or too much is spilled already.
@@ -161,15 +161,15 @@ impl Spills {
 
     fn register(self: &Arc<Self>, content: Arc<Content>) -> Spilled {
         FILES.fetch_add(1, Ordering::Relaxed);
-        let mut ledger = self.ledger.lock();
-        let number = ledger.count;
-        ledger.count += 1;
-        ledger.files.insert(number, Arc::clone(&content));
+        let mut registry = self.registry.lock();
+        let number = registry.count;
+        registry.count += 1;
+        registry.files.insert(number, Arc::clone(&content));
         Spilled { number, content, spills: Arc::clone(self) }
     }
 
     fn forget(&self, number: u64) {
-        let content = self.ledger.lock().files.remove(&number);
+        let content = self.registry.lock().files.remove(&number);
         // Unmapping may take long, so the lock is not held.
         drop(content);
         FILES.fetch_sub(1, Ordering::Relaxed);
@@ -178,12 +178,12 @@ impl Spills {
     /// Queues the dropped file `number` for verification in the background, after which it is
     /// unmapped.
     fn check_later(self: &Arc<Self>, number: u64) {
-        let mut ledger = self.ledger.lock();
-        ledger.dropped.push(number);
-        if std::mem::replace(&mut ledger.has_checker, true) {
+        let mut registry = self.registry.lock();
+        registry.dropped.push(number);
+        if std::mem::replace(&mut registry.has_checker, true) {
             return;
         }
-        drop(ledger);
+        drop(registry);
 
         let spills = Arc::clone(self);
         let checker = Thread::optional("oarlock-check");
@@ -195,13 +195,13 @@ impl Spills {
 
     fn check_dropped(&self) {
         loop {
-            let mut ledger = self.ledger.lock();
-            let Some(number) = ledger.dropped.pop() else {
-                ledger.has_checker = false;
+            let mut registry = self.registry.lock();
+            let Some(number) = registry.dropped.pop() else {
+                registry.has_checker = false;
                 return;
             };
-            let content = Arc::clone(&ledger.files[&number]);
-            drop(ledger);
+            let content = Arc::clone(&registry.files[&number]);
+            drop(registry);
 
             self.verify_if_read(&content);
             self.forget(number);
@@ -210,18 +210,18 @@ impl Spills {
 
     /// How many files were spilled so far.
     pub(crate) fn count(&self) -> u64 {
-        self.ledger.lock().count
+        self.registry.lock().count
     }
 
     /// Verifies those of the first `count` files that have been read since their last verification.
     /// Fails if this or any earlier verification has found corruption.
     pub(crate) fn verify_first(&self, count: u64) -> Result<(), StorageError> {
         let contents: Vec<Arc<Content>> =
-            self.ledger.lock().files.range(..count).map(|(_, it)| Arc::clone(it)).collect();
+            self.registry.lock().files.range(..count).map(|(_, it)| Arc::clone(it)).collect();
         for content in contents {
             self.verify_if_read(&content);
         }
-        self.ledger.lock().damaged_at.map_or(Ok(()), |at| Err(self.damaged(at)))
+        self.registry.lock().damaged_at.map_or(Ok(()), |at| Err(self.damaged(at)))
     }
 
     fn verify_if_read(&self, content: &Content) {
@@ -229,7 +229,7 @@ impl Spills {
         if content.was_read.swap(false, Ordering::AcqRel)
             && let Some(at) = content.first_damage(0..content.mapped.bytes().len())
         {
-            self.ledger.lock().damaged_at.get_or_insert(at);
+            self.registry.lock().damaged_at.get_or_insert(at);
         }
     }
 
@@ -244,7 +244,7 @@ impl Spills {
 }
 
 /// Creates an empty file and unlinks it, so that its space is freed once it is closed and unmapped.
-pub(crate) fn create_nameless(files: &Files) -> Result<File, StorageError> {
+pub(crate) fn create_unlinked(files: &Files) -> Result<File, StorageError> {
     let name = format!("spill-{:016x}{TEMP_SUFFIX}", fastrand::u64(..));
     let file = files.open(&name, OpenMode::Create)?;
     files.unlink(&name)?;
@@ -252,7 +252,7 @@ pub(crate) fn create_nameless(files: &Files) -> Result<File, StorageError> {
 }
 
 fn write_and_map(files: &Files, bytes: &[u8]) -> Result<Content, StorageError> {
-    let file = create_nameless(files)?;
+    let file = create_unlinked(files)?;
     file.write_at(bytes, 0)?;
     Ok(Content {
         mapped: file.map(0, bytes.len())?,
@@ -273,7 +273,7 @@ mod tests {
 
     fn wait_until_empty(spills: &Spills) {
         let deadline = Instant::now() + Duration::from_secs(20);
-        while !spills.ledger.lock().files.is_empty() {
+        while !spills.registry.lock().files.is_empty() {
             assert!(Instant::now() < deadline, "dropped files keep their space");
             std::thread::yield_now();
         }

@@ -13,7 +13,7 @@
 //! therefore destroy only the older of the two stored states.
 
 use super::files::{File, Files};
-use crate::format::{BlockFault, Generation, Identity, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};
+use crate::format::{BlockError, Generation, Identity, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};
 use crate::fs::OpenMode;
 use crate::{HardState, StorageError};
 
@@ -32,11 +32,11 @@ pub(crate) fn read(files: &Files) -> Result<Option<VoteSlot>, StorageError> {
             Ok(slot) => {
                 newest = newest.into_iter().chain([slot]).max_by_key(|slot| slot.generation);
             }
-            Err(BlockFault::Newer(major)) => {
-                return Err(files.foreign(VOTE, BlockFault::Newer(major).to_string()));
+            Err(BlockError::Newer(major)) => {
+                return Err(files.foreign(VOTE, BlockError::Newer(major).to_string()));
             }
-            Err(BlockFault::Damaged) if is_zero(slot) => {}
-            Err(BlockFault::Damaged) => {
+            Err(BlockError::Damaged) if is_zero(slot) => {}
+            Err(BlockError::Damaged) => {
                 log::warn!("{}: slot {i} is damaged; the log decides", files.path(VOTE).display());
             }
         }

@@ -25,7 +25,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::files::{Files, io_error};
-use super::segment::{self, Blank, Segment};
+use super::segment::{self, Segment, ZeroedFile};
 use super::segment_pool::{ReservedSpace, SPARES_MAX, SegmentPool};
 use crate::format::{
     BatchHeader, Changes, HEAD_BYTES, LogState, SECTOR_BYTES, SegmentHead, extent_of,
@@ -54,7 +54,7 @@ pub(crate) struct Wal {
     closed: VecDeque<Closed>,
     active: Segment,
     /// The file for the next segment, once `make_room` has needed one.
-    next: Option<Blank>,
+    next: Option<ZeroedFile>,
     /// The memory in which batches are encoded.
     buffer: WriteBuffer,
     written_bytes: u64,
@@ -90,7 +90,7 @@ impl Wal {
     /// Whether the log may grow. This is false while a requested spare segment is missing for lack
     /// of disk space.
     pub(crate) fn has_room(&self) -> bool {
-        !self.pool.is_short()
+        !self.pool.is_short_of_space()
     }
 
     /// How many bytes of segments were used since the directory was opened.
@@ -145,7 +145,7 @@ impl Wal {
         }
 
         // An existing file is too short, and the new one needs its name.
-        if let Some(Blank { name, .. }) = self.next.take() {
+        if let Some(ZeroedFile { name, .. }) = self.next.take() {
             self.files.unlink(&name)?;
         }
         self.next = Some(self.blank(file_bytes)?);
@@ -168,7 +168,7 @@ impl Wal {
 
         // Leave room to pad the batch to the end of its last block.
         let buffer =
-            self.buffer.room(len + self.files.block_bytes() as usize).map_err(|error| {
+            self.buffer.next_region(len + self.files.block_bytes() as usize).map_err(|error| {
                 let path = self.files.path(&segment::name(self.active.number));
                 io_error("find memory for a write to", &path, error)
             })?;
@@ -229,7 +229,7 @@ impl Wal {
 
     /// A zero-filled file of `file_bytes` for the next segment: a spare if possible, otherwise a
     /// new file.
-    fn blank(&self, file_bytes: u64) -> Result<Blank, StorageError> {
+    fn blank(&self, file_bytes: u64) -> Result<ZeroedFile, StorageError> {
         if file_bytes == self.segment_bytes
             && let Some(prepared) = self.pool.take()
         {
@@ -238,7 +238,7 @@ impl Wal {
 
         self.check_has_room()?;
         let temp_name = format!("{}.tmp", segment::name(self.active.number + 1));
-        Blank::make(&self.files, temp_name.clone(), file_bytes).map_err(|error| {
+        ZeroedFile::make(&self.files, temp_name.clone(), file_bytes).map_err(|error| {
             // Free the unfinished file's space, which is needed elsewhere.
             if error.is_out_of_space()
                 && let Err(error) = self.files.unlink(&temp_name)

@@ -44,7 +44,7 @@ const KNOWN_FLAGS: u32 = 63;
 
 /// A snapshot mark: the record in a batch that makes a snapshot the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct SnapshotMark {
     pub(crate) snapshot: SnapshotRef,
     /// Whether the replaced snapshot is corrupt. If so, it is not kept as the previous snapshot.
     pub(crate) replaces_damaged: bool,
@@ -55,7 +55,7 @@ pub(crate) struct Mark {
 pub(crate) struct Changes {
     pub(crate) hard_state: Option<(Generation, HardState)>,
     pub(crate) truncate_from: Option<u64>,
-    pub(crate) mark: Option<Mark>,
+    pub(crate) mark: Option<SnapshotMark>,
 }
 
 /// A batch's header.
@@ -183,7 +183,7 @@ impl BatchHeader {
                 hard_state: when(HAS_HARD_STATE)
                     .then(|| (Generation(get_u64(block, 72)), hard_state())),
                 truncate_from: when(HAS_TRUNCATE).then(|| get_u64(block, 96)),
-                mark: when(HAS_MARK).then(|| Mark {
+                mark: when(HAS_MARK).then(|| SnapshotMark {
                     snapshot: SnapshotRef::decode(block, 104),
                     replaces_damaged: when(REPLACES_DAMAGED),
                 }),
@@ -200,7 +200,7 @@ impl BatchHeader {
 
     /// Whether the trailer and the payload's CRC are right. `batch` is the [`extent`](Self::extent)
     /// bytes from the header on.
-    pub(crate) fn body_is_good(&self, batch: &[u8]) -> bool {
+    pub(crate) fn is_body_valid(&self, batch: &[u8]) -> bool {
         let trailer_at = batch.len() - TRAILER_BYTES;
         get_u64(batch, trailer_at) == trailer(self.salt, self.number)
             && crc32fast::hash(&batch[BATCH_HEADER_BYTES..trailer_at]) == self.payload_crc
@@ -224,13 +224,13 @@ pub(super) fn trailer(salt: u64, number: u64) -> u64 {
 
 /// Whether `batch`, which has a valid header and an invalid body, has sectors that were never
 /// written.
-pub(crate) fn lacks_sectors(header: &BatchHeader, batch: &[u8]) -> bool {
+pub(crate) fn has_unwritten_sectors(header: &BatchHeader, batch: &[u8]) -> bool {
     zero_sectors(batch) > header.unchanged_sectors
 }
 
 /// Whether the trailer of `batch` is a prefix of the expected trailer followed by zeros, which
 /// means that the write ended early.
-pub(crate) fn has_no_end(header: &BatchHeader, batch: &[u8]) -> bool {
+pub(crate) fn is_trailer_cut_short(header: &BatchHeader, batch: &[u8]) -> bool {
     let found = &batch[batch.len() - TRAILER_BYTES..];
     let written = found.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let whole = trailer(header.salt, header.number).to_le_bytes();
@@ -254,7 +254,7 @@ pub(crate) fn is_header_cut_short(sector: &[u8], salt: u64, number: u64) -> bool
 
 /// Re-encodes a valid batch in place, so that it can be copied to a zero-filled segment with a
 /// different salt and chain value. Returns the chain value after the batch.
-pub(crate) fn restamp(batch: &mut [u8], salt: u64, previous_chain: u32) -> u32 {
+pub(crate) fn reencode_batch(batch: &mut [u8], salt: u64, previous_chain: u32) -> u32 {
     let (header, _) = BatchHeader::decode(batch).expect("only verified batches are moved");
     let trailer_at = batch.len() - TRAILER_BYTES;
     put_u64(batch, trailer_at, trailer(salt, header.number));
@@ -286,7 +286,7 @@ mod tests {
                     HardState { current_term: 13, voted_for: Some(14) },
                 )),
                 truncate_from: Some(15),
-                mark: Some(Mark { snapshot, replaces_damaged: true }),
+                mark: Some(SnapshotMark { snapshot, replaces_damaged: true }),
             },
             ..BatchHeader::default()
         }
@@ -313,7 +313,7 @@ mod tests {
         encode_batch(&mut room, sample(), &entries);
         let (header, _) = BatchHeader::decode(&room).unwrap();
         let (batch, behind) = room.split_at(header.extent());
-        assert!(header.body_is_good(batch) && is_zero(behind));
+        assert!(header.is_body_valid(batch) && is_zero(behind));
         assert_eq!((header.entry_count, header.first, header.last_term), (7, entries[0].id, 8));
         let mut payload = &batch[BATCH_HEADER_BYTES..][..header.payload_bytes as usize];
         for entry in &entries {
@@ -330,7 +330,7 @@ mod tests {
             assert_eq!(batch.len(), sectors * SECTOR_BYTES);
             let (header, found_chain) = BatchHeader::decode(&batch).unwrap();
             assert_eq!(chain, found_chain);
-            assert!(header.body_is_good(&batch));
+            assert!(header.is_body_valid(&batch));
             assert_eq!(header.unchanged_sectors as usize, sectors.saturating_sub(2));
             assert_eq!(header.changes, sample().changes);
             assert_eq!(header.extent(), batch.len());
@@ -341,7 +341,7 @@ mod tests {
     fn every_flipped_bit_is_found() {
         let (mut batch, _) = stamped(sample(), &[9; 900]);
         let good = |batch: &[u8]| {
-            BatchHeader::decode(batch).is_some_and(|(header, _)| header.body_is_good(batch))
+            BatchHeader::decode(batch).is_some_and(|(header, _)| header.is_body_valid(batch))
         };
         assert!(good(&batch));
         for bit in 0..batch.len() * 8 {
@@ -354,9 +354,9 @@ mod tests {
     #[test]
     fn a_moved_batch_is_good_in_its_new_place() {
         let (mut batch, chain) = stamped(sample(), &[9; 900]);
-        let moved_chain = restamp(&mut batch, 77, 78);
+        let moved_chain = reencode_batch(&mut batch, 77, 78);
         let (header, _) = BatchHeader::decode(&batch).unwrap();
-        assert!(header.body_is_good(&batch));
+        assert!(header.is_body_valid(&batch));
         assert_eq!((header.salt, header.previous_chain), (77, 78));
         assert_ne!(chain, moved_chain);
     }

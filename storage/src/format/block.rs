@@ -13,17 +13,17 @@ const MAJOR: u16 = 5;
 /// reject the block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
-pub(crate) enum Since {
+pub(crate) enum FormatVersion {
     /// The original layout.
-    First = 1,
+    V1 = 1,
     /// The header of a recycled segment.
-    Second = 2,
+    V2 = 2,
     /// The header of a snapshot that builds on another snapshot.
-    Third = 3,
+    V3 = 3,
     /// A segment header that specifies a block size.
-    Fourth = 4,
+    V4 = 4,
     /// The header of a compacted snapshot file, or of a snapshot that lists its parts.
-    Fifth = 5,
+    V5 = 5,
 }
 const MINOR: u16 = 0;
 
@@ -35,14 +35,14 @@ pub(crate) const FIELDS_AT: usize = 16;
 
 /// Why a block cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BlockFault {
+pub(crate) enum BlockError {
     /// Its CRC or its magic is wrong: corruption.
     Damaged,
     /// It was written by a newer major version, and must not be changed.
     Newer(u16),
 }
 
-impl fmt::Display for BlockFault {
+impl fmt::Display for BlockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Damaged => f.write_str("the checksum does not match"),
@@ -52,14 +52,14 @@ impl fmt::Display for BlockFault {
 }
 
 /// Completes a block whose fields are in place: magic, version, CRC.
-pub(crate) fn seal(block: &mut [u8], magic: [u8; 8]) {
-    seal_as(Since::First, block, magic);
+pub(crate) fn finalize(block: &mut [u8], magic: [u8; 8]) {
+    finalize_as(FormatVersion::V1, block, magic);
 }
 
-/// Like [`seal`], for a block that needs the major version `since`.
-pub(crate) fn seal_as(since: Since, block: &mut [u8], magic: [u8; 8]) {
+/// Like [`finalize`], for a block that needs the given major version.
+pub(crate) fn finalize_as(version: FormatVersion, block: &mut [u8], magic: [u8; 8]) {
     block[..8].copy_from_slice(&magic);
-    block[MAJOR_AT..MINOR_AT].copy_from_slice(&(since as u16).to_le_bytes());
+    block[MAJOR_AT..MINOR_AT].copy_from_slice(&(version as u16).to_le_bytes());
     block[MINOR_AT..FIELDS_AT].copy_from_slice(&MINOR.to_le_bytes());
     let crc = block_crc(block);
     put_u32(block, CRC_AT, crc);
@@ -67,12 +67,12 @@ pub(crate) fn seal_as(since: Since, block: &mut [u8], magic: [u8; 8]) {
 
 /// Checks a block's magic and CRC, and only then its version, so that corruption is never mistaken
 /// for a newer version.
-pub(crate) fn check(block: &[u8], magic: [u8; 8]) -> Result<(), BlockFault> {
+pub(crate) fn check(block: &[u8], magic: [u8; 8]) -> Result<(), BlockError> {
     if block[..8] != magic || get_u32(block, CRC_AT) != block_crc(block) {
-        return Err(BlockFault::Damaged);
+        return Err(BlockError::Damaged);
     }
     match u16::from_le_bytes([block[MAJOR_AT], block[MAJOR_AT + 1]]) {
-        major if major > MAJOR => Err(BlockFault::Newer(major)),
+        major if major > MAJOR => Err(BlockError::Newer(major)),
         _ => Ok(()),
     }
 }

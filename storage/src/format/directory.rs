@@ -1,7 +1,7 @@
 //! The layout of the `IDENTITY` file, and of the two slots of the `VOTE` file.
 
 use super::SECTOR_BYTES;
-use super::block::{self, BlockFault, FIELDS_AT, get_u32, get_u64, put_u32, put_u64};
+use super::block::{self, BlockError, FIELDS_AT, get_u32, get_u64, put_u32, put_u64};
 use super::state::Generation;
 use crate::{HardState, StorageId};
 
@@ -34,14 +34,14 @@ impl Identity {
         put_u64(&mut block, FIELDS_AT, self.cluster_id);
         put_u64(&mut block, FIELDS_AT + 8, self.node_id);
         put_u64(&mut block, FIELDS_AT + 16, storage_id.0);
-        block::seal(&mut block, IDENTITY_MAGIC);
+        block::finalize(&mut block, IDENTITY_MAGIC);
         block
     }
 
     /// Decodes the identity file. The storage id is 0 in a directory of Oarlock 0.1.
-    pub(crate) fn decode(block: &[u8]) -> Result<(Self, StorageId), BlockFault> {
+    pub(crate) fn decode(block: &[u8]) -> Result<(Self, StorageId), BlockError> {
         if block.len() != IDENTITY_BYTES {
-            return Err(BlockFault::Damaged);
+            return Err(BlockError::Damaged);
         }
         block::check(block, IDENTITY_MAGIC)?;
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
@@ -80,13 +80,13 @@ impl VoteSlot {
         let vote = if self.hard_state.voted_for.is_some() { HAS_VOTE } else { 0 };
         let alone = if self.alone { ALONE } else { 0 };
         put_u32(&mut block, FIELDS_AT + 48, vote | alone);
-        block::seal(&mut block, SLOT_MAGIC);
+        block::finalize(&mut block, SLOT_MAGIC);
         block
     }
 
-    pub(crate) fn decode(block: &[u8]) -> Result<Self, BlockFault> {
+    pub(crate) fn decode(block: &[u8]) -> Result<Self, BlockError> {
         if block.len() != SLOT_BYTES {
-            return Err(BlockFault::Damaged);
+            return Err(BlockError::Damaged);
         }
 
         block::check(block, SLOT_MAGIC)?;
@@ -130,7 +130,7 @@ mod tests {
     fn a_newer_major_is_told_from_damage() {
         let mut block = Identity { cluster_id: 5, node_id: 6 }.encode(StorageId(7));
         block[12] = 6;
-        assert_eq!(Identity::decode(&block), Err(BlockFault::Damaged));
+        assert_eq!(Identity::decode(&block), Err(BlockError::Damaged));
         let crc = {
             let mut hasher = crc32fast::Hasher::new();
             hasher.update(&block[..8]);
@@ -138,7 +138,7 @@ mod tests {
             hasher.finalize()
         };
         put_u32(&mut block, 8, crc);
-        assert_eq!(Identity::decode(&block), Err(BlockFault::Newer(6)));
-        assert_eq!(Identity::decode(&block[..100]), Err(BlockFault::Damaged));
+        assert_eq!(Identity::decode(&block), Err(BlockError::Newer(6)));
+        assert_eq!(Identity::decode(&block[..100]), Err(BlockError::Damaged));
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn encode_batch(buffer: &mut [u8], header: BatchHeader, entries: &[En
 }
 
 /// A batch without entries, and the new chain value.
-pub(crate) fn bare_batch(header: BatchHeader) -> ([u8; SECTOR_BYTES], u32) {
+pub(crate) fn batch_without_entries(header: BatchHeader) -> ([u8; SECTOR_BYTES], u32) {
     let mut bytes = [0; SECTOR_BYTES];
     let chain = encode_batch(&mut bytes, header, &[]);
     (bytes, chain)
@@ -55,7 +55,7 @@ pub(crate) fn bare_batch(header: BatchHeader) -> ([u8; SECTOR_BYTES], u32) {
 /// The frame that ends a segment. `number` is the first batch of the next one.
 pub(crate) fn seal_frame(salt: u64, number: u64, previous_chain: u32) -> [u8; SECTOR_BYTES] {
     let header = BatchHeader { salt, number, previous_chain, is_seal: true, ..Default::default() };
-    bare_batch(header).0
+    batch_without_entries(header).0
 }
 
 /// One entry of a batch.

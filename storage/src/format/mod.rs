@@ -18,19 +18,21 @@ mod snapshot;
 mod state;
 
 pub(crate) use batch::{
-    BATCH_HEADER_BYTES, BatchHeader, Changes, Mark, has_no_end, is_header_cut_short, lacks_sectors,
-    restamp,
+    BATCH_HEADER_BYTES, BatchHeader, Changes, SnapshotMark, has_unwritten_sectors,
+    is_header_cut_short, is_trailer_cut_short, reencode_batch,
 };
-pub(crate) use block::BlockFault;
+pub(crate) use block::BlockError;
 pub use directory::Identity;
 pub(crate) use directory::{IDENTITY_BYTES, SLOT_BYTES, SLOT_STRIDE, VoteSlot};
-pub(crate) use entries::{RawEntry, bare_batch, encode_batch, extent_of, seal_frame, split_entry};
+pub(crate) use entries::{
+    RawEntry, batch_without_entries, encode_batch, extent_of, seal_frame, split_entry,
+};
 #[cfg(test)]
 pub(crate) use sector_sums::tests::encode as encode_sums;
 pub(crate) use sector_sums::{SectorSums, sums_bytes};
 pub(crate) use segment::SegmentHead;
 pub(crate) use snapshot::{
-    Below, FOOTER_BYTES, LISTED_PARTS_MAX, PartRef, SnapshotFooter, SnapshotHead,
+    EarlierParts, FOOTER_BYTES, LISTED_PARTS_MAX, PartRef, SnapshotFooter, SnapshotHead,
 };
 pub(crate) use state::{Generation, LogState, SnapshotRef};
 
@@ -63,7 +65,7 @@ mod tests {
         let fields_at = block::FIELDS_AT;
         let taken = fields.len().min(len - fields_at);
         block[fields_at..fields_at + taken].copy_from_slice(&fields[..taken]);
-        block::seal(&mut block, magic);
+        block::finalize(&mut block, magic);
         block
     }
 
@@ -103,9 +105,9 @@ mod tests {
                 prop_assert!(header.extent() >= BATCH_HEADER_BYTES, "{:?}", header);
                 if header.extent() <= batch.len() {
                     let extent = header.extent();
-                    header.body_is_good(&batch[..extent]);
-                    lacks_sectors(&header, &batch[..extent]);
-                    has_no_end(&header, &batch[..extent]);
+                    header.is_body_valid(&batch[..extent]);
+                    has_unwritten_sectors(&header, &batch[..extent]);
+                    is_trailer_cut_short(&header, &batch[..extent]);
                 }
             }
         }

@@ -4,7 +4,9 @@
 //! The log can therefore be read starting at any segment, and removing old segments never loses the
 //! hard state or the snapshot references.
 
-use super::block::{self, BlockFault, FIELDS_AT, Since, get_u32, get_u64, put_u32, put_u64};
+use super::block::{
+    self, BlockError, FIELDS_AT, FormatVersion, get_u32, get_u64, put_u32, put_u64,
+};
 use super::sector_sums::sums_bytes;
 use super::state::{Generation, LogState, REF_BYTES, SnapshotRef};
 use super::{HEAD_BYTES, Identity, SECTOR_BYTES};
@@ -55,7 +57,7 @@ impl SegmentHead {
     }
 
     /// The padding before the first batch.
-    pub(crate) fn gap_bytes(&self) -> u64 {
+    pub(crate) fn padding_bytes(&self) -> u64 {
         let sums_bytes = self.sums_crc.map_or(0, |_| sums_bytes(self.file_bytes));
         self.batches_at() - HEAD_BYTES as u64 - sums_bytes
     }
@@ -107,32 +109,32 @@ impl SegmentHead {
 
         put_u32(&mut block, 112, self.previous_chain);
         put_u32(&mut block, 116, flags);
-        let since = if self.block_bytes as usize != SECTOR_BYTES {
+        let version = if self.block_bytes as usize != SECTOR_BYTES {
             put_u32(&mut block, BLOCK_BYTES_AT, self.block_bytes);
-            Since::Fourth
+            FormatVersion::V4
         } else if self.sums_crc.is_some() {
-            Since::Second
+            FormatVersion::V2
         } else {
-            Since::First
+            FormatVersion::V1
         };
-        block::seal_as(since, &mut block, MAGIC);
+        block::finalize_as(version, &mut block, MAGIC);
         block
     }
 
-    pub(crate) fn decode(block: &[u8]) -> Result<Self, BlockFault> {
+    pub(crate) fn decode(block: &[u8]) -> Result<Self, BlockError> {
         assert_eq!(block.len(), HEAD_BYTES, "the caller reads a whole head");
         block::check(block, MAGIC)?;
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
         let flags = get_u32(block, 116);
         if flags & !KNOWN_FLAGS != 0 {
-            return Err(BlockFault::Damaged);
+            return Err(BlockError::Damaged);
         }
 
         let when = |flag: u32| flags & flag != 0;
         let block_bytes = match get_u32(block, BLOCK_BYTES_AT) {
             0 => SECTOR_BYTES as u32,
             bytes if bytes.is_power_of_two() && bytes as usize > SECTOR_BYTES => bytes,
-            _ => return Err(BlockFault::Damaged),
+            _ => return Err(BlockError::Damaged),
         };
         Ok(Self {
             block_bytes,
@@ -207,7 +209,7 @@ mod tests {
         let mut block = sample().encode();
         for bit in 0..HEAD_BYTES * 8 {
             block[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(SegmentHead::decode(&block), Err(BlockFault::Damaged), "bit {bit}");
+            assert_eq!(SegmentHead::decode(&block), Err(BlockError::Damaged), "bit {bit}");
             block[bit / 8] ^= 1 << (bit % 8);
         }
     }

@@ -6,7 +6,9 @@
 //! The footer's own CRC therefore identifies the whole content, including that of the earlier
 //! files, while any range can be verified without reading the rest.
 
-use super::block::{self, BlockFault, FIELDS_AT, Since, get_u32, get_u64, put_u32, put_u64};
+use super::block::{
+    self, BlockError, FIELDS_AT, FormatVersion, get_u32, get_u64, put_u32, put_u64,
+};
 use super::state::{REF_BYTES, SnapshotRef};
 use super::{CHUNK_BYTES, HEAD_BYTES};
 use crate::EntryId;
@@ -68,7 +70,7 @@ impl From<&SnapshotRef> for PartRef {
 /// `Chain` and `List` each have their own major version. An older release would otherwise ignore
 /// the references, and mistake one part for the whole snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Below {
+pub(crate) enum EarlierParts {
     Nothing,
     /// The preceding file. Its header may in turn refer to earlier files.
     Chain(PartRef),
@@ -76,7 +78,7 @@ pub(crate) enum Below {
     List(Vec<PartRef>),
 }
 
-impl Below {
+impl EarlierParts {
     /// The files that the header itself names, oldest first.
     pub(crate) fn references(&self) -> &[PartRef] {
         match self {
@@ -93,7 +95,7 @@ impl Below {
 pub(crate) struct SnapshotHead {
     pub(crate) cluster_id: u64,
     pub(crate) id: PartId,
-    pub(crate) below: Below,
+    pub(crate) below: EarlierParts,
 }
 
 impl SnapshotHead {
@@ -102,18 +104,18 @@ impl SnapshotHead {
         put_u64(&mut block, FIELDS_AT, self.cluster_id);
         put_u64(&mut block, FIELDS_AT + 8, self.id.last_included.index);
         put_u64(&mut block, FIELDS_AT + 16, self.id.last_included.term);
-        let (since, _) = self.encode_links(&mut block);
-        block::seal_as(since, &mut block, HEAD_MAGIC);
+        let (version, _) = self.encode_links(&mut block);
+        block::finalize_as(version, &mut block, HEAD_MAGIC);
         block
     }
 
     /// Writes the links into `block`. Returns the version that they need, and where they end.
-    fn encode_links(&self, block: &mut [u8]) -> (Since, usize) {
+    fn encode_links(&self, block: &mut [u8]) -> (FormatVersion, usize) {
         match (&self.below, self.id.merges) {
-            (Below::Nothing, 0) => (Since::First, LINKS_AT),
-            (Below::Chain(reference), _) => {
+            (EarlierParts::Nothing, 0) => (FormatVersion::V1, LINKS_AT),
+            (EarlierParts::Chain(reference), _) => {
                 reference.encode(block, LINKS_AT);
-                (Since::Third, MERGES_AT)
+                (FormatVersion::V3, MERGES_AT)
             }
             (below, merges) => {
                 let list = below.references();
@@ -122,7 +124,7 @@ impl SnapshotHead {
                 for (nth, reference) in list.iter().enumerate() {
                     reference.encode(block, LIST_AT + nth * REF_BYTES);
                 }
-                (Since::Fifth, LIST_AT + list.len() * REF_BYTES)
+                (FormatVersion::V5, LIST_AT + list.len() * REF_BYTES)
             }
         }
     }
@@ -138,7 +140,7 @@ impl SnapshotHead {
         hasher.finalize()
     }
 
-    pub(crate) fn decode(block: &[u8]) -> Result<Self, BlockFault> {
+    pub(crate) fn decode(block: &[u8]) -> Result<Self, BlockError> {
         assert_eq!(block.len(), HEAD_BYTES, "the caller reads a whole head");
         block::check(block, HEAD_MAGIC)?;
 
@@ -146,10 +148,10 @@ impl SnapshotHead {
         let listed = |nth| PartRef::decode(block, LIST_AT + nth * REF_BYTES);
         let below = match get_u32(block, COUNT_AT) as usize {
             // Entries start at index 1, so an index of 0 means that there is no reference.
-            0 if chained.id.last_included.index == 0 => Below::Nothing,
-            0 => Below::Chain(chained),
-            count @ 1..=LISTED_PARTS_MAX => Below::List((0..count).map(listed).collect()),
-            _ => return Err(BlockFault::Damaged),
+            0 if chained.id.last_included.index == 0 => EarlierParts::Nothing,
+            0 => EarlierParts::Chain(chained),
+            count @ 1..=LISTED_PARTS_MAX => EarlierParts::List((0..count).map(listed).collect()),
+            _ => return Err(BlockError::Damaged),
         };
 
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
@@ -186,11 +188,11 @@ impl SnapshotFooter {
         put_u64(&mut block, FIELDS_AT + 16, self.content_bytes);
         put_u32(&mut block, FIELDS_AT + 24, self.configuration_bytes);
         put_u32(&mut block, FIELDS_AT + 28, self.table_crc);
-        block::seal(&mut block, FOOTER_MAGIC);
+        block::finalize(&mut block, FOOTER_MAGIC);
         (block, get_u32(&block, 8))
     }
 
-    pub(crate) fn decode(block: &[u8]) -> Result<(Self, u32), BlockFault> {
+    pub(crate) fn decode(block: &[u8]) -> Result<(Self, u32), BlockError> {
         assert_eq!(block.len(), FOOTER_BYTES, "the caller reads a whole footer");
         block::check(block, FOOTER_MAGIC)?;
         let footer = Self {
@@ -230,13 +232,13 @@ mod tests {
         let below = PartRef { id: EntryId::new(2, 4).into(), content_bytes: 5, footer_crc: 6 };
         let merged = PartRef { id: below.id.after_merge(), ..below };
         let heads = [
-            head(id, Below::Nothing),
-            head(id.after_merge(), Below::Nothing),
-            head(id, Below::Chain(below)),
-            head(id, Below::Chain(PartRef { footer_crc: 7, ..below })),
-            head(id, Below::List(vec![below])),
-            head(id, Below::List(vec![merged])),
-            head(id, Below::List(vec![merged; LISTED_PARTS_MAX])),
+            head(id, EarlierParts::Nothing),
+            head(id.after_merge(), EarlierParts::Nothing),
+            head(id, EarlierParts::Chain(below)),
+            head(id, EarlierParts::Chain(PartRef { footer_crc: 7, ..below })),
+            head(id, EarlierParts::List(vec![below])),
+            head(id, EarlierParts::List(vec![merged])),
+            head(id, EarlierParts::List(vec![merged; LISTED_PARTS_MAX])),
         ];
         let mut crcs = std::collections::BTreeSet::new();
         for head in heads {

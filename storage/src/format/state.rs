@@ -72,7 +72,7 @@ impl LogState {
     ///
     /// Without a previous snapshot, the whole log is the fallback. A snapshot that reset the log
     /// has no fallback, so only the entries after it are retained.
-    pub(crate) fn floor(&self) -> u64 {
+    pub(crate) fn retention_floor(&self) -> u64 {
         match (self.current, self.previous) {
             (None, _) => 0,
             (Some(current), _) if current.resets_log => current.last_included.index,
@@ -83,7 +83,7 @@ impl LogState {
     /// Makes `mark` the current snapshot. The replaced snapshot becomes the previous one, unless it
     /// is corrupt (`replaces_damaged`), in which case the existing previous snapshot is kept. A
     /// snapshot that resets the log has no previous snapshot.
-    pub(crate) fn take_mark(&mut self, mark: SnapshotRef, replaces_damaged: bool) {
+    pub(crate) fn apply_mark(&mut self, mark: SnapshotRef, replaces_damaged: bool) {
         if !replaces_damaged {
             self.previous = self.current;
         }
@@ -107,16 +107,20 @@ mod tests {
             resets_log,
         };
         let mut state = LogState::default();
-        assert_eq!(state.floor(), 0);
-        state.take_mark(mark(10, false), false);
-        assert_eq!(state.floor(), 0, "without a previous snapshot the whole log stands in");
-        state.take_mark(mark(20, false), false);
-        assert_eq!(state.floor(), 10);
-        state.take_mark(mark(15, false), true);
-        assert_eq!(state.floor(), 10, "a damaged snapshot is never the previous one");
-        state.take_mark(mark(40, true), false);
-        assert_eq!(state.floor(), 40);
-        state.take_mark(mark(50, false), false);
-        assert_eq!(state.floor(), 40);
+        assert_eq!(state.retention_floor(), 0);
+        state.apply_mark(mark(10, false), false);
+        assert_eq!(
+            state.retention_floor(),
+            0,
+            "without a previous snapshot the whole log stands in"
+        );
+        state.apply_mark(mark(20, false), false);
+        assert_eq!(state.retention_floor(), 10);
+        state.apply_mark(mark(15, false), true);
+        assert_eq!(state.retention_floor(), 10, "a damaged snapshot is never the previous one");
+        state.apply_mark(mark(40, true), false);
+        assert_eq!(state.retention_floor(), 40);
+        state.apply_mark(mark(50, false), false);
+        assert_eq!(state.retention_floor(), 40);
     }
 }

@@ -135,7 +135,7 @@ mod tests {
         let (_dir, path, file) = file_of_ones(4 << 20);
         let mut buffer = WriteBuffer::default();
         for len in [512, 64 << 10, (1 << 20) - 512, 3 << 20] {
-            let bytes = buffer.room(len).unwrap();
+            let bytes = buffer.next_region(len).unwrap();
             bytes.iter_mut().zip(0_usize..).for_each(|(byte, at)| *byte = (at % 251) as u8);
             assert!(file.write(bytes, 1024).unwrap(), "{len}");
             let found = std::fs::read(&path).unwrap();
@@ -144,7 +144,7 @@ mod tests {
         }
 
         let before = std::fs::read(&path).unwrap();
-        let bytes = buffer.room(1024).unwrap();
+        let bytes = buffer.next_region(1024).unwrap();
         assert!(!file.write(bytes, 1000).unwrap(), "not at a sector's border");
         assert!(!file.write(&bytes[..1000], 1024).unwrap(), "the end is not");
         assert!(!file.write(&bytes[512..], 1024).unwrap(), "not at a page's border in memory");
@@ -173,7 +173,7 @@ mod tests {
     fn a_disk_that_refuses_a_write_gets_ordinary_writes_from_then_on() {
         let (_dir, _path, file) = file_of_ones(64 << 10);
         let mut buffer = WriteBuffer::default();
-        let bytes = buffer.room(4096).unwrap();
+        let bytes = buffer.next_region(4096).unwrap();
         let write =
             |write: fn(&[u8], u64) -> io::Result<()>| file.write_with(bytes, 4096, write).unwrap();
         assert!(write(|_, _| Ok(())));

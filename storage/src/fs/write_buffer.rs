@@ -33,7 +33,7 @@ pub(crate) struct WriteBuffer {
 
 impl WriteBuffer {
     /// Returns `len` page-aligned bytes for the next write. They may hold data of earlier writes.
-    pub(crate) fn room(&mut self, len: usize) -> io::Result<&mut [u8]> {
+    pub(crate) fn next_region(&mut self, len: usize) -> io::Result<&mut [u8]> {
         let size = len.next_multiple_of(HUGE_BYTES).max(HUGE_BYTES);
         if self.size < size || self.size > KEPT_BYTES_MAX.max(size) {
             let memory = MmapMut::map_anon(size + HUGE_BYTES)?;
@@ -59,10 +59,10 @@ mod tests {
     #[test]
     fn each_write_uses_the_pages_after_the_last() {
         let mut buffer = WriteBuffer::default();
-        let begin = buffer.room(512).unwrap().as_ptr().addr();
+        let begin = buffer.next_region(512).unwrap().as_ptr().addr();
         assert!(begin.is_multiple_of(HUGE_BYTES));
         for (len, at) in [(4608, 4 << 10), (1 << 20, 12 << 10), (1 << 20, 0), (1 << 20, 1 << 20)] {
-            let room = buffer.room(len).unwrap();
+            let room = buffer.next_region(len).unwrap();
             assert_eq!((room.as_ptr().addr() - begin, room.len()), (at, len));
         }
     }
@@ -71,7 +71,7 @@ mod tests {
     fn memory_for_a_long_batch_is_freed_afterwards() {
         let mut buffer = WriteBuffer::default();
         for (len, size) in [(1, 2), (3 << 20, 4), (1, 4), (5 << 20, 6), (6 << 20, 6), (1, 2)] {
-            assert_eq!(buffer.room(len).unwrap().len(), len);
+            assert_eq!(buffer.next_region(len).unwrap().len(), len);
             assert_eq!(buffer.size >> 20, size, "after {len} bytes");
         }
     }

@@ -25,7 +25,7 @@ impl fmt::Display for Defect {
 impl Defect {
     /// Converts an error about corruption or a foreign file into a defect. Other errors are
     /// returned.
-    pub(super) fn of(error: StorageError) -> Result<Self, StorageError> {
+    pub(super) fn from_error(error: StorageError) -> Result<Self, StorageError> {
         match error {
             StorageError::Damaged { path, offset, what, .. } => Ok(Self { path, offset, what }),
             StorageError::Foreign { path, what } => Ok(Self { path, offset: 0, what }),

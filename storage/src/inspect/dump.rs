@@ -159,9 +159,9 @@ pub fn dump_with_data(
 
     for segment in reading.segments()? {
         walk(files, identity, segment, &mut |item| match item {
-            Item::Head(head) => visit_with_data(&of_head(head), &[]),
+            Item::Head(head) => visit_with_data(&segment_record(head), &[]),
             Item::Batch(at, header, batch) => {
-                visit_with_data(&of_batch(segment, at as u64, header), &[]);
+                visit_with_data(&batch_record(segment, at as u64, header), &[]);
                 entries(header, batch, visit_with_data);
             }
             Item::Defect(defect) => {
@@ -182,7 +182,7 @@ pub fn dump_with_data(
     Ok(())
 }
 
-fn of_head(head: &SegmentHead) -> Record {
+fn segment_record(head: &SegmentHead) -> Record {
     Record::Segment {
         number: head.number,
         file_bytes: head.file_bytes,
@@ -192,7 +192,7 @@ fn of_head(head: &SegmentHead) -> Record {
     }
 }
 
-fn of_batch(segment: u64, offset: u64, header: &BatchHeader) -> Record {
+fn batch_record(segment: u64, offset: u64, header: &BatchHeader) -> Record {
     let hard_state = header.changes.hard_state.map(|(_, hard_state)| hard_state);
     let mark: Option<SnapshotRef> = header.changes.mark.map(|mark| mark.snapshot);
     Record::Batch {

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use super::LockedDirectory;
-use super::salvage::{Saved, save};
+use super::salvage::{SalvagedState, read_salvageable};
 use super::verify::verify_in;
 use crate::{Entry, Snapshot, StorageError};
 
@@ -27,14 +27,14 @@ impl History {
     /// to start from it.
     pub fn read(dir: &Path, index_max: u64) -> Result<Option<Self>, StorageError> {
         let reading = LockedDirectory::begin(dir)?;
-        let saved = match save(&reading.files, reading.identity()?, index_max) {
+        let saved = match read_salvageable(&reading.files, reading.identity()?, index_max) {
             Err(StorageError::Foreign { .. }) if index_max < u64::MAX => return Ok(None),
             saved => saved,
         };
         if let Some(refusal) = verify_in(&reading)?.refusal {
             return Err(refusal);
         }
-        let Saved { snapshot, entries, .. } = saved?;
+        let SalvagedState { snapshot, entries, .. } = saved?;
         Ok(Some(Self { snapshot, entries, _reading: Some(reading) }))
     }
 }

@@ -76,7 +76,7 @@ impl LockedDirectory {
         if let Some(identity) = directory::read_identity(&self.files)? {
             return Ok(identity);
         }
-        directory::check_nothing_is_lost(&self.files)?;
+        directory::check_has_no_data(&self.files)?;
         Err(self.files.foreign("", "there is no log in it"))
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::copy::Copy;
-use super::salvage::{BACKUP_END, end_of, place_of};
+use super::salvage::{BACKUP_END, backup_end_text, resolve_dir};
 use super::staging::{Staging, parent_of};
 use crate::disk::files::{Files, io_error};
 use crate::fs::{Fs as _, RealFs};
@@ -38,7 +38,7 @@ pub fn create_directory(
     snapshot.map_or(Ok(()), |snapshot| snapshot.check(0, snapshot.len()))?;
     entries.iter().try_for_each(|entry| entry.data.check())?;
 
-    let staging = Staging::of(Arc::new(RealFs), &place_of(dir)?)?;
+    let staging = Staging::new(Arc::new(RealFs), &resolve_dir(dir)?)?;
     staging.clear_unfinished(identity)?;
     let write = || {
         let mut copy = Copy::begin(&staging.new_dir, identity, current_term)?;
@@ -48,7 +48,7 @@ pub fn create_directory(
         copy.append(entries)?;
         if is_backup {
             let files = Files::new(Arc::new(RealFs), &staging.new_dir);
-            files.write_atomically(BACKUP_END, end_of(snapshot, entries).as_bytes())?;
+            files.write_atomically(BACKUP_END, backup_end_text(snapshot, entries).as_bytes())?;
             files.sync_dir()?;
         }
         Ok(())

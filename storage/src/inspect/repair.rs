@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::salvage::{Repaired, Salvage, place_of};
+use super::salvage::{Repaired, Salvage, resolve_dir};
 use crate::DiskOptions;
 use crate::fs::{Fs, RealFs};
 use crate::{Identity, StorageError};
@@ -20,7 +20,7 @@ use crate::{Identity, StorageError};
 /// nothing can be saved. In the second case, start a new node with an empty directory.
 pub fn repair(dir: &Path, new_node_id: u64) -> Result<Repaired, StorageError> {
     let options = DiskOptions { prepare_spares: false, ..DiskOptions::new(new_node_id) };
-    repair_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &place_of(dir)?, &options)
+    repair_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &resolve_dir(dir)?, &options)
 }
 
 /// [`repair`], on any file system, for the node that `options` names.

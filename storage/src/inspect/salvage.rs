@@ -21,7 +21,7 @@ use crate::{Entry, EntryId, Identity, Snapshot, StorageError};
 pub(super) const BACKUP_END: &str = "BACKUP_END";
 
 /// The content of the [`BACKUP_END`] file for a backup of `snapshot` and `entries`.
-pub(super) fn end_of(snapshot: Option<&Snapshot>, entries: &[Entry]) -> String {
+pub(super) fn backup_end_text(snapshot: Option<&Snapshot>, entries: &[Entry]) -> String {
     let base = snapshot.map_or(0, |snapshot| snapshot.meta.last_included.index);
     format!("{}\n", entries.last().map_or(base, |entry| entry.id.index))
 }
@@ -65,7 +65,7 @@ impl Salvage {
     /// Reads all of `dir` without changing it. Fails if nothing can be saved
     /// ([`StorageError::Foreign`]), or if the directory is a mount point and so cannot be replaced.
     pub fn read(dir: &Path) -> Result<Self, StorageError> {
-        Self::read_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &place_of(dir)?)
+        Self::read_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &resolve_dir(dir)?)
     }
 
     /// Like [`read`](Self::read), for a directory that will not be replaced, and may therefore be a
@@ -74,14 +74,14 @@ impl Salvage {
     pub fn read_only(dir: &Path) -> Result<Self, StorageError> {
         Self::read_on(
             &(Arc::new(RealFs) as Arc<dyn Fs>),
-            &place_of(dir).unwrap_or_else(|_| dir.into()),
+            &resolve_dir(dir).unwrap_or_else(|_| dir.into()),
         )
     }
 
     /// Whether the directory is a backup, and all its entries were read.
     #[doc(hidden)]
     pub fn is_whole_backup(&self) -> Result<bool, StorageError> {
-        let end = end_of(self.snapshot.as_ref(), &self.entries);
+        let end = backup_end_text(self.snapshot.as_ref(), &self.entries);
         Ok(self.reading.files.read_small(BACKUP_END, 32)?.is_some_and(|it| it == end.as_bytes()))
     }
 
@@ -94,11 +94,12 @@ impl Salvage {
 
     /// [`read`](Self::read), on any file system.
     pub(crate) fn read_on(fs: &Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
-        let staging = Staging::of(Arc::clone(fs), dir)?;
+        let staging = Staging::new(Arc::clone(fs), dir)?;
         let reading = LockedDirectory::begin_on(Arc::clone(fs), staging.old())?;
         let is_damaged = verify_in(&reading)?.refusal.is_some();
         let identity = reading.identity()?;
-        let Saved { current_term, snapshot, entries } = save(&reading.files, identity, u64::MAX)?;
+        let SalvagedState { current_term, snapshot, entries } =
+            read_salvageable(&reading.files, identity, u64::MAX)?;
         let mut salvage = Self {
             identity,
             current_term,
@@ -174,7 +175,7 @@ impl Salvage {
 
 /// Resolves symbolic links in `dir`. A mount point cannot be renamed, so it is refused here, before
 /// anything is copied.
-pub(super) fn place_of(dir: &Path) -> Result<PathBuf, StorageError> {
+pub(super) fn resolve_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     let Ok(place) = dir.canonicalize() else {
         // An interrupted repair may have moved the directory. Other problems show when it is read.
         let parent = dir.parent().unwrap_or(Path::new(""));
@@ -188,7 +189,7 @@ pub(super) fn place_of(dir: &Path) -> Result<PathBuf, StorageError> {
     Ok(place)
 }
 
-pub(super) struct Saved {
+pub(super) struct SalvagedState {
     current_term: u64,
     pub(super) snapshot: Option<Snapshot>,
     pub(super) entries: Vec<Entry>,
@@ -199,11 +200,11 @@ pub(super) struct Saved {
 ///
 /// Snapshots are found by file name, because the log that refers to them may be corrupt. If the log
 /// does not match the snapshot's last entry, no entries are returned.
-pub(super) fn save(
+pub(super) fn read_salvageable(
     files: &Files,
     identity: Identity,
     index_max: u64,
-) -> Result<Saved, StorageError> {
+) -> Result<SalvagedState, StorageError> {
     let mut ids: Vec<EntryId> =
         files.list()?.iter().filter_map(|name| snapshot::id_of(name)).collect();
     ids.sort_unstable_by_key(|id| id.index);
@@ -243,7 +244,7 @@ pub(super) fn save(
         return Err(files.foreign("", what));
     }
     let current_term = current_term.max(base.term);
-    Ok(Saved { current_term, snapshot: newest, entries })
+    Ok(SalvagedState { current_term, snapshot: newest, entries })
 }
 
 /// Describes the entries and votes that are lost. The entries up to `kept` are saved.

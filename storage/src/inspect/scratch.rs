@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::staging::parent_of;
 use crate::disk::files::{File, Files};
-use crate::disk::spill::{Spills, create_nameless};
+use crate::disk::spill::{Spills, create_unlinked};
 use crate::fs::RealFs;
 use crate::{Payload, SnapshotBytes, Spill};
 
@@ -40,7 +40,7 @@ impl Scratch {
         &self,
         produce: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<Arc<dyn SnapshotBytes>> {
-        let file = create_nameless(&self.files).map_err(io::Error::other)?;
+        let file = create_unlinked(&self.files).map_err(io::Error::other)?;
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, Appender { file: &file, len: 0 });
         produce(&mut out)?;
         out.flush()?;

@@ -7,7 +7,7 @@ use super::Defect;
 use crate::disk::files::{File, Files};
 use crate::disk::snapshot;
 use crate::format::{
-    BlockFault, CHUNK_BYTES, FOOTER_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead,
+    BlockError, CHUNK_BYTES, FOOTER_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead,
 };
 use crate::fs::RealFs;
 use crate::{EntryId, StorageError};
@@ -87,7 +87,7 @@ fn check_file(files: &Files, name: &str) -> Result<SnapshotReport, StorageError>
         }
         Err(fault) => {
             report.add(&path, 0, format!("the head: {fault}"));
-            if let BlockFault::Newer(_) = fault {
+            if let BlockError::Newer(_) = fault {
                 return Ok(report);
             }
         }

@@ -33,7 +33,7 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    pub(super) fn of(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
+    pub(super) fn new(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
         let name = dir.file_name().unwrap_or(dir.as_os_str()).to_string_lossy().into_owned();
         let parent = parent_of(dir);
         let siblings = fs.list(parent).map_err(|error| io_error("list", parent, error))?;
@@ -76,7 +76,7 @@ impl Staging {
                 return Err(files.foreign("", what));
             }
             Some(_) => {}
-            None => directory::check_nothing_is_lost(&files)?,
+            None => directory::check_has_no_data(&files)?,
         }
 
         let names = files.list()?;

@@ -5,11 +5,11 @@ use std::path::Path;
 use super::snapshot::defects_of_snapshot;
 use super::walk::{Item, walk};
 use super::{Defect, LockedDirectory};
-use crate::disk::reading::log_reader::{self, Extent};
+use crate::disk::reading::log_reader::{self, ReadScope};
 use crate::disk::reading::scan::End;
 use crate::disk::recovery::{self, VerifiedDirectory};
 use crate::disk::{DiskOptions, segment, snapshot, vote};
-use crate::format::{BlockFault, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};
+use crate::format::{BlockError, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};
 use crate::{EntryId, HardState, Identity, StorageError};
 
 /// The state that a node would recover from a directory.
@@ -134,10 +134,10 @@ impl Report {
     ) -> Result<(), StorageError> {
         let files = &reading.files;
         let how = (true, segment_bytes);
-        match log_reader::read(files, identity, vote::read(files)?, how, Extent::All) {
+        match log_reader::read(files, identity, vote::read(files)?, how, ReadScope::All) {
             Ok(_) => Ok(()),
             Err(error) => {
-                self.add(Defect::of(error)?);
+                self.add(Defect::from_error(error)?);
                 Ok(())
             }
         }
@@ -177,7 +177,7 @@ impl Report {
                 let what = "there should be zeros only; nothing depends on it".to_owned();
                 self.add(Defect { path: path.clone(), offset, what });
             }
-            if let Err(BlockFault::Damaged) = VoteSlot::decode(slot)
+            if let Err(BlockError::Damaged) = VoteSlot::decode(slot)
                 && !is_zero(slot)
             {
                 let offset = (nth * SLOT_STRIDE) as u64;

@@ -4,7 +4,7 @@ use super::Defect;
 use crate::StorageError;
 use crate::disk::files::Files;
 use crate::disk::reading::scan::{End, Scan};
-use crate::disk::reading::segment_reader::{Opened, SegmentReader};
+use crate::disk::reading::segment_reader::{OpenedSegment, SegmentReader};
 use crate::disk::segment;
 use crate::format::{BatchHeader, Identity, SegmentHead};
 
@@ -27,10 +27,10 @@ pub(super) fn walk(
     visit: &mut dyn FnMut(Item<'_>),
 ) -> Result<(), StorageError> {
     let opened = SegmentReader { files, identity, map: false }.open(number);
-    let Opened { file, head, old_content } = match opened {
+    let OpenedSegment { file, head, old_content } = match opened {
         Ok(opened) => opened,
         Err(error) => {
-            visit(Item::Defect(Defect::of(error)?));
+            visit(Item::Defect(Defect::from_error(error)?));
             return Ok(());
         }
     };
@@ -40,8 +40,8 @@ pub(super) fn walk(
         Item::Defect(Defect { path: files.path(&segment::name(number)), offset: at as u64, what })
     };
     let mut scan = Scan::new(&head);
-    let gap_at = scan.at() - head.gap_bytes() as usize;
-    if !old_content.is_gap(gap_at, &bytes[gap_at..scan.at()]) {
+    let gap_at = scan.at() - head.padding_bytes() as usize;
+    if !old_content.is_padding_intact(gap_at, &bytes[gap_at..scan.at()]) {
         visit(defect(gap_at, "the padding has changed; nothing depends on it".to_owned()));
     }
 
@@ -52,17 +52,17 @@ pub(super) fn walk(
             visit(Item::Batch(at, &header, batch));
             let end = at + batch.len();
             let gap = &rest[batch.len()..rest.len().min(scan.at() - at)];
-            if !old_content.is_gap(end, gap) {
+            if !old_content.is_padding_intact(end, gap) {
                 let what = format!("there should be zeros after {header}; nothing depends on it");
                 visit(defect(end, what));
             }
             continue;
         }
-        match old_content.judge(&scan, rest) {
+        match old_content.classify_end(&scan, rest) {
             Ok(end) => visit(Item::End(at, end)),
             Err(found) => {
                 visit(defect(at, found.what));
-                if let Some((at, header)) = scan.later(rest) {
+                if let Some((at, header)) = scan.find_later_batch(rest) {
                     scan.skip_to(at, &header);
                     continue;
                 }

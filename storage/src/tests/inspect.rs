@@ -38,7 +38,7 @@ pub(super) fn directory() -> tempfile::TempDir {
 }
 
 /// The segment that holds entry `index`, and where its batch begins.
-pub(super) fn place_of(dir: &Path, index: u64) -> (PathBuf, u64) {
+pub(super) fn locate_entry(dir: &Path, index: u64) -> (PathBuf, u64) {
     let mut place = None;
     let mut batch = (0, 0);
     dump(dir, &mut |record| match record {
@@ -77,7 +77,7 @@ fn a_good_directory_is_summed_up_and_left_alone() {
 #[test]
 fn a_flipped_bit_is_named_in_the_words_of_the_node() {
     let dir = directory();
-    let (path, offset) = place_of(dir.path(), 23);
+    let (path, offset) = locate_entry(dir.path(), 23);
     flip(&path, offset + 300);
     let before = contents(dir.path());
     let report = verify(dir.path()).unwrap();
@@ -97,13 +97,13 @@ fn a_flipped_bit_is_named_in_the_words_of_the_node() {
 fn every_defect_is_named_not_only_the_first() {
     let dir = directory();
     // At least two of the first three are in one segment.
-    let places = [21, 22, 23, 33, 38].map(|index| place_of(dir.path(), index));
+    let places = [21, 22, 23, 33, 38].map(|index| locate_entry(dir.path(), index));
     for (path, offset) in &places {
         flip(path, offset + 200);
     }
 
     // Also damage a batch header, a chunk of a snapshot, and a vote slot.
-    let (path, offset) = place_of(dir.path(), 29);
+    let (path, offset) = locate_entry(dir.path(), 29);
     flip(&path, offset + 20);
     let snapshot = dir.path().join("snapshot-00000000000000000020-00000000000000000001.snap");
     flip(&snapshot, 4096 + 65536 + 9);
@@ -131,7 +131,7 @@ fn no_flipped_bit_escapes() {
     let mut tried = 0;
 
     // One batch takes two sectors.
-    let (path, offset) = place_of(dir.path(), 40);
+    let (path, offset) = locate_entry(dir.path(), 40);
     let last = (path, offset + 1024);
     for (path, bytes) in contents(dir.path()) {
         if path.ends_with("LOCK") {
@@ -161,7 +161,7 @@ fn no_flipped_bit_escapes() {
 #[test]
 fn a_write_cut_short_is_no_defect() {
     let dir = directory();
-    let (path, offset) = place_of(dir.path(), 40);
+    let (path, offset) = locate_entry(dir.path(), 40);
     let mut bytes = fs::read(&path).unwrap();
     bytes[offset as usize + 100..].fill(0);
     fs::write(&path, bytes).unwrap();

@@ -104,9 +104,12 @@ fn full(operation: u64) {
     let (fs, mut spares) = spares();
     fs.plan(operation, Fault::Error(std::io::ErrorKind::StorageFull));
     spares.prepare(1);
-    assert!(spares.take().is_none() || !spares.is_short());
+    assert!(spares.take().is_none() || !spares.is_short_of_space());
     wait(Duration::from_millis(50));
-    assert!(!spares.is_short() || deadlines_come_early(), "it is tried again without being asked");
+    assert!(
+        !spares.is_short_of_space() || deadlines_come_early(),
+        "it is tried again without being asked"
+    );
 }
 
 #[test]

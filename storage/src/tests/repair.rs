@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::inspect::{contents, directory, flip, place_of};
+use super::inspect::{contents, directory, flip, locate_entry};
 use super::options;
 use crate::disk::{DiskOptions, DiskPersister};
 use crate::inspect::{repair, verify};
@@ -19,7 +19,7 @@ fn opened(dir: &Path, node_id: u64) -> Recovered {
 fn damaged(index: u64) -> (tempfile::TempDir, std::path::PathBuf) {
     let parent = tempfile::tempdir().unwrap();
     let made = directory();
-    let (path, offset) = place_of(made.path(), index);
+    let (path, offset) = locate_entry(made.path(), index);
     flip(&path, offset + 300);
     let dir = parent.path().join("node");
     fs::rename(made.path(), &dir).unwrap();
@@ -89,7 +89,7 @@ fn a_directory_that_need_not_or_must_not_be_repaired_is_left_alone() {
 #[test]
 fn entries_that_do_not_continue_the_snapshot_are_not_saved() {
     let (_parent, dir) = damaged(39);
-    let segment_of = |index| place_of(&dir, index).0;
+    let segment_of = |index| locate_entry(&dir, index).0;
     let ends_segment = |index: &u64| segment_of(*index) != segment_of(index + 1);
     let last_included = EntryId::new((21..36).find(ends_segment).unwrap(), 2);
     let other = tempfile::tempdir().unwrap();

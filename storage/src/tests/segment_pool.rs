@@ -50,7 +50,7 @@ fn a_spare_without_space_comes_when_there_is_some() {
         let early = spares.take();
         assert!(fs.has_failed(), "operation {operation}");
         // There is space again, and the thread notices that by itself.
-        wait_until("a spare", || !spares.is_short());
+        wait_until("a spare", || !spares.is_short_of_space());
         let spare = early.or_else(|| spares.take()).unwrap();
         assert_eq!(spare.file.read_at(0, 8192).unwrap(), [0; 8192]);
         assert!(spares.take().is_none());
@@ -65,7 +65,7 @@ fn a_spare_that_fails_otherwise_can_be_asked_for_again() {
         fs.plan(operation, Fault::Error(std::io::ErrorKind::Other));
         spares.prepare(1);
         assert!(spares.take().is_none() && fs.has_failed(), "operation {operation}");
-        assert!(!spares.is_short());
+        assert!(!spares.is_short_of_space());
         spares.prepare(1);
         let spare = spares.take().unwrap();
         assert_eq!(spare.file.read_at(0, 8192).unwrap(), [0; 8192]);
@@ -78,9 +78,9 @@ fn another_failure_ends_the_shortage_of_space() {
     let mut spares = SegmentPool::new(files(&fs), 8192);
     fs.set_capacity(Some(4096));
     spares.prepare(1);
-    wait_until("no space", || spares.is_short());
+    wait_until("no space", || spares.is_short_of_space());
     fs.plan(0, Fault::Error(std::io::ErrorKind::Other));
-    wait_until("an end of it", || !spares.is_short());
+    wait_until("an end of it", || !spares.is_short_of_space());
     fs.set_capacity(None);
     assert!(spares.take().is_none(), "none is made before one is asked for");
     spares.prepare(1);
@@ -116,12 +116,12 @@ fn lent_space_is_free_until_the_loan_ends() {
     spares.keep(1);
     let loans = [lender.lend(), lender.lend()];
     assert_eq!(fs.used_bytes(), 8192, "one is kept");
-    assert!(spares.is_short() && spares.take().is_some() && spares.take().is_none());
+    assert!(spares.is_short_of_space() && spares.take().is_some() && spares.take().is_none());
     let [first, second] = loans;
     drop(first);
-    assert!(spares.is_short());
+    assert!(spares.is_short_of_space());
     drop(second);
-    wait_until("the other", || !spares.is_short());
+    wait_until("the other", || !spares.is_short_of_space());
     assert!(spares.take().is_some());
 }
 
@@ -131,13 +131,13 @@ fn the_space_of_a_spare_in_the_making_is_lent_too() {
     let mut spares = SegmentPool::new(files(&fs), 8 << 20);
     fs.set_capacity(Some(3 << 20));
     spares.prepare(1);
-    wait_until("no room", || spares.is_short());
+    wait_until("no room", || spares.is_short_of_space());
     assert_eq!(fs.used_bytes(), 3 << 20, "as much as there is");
     let loan = spares.reserved_space().lend();
     assert_eq!(fs.used_bytes(), 0);
     fs.set_capacity(None);
     drop(loan);
-    wait_until("a spare", || !spares.is_short());
+    wait_until("a spare", || !spares.is_short_of_space());
     assert_eq!(spares.take().unwrap().file.len().unwrap(), 8 << 20);
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::restart::snapshot;
 use super::{DIR, open};
 use crate::disk::files::Files;
-use crate::disk::reading::log_reader::{self, Extent};
+use crate::disk::reading::log_reader::{self, ReadScope};
 use crate::disk::segment;
 use crate::format::Identity;
 use crate::fs::simulation::SimFs;
@@ -45,7 +45,7 @@ fn segments(fs: &SimFs) -> (Vec<u64>, Vec<u64>) {
     let files = Files::new(Arc::new(fs.clone()), Path::new(DIR));
     let identity = Identity { cluster_id: 0, node_id: 1 };
     let how = (true, 8192);
-    let log = log_reader::read(&files, identity, None, how, Extent::WithoutStandby).unwrap();
+    let log = log_reader::read(&files, identity, None, how, ReadScope::WithoutStandby).unwrap();
     let closed = log.closed.iter().map(|segment| segment.head.number);
     let others = closed.chain([log.last.head.number]).collect();
     (log.standby.iter().map(|segment| segment.number).collect(), others)

@@ -222,9 +222,9 @@ pub(super) fn perform(persister: &mut DiskPersister, step: &Step) -> Result<(), 
 
 /// The parts of the current snapshot. Only their ids matter here, not their content.
 fn current_parts(persister: &DiskPersister) -> Vec<Part> {
-    let part = |id: PartId| Part::of(id, Arc::new(Vec::new()));
+    let part = |id: PartId| Part::with_id(id, Arc::new(Vec::new()));
     let current = persister.state.current.map(|current| current.last_included);
-    let files = current.and_then(|current| persister.files_of[&current].clone());
+    let files = current.and_then(|current| persister.snapshot_files[&current].clone());
     files.into_iter().flatten().map(part).collect()
 }
 

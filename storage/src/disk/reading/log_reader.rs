@@ -8,8 +8,8 @@
 //! - The last segment must not be sealed, because a seal proves that another segment followed.
 //! - The last segment must contain all of its born batches, and the log must reach the batch to
 //!   which `VOTE` refers. Those batches are known to have been durable, so they cannot be torn.
-//! - The oldest segment must reach back to `LogState::floor`. Segments before a gap in the
-//!   numbering are left over from an interrupted removal, and are ignored.
+//! - The oldest segment must reach back to `LogState::retention_floor`. Segments before a gap in
+//!   the numbering are left over from an interrupted removal, and are ignored.
 //!
 //! # Standby segments
 //!
@@ -32,7 +32,7 @@ use crate::{Entry, StorageError};
 /// The advice for a last batch that contains bytes which the node never wrote. A disk can leave
 /// such bytes when it loses power during the write. The directory alone does not show whether that
 /// happened, or whether an acknowledged batch was corrupted.
-const CURE_OF_LAST_BATCH: &str = "type `oarlock log repair DIR --as-node ID` to save everything before it for a node \
+const LAST_BATCH_ADVICE: &str = "type `oarlock log repair DIR --as-node ID` to save everything before it for a node \
                                   with a new ID; if the power failed during the last write, that is all that was acknowledged";
 
 /// The content of a log.
@@ -42,17 +42,17 @@ pub(crate) struct Log {
     /// else. `None` if the batch was purged or not read.
     pub(crate) hard_state_batch: Option<(u64, bool)>,
     /// The oldest segments, which the current snapshot covers. Their batches were not read.
-    pub(crate) standby: Vec<Standby>,
+    pub(crate) standby: Vec<StandbySegment>,
     /// All other segments but the last, oldest first.
     pub(crate) closed: Vec<ClosedSegment>,
     pub(crate) last: LastSegment,
     /// Segments before a gap in the numbers, which an interrupted removal leaves.
-    pub(crate) stragglers: Vec<u64>,
+    pub(crate) segments_before_gap: Vec<u64>,
 }
 
 /// How much of the log to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub(crate) enum ReadScope {
     All,
     /// Read only the headers of the standby segments. They are needed only if the current snapshot
     /// is lost.
@@ -60,7 +60,7 @@ pub(crate) enum Extent {
 }
 
 /// A standby segment: one whose entries are all in the current snapshot.
-pub(crate) struct Standby {
+pub(crate) struct StandbySegment {
     pub(crate) number: u64,
     /// The last index of the log before this segment.
     start_index: u64,
@@ -99,7 +99,7 @@ pub(crate) fn read(
     identity: Identity,
     slot: Option<VoteSlot>,
     (map, segment_bytes): (bool, u64),
-    extent: Extent,
+    extent: ReadScope,
 ) -> Result<Log, StorageError> {
     let mut numbers: Vec<u64> =
         files.list()?.iter().filter_map(|name| segment::number_of(name)).collect();
@@ -114,8 +114,8 @@ pub(crate) fn read(
 
     let segments = SegmentReader { files, identity, map };
     let standby = match extent {
-        Extent::All => Vec::new(),
-        Extent::WithoutStandby => match standby(&segments, &run) {
+        ReadScope::All => Vec::new(),
+        ReadScope::WithoutStandby => match standby(&segments, &run) {
             // Read everything, to locate the corruption exactly.
             Err(StorageError::Damaged { .. }) => Vec::new(),
             found => found?,
@@ -143,19 +143,21 @@ pub(crate) fn read(
         // current snapshot may have replaced a corrupt one that covered more entries, so that some
         // entries of the skipped segments are needed.
         let covers = |current: SnapshotRef| current.last_included.index >= replay.start_index();
-        if oldest.start_index > replay.state.floor() || !replay.state.current.is_some_and(covers) {
+        if oldest.start_index > replay.state.retention_floor()
+            || !replay.state.current.is_some_and(covers)
+        {
             drop((replay, closed, last));
-            return read(files, identity, slot, (map, segment_bytes), Extent::All);
+            return read(files, identity, slot, (map, segment_bytes), ReadScope::All);
         }
-    } else if replay.start_index() > replay.state.floor() {
+    } else if replay.start_index() > replay.state.retention_floor() {
         let missing = segment::name(first.saturating_sub(1));
-        let from = replay.state.floor() + 1;
+        let from = replay.state.retention_floor() + 1;
         let to = replay.start_index();
         let what = format!("it is missing, with entries {from} to {to}");
         return Err(files.damaged(&missing, 0, what));
     }
 
-    let log = Log { replay, hard_state_batch, standby, closed, last, stragglers: numbers };
+    let log = Log { replay, hard_state_batch, standby, closed, last, segments_before_gap: numbers };
     check_slot(files, identity, &log, slot)?;
     Ok(log)
 }
@@ -168,7 +170,7 @@ pub(crate) fn read(
 ///
 /// The last two segments are never standby segments. The second-to-last must be read because its
 /// seal may be missing.
-fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<Standby>, StorageError> {
+fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<StandbySegment>, StorageError> {
     let mut standby = Vec::new();
     let [others @ .., _, last] = run else { return Ok(standby) };
     let state_before = |number| Ok(segments.open_head(number)?.1.state);
@@ -183,7 +185,7 @@ fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<Standby>, St
         if end > current.last_included.index {
             break;
         }
-        standby.push(Standby { number: *number, start_index: start, last_index: end });
+        standby.push(StandbySegment { number: *number, start_index: start, last_index: end });
         start_index = Some(end);
     }
     Ok(standby)
@@ -271,7 +273,8 @@ impl<'a> Reader<'a> {
 
     fn report_progress(&mut self, done: u64, count: usize) {
         let dir = self.files.dir().display();
-        self.progress.tell(format_args!("opening {dir}: {done} of {count} segments are read"));
+        self.progress
+            .log_if_due(format_args!("opening {dir}: {done} of {count} segments are read"));
     }
 
     /// Adds the last valid entry to an error about corruption.
@@ -365,7 +368,7 @@ impl<'a> Reader<'a> {
                 if let StorageError::Damaged { cure, .. } = &mut error
                     && may_be_unfinished
                 {
-                    *cure = CURE_OF_LAST_BATCH;
+                    *cure = LAST_BATCH_ADVICE;
                 }
                 return Err(error);
             }

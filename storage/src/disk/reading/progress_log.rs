@@ -18,7 +18,7 @@ impl ProgressLog {
     }
 
     /// Logs `what`, unless a line was logged within the last second. Returns whether it logged.
-    pub(crate) fn tell(&mut self, what: fmt::Arguments<'_>) -> bool {
+    pub(crate) fn log_if_due(&mut self, what: fmt::Arguments<'_>) -> bool {
         let is_due = self.last.elapsed() >= INTERVAL;
         if is_due {
             log::info!("{what}");
@@ -35,10 +35,10 @@ mod tests {
     #[test]
     fn a_line_is_due_after_a_second_of_silence_and_not_before() {
         let mut progress = ProgressLog::begin();
-        assert!(!progress.tell(format_args!("too early")));
+        assert!(!progress.log_if_due(format_args!("too early")));
         let long_ago = Instant::now().checked_sub(INTERVAL);
         progress.last = long_ago.expect("the machine has run for a second");
-        assert!(progress.tell(format_args!("half is done")));
-        assert!(!progress.tell(format_args!("and again")));
+        assert!(progress.log_if_due(format_args!("half is done")));
+        assert!(!progress.log_if_due(format_args!("and again")));
     }
 }

@@ -66,7 +66,7 @@ impl Replay {
             } else if last_included.index > self.state.last_index {
                 return Err(format!("{header} marks a snapshot at {last_included}, past the log"));
             }
-            self.state.take_mark(mark.snapshot, mark.replaces_damaged);
+            self.state.apply_mark(mark.snapshot, mark.replaces_damaged);
         }
         Ok(())
     }

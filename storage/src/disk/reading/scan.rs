@@ -38,7 +38,8 @@
 //! segment, a partial write is assumed to end at a sector boundary.
 
 use crate::format::{
-    BatchHeader, SECTOR_BYTES, SegmentHead, has_no_end, is_header_cut_short, is_zero, lacks_sectors,
+    BatchHeader, SECTOR_BYTES, SegmentHead, has_unwritten_sectors, is_header_cut_short,
+    is_trailer_cut_short, is_zero,
 };
 
 /// What follows the last valid batch of a segment.
@@ -103,7 +104,7 @@ impl Scan {
 
     /// Finds the next batch or seal of this file after the cursor, and returns its offset and
     /// header. `rest` begins at the cursor.
-    pub(crate) fn later(&self, rest: &[u8]) -> Option<(usize, BatchHeader)> {
+    pub(crate) fn find_later_batch(&self, rest: &[u8]) -> Option<(usize, BatchHeader)> {
         let headers = rest.chunks(SECTOR_BYTES).enumerate().skip(1);
         let is_later =
             |header: &BatchHeader| header.salt == self.salt && header.number >= self.number;
@@ -135,7 +136,7 @@ impl Scan {
         if header.is_seal || self.check_order(&header).is_err() {
             return None;
         }
-        let batch = rest.get(..header.extent()).filter(|batch| header.body_is_good(batch))?;
+        let batch = rest.get(..header.extent()).filter(|batch| header.is_body_valid(batch))?;
         self.at += self.stride_of(&header).min(self.file_bytes - self.at);
         self.number += 1;
         self.chain = chain;
@@ -155,7 +156,10 @@ impl Scan {
     /// seal.
     pub(crate) fn is_seal(&self, rest: &[u8]) -> bool {
         let is_seal = BatchHeader::decode(rest).is_some_and(|(header, _)| header.is_seal);
-        is_seal && rest.get(..SECTOR_BYTES).is_some_and(|frame| self.judge(frame) == Ok(End::Seal))
+        is_seal
+            && rest
+                .get(..SECTOR_BYTES)
+                .is_some_and(|frame| self.classify_end(frame) == Ok(End::Seal))
     }
 
     /// The distance from the batch at the cursor to the next batch, including padding.
@@ -169,7 +173,7 @@ impl Scan {
     ///
     /// `rest` reaches to the end of the file. For a recycled segment, it must have passed through
     /// [`SectorSums::as_if_zero_filled`](crate::format::SectorSums::as_if_zero_filled).
-    pub(crate) fn judge(&self, rest: &[u8]) -> Result<End, Defect> {
+    pub(crate) fn classify_end(&self, rest: &[u8]) -> Result<End, Defect> {
         if rest.len() < SECTOR_BYTES {
             return if is_zero(rest) { Ok(End::Nothing) } else { Err(self.defect("garbage")) };
         }
@@ -189,7 +193,7 @@ impl Scan {
             return Err(self.defect(format!("{header} is longer than the file")));
         };
 
-        let is_good = self.was_zero_filled && header.body_is_good(batch);
+        let is_good = self.was_zero_filled && header.is_body_valid(batch);
         assert!(!is_good, "a good batch is not the end");
         if !is_zero(after) {
             return Err(self.defect(format!("the body of {header} is wrong, and more follows")));
@@ -204,7 +208,8 @@ impl Scan {
 
     /// Whether `batch`, with a valid header and an invalid body, was cut short.
     fn is_cut_short(&self, header: &BatchHeader, batch: &[u8]) -> bool {
-        lacks_sectors(header, batch) || self.was_zero_filled && has_no_end(header, batch)
+        has_unwritten_sectors(header, batch)
+            || self.was_zero_filled && is_trailer_cut_short(header, batch)
     }
 
     /// Checks that a valid header is also the one expected at the cursor.
@@ -228,7 +233,7 @@ impl Scan {
             return Err(self.defect("something follows the seal"));
         }
 
-        if header.extent() == SECTOR_BYTES && header.body_is_good(frame) {
+        if header.extent() == SECTOR_BYTES && header.is_body_valid(frame) {
             return Ok(End::Seal);
         }
 
@@ -249,7 +254,7 @@ impl Scan {
         // covers the data of this batch's entries, but that cannot produce a false match. A client
         // cannot forge a header because it does not know the salt, and copies of this file's
         // earlier headers have lower batch numbers.
-        if let Some((offset, _)) = self.later(rest) {
+        if let Some((offset, _)) = self.find_later_batch(rest) {
             let what = format!("batch {number} is unreadable, and a later one follows at {offset}");
             return Err(self.defect(what));
         }
@@ -275,7 +280,7 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::{HEAD_BYTES, Identity, LogState, bare_batch};
+    use crate::format::{HEAD_BYTES, Identity, LogState, batch_without_entries};
 
     fn head() -> SegmentHead {
         SegmentHead {
@@ -295,17 +300,17 @@ mod tests {
     fn segment(headers: &[BatchHeader]) -> Vec<u8> {
         let mut bytes = vec![0; HEAD_BYTES];
         for header in headers {
-            bytes.extend_from_slice(&bare_batch(*header).0);
+            bytes.extend_from_slice(&batch_without_entries(*header).0);
         }
         bytes.resize(8192, 0);
         bytes
     }
 
     /// Classifies the bytes at the start of a segment.
-    fn judge(bytes: &[u8]) -> Result<End, Defect> {
+    fn classify_end(bytes: &[u8]) -> Result<End, Defect> {
         let mut scan = Scan::new(&head());
         assert_eq!(scan.batch(&bytes[HEAD_BYTES..]), None);
-        scan.judge(&bytes[HEAD_BYTES..])
+        scan.classify_end(&bytes[HEAD_BYTES..])
     }
 
     #[test]
@@ -316,7 +321,7 @@ mod tests {
         assert!(scan.batch(&bytes[HEAD_BYTES..HEAD_BYTES + 511]).is_none(), "not all of it");
         assert_eq!(scan.batch(&bytes[HEAD_BYTES..]).unwrap().0.number, 5);
         assert_eq!(scan.at(), HEAD_BYTES + SECTOR_BYTES);
-        assert_eq!(scan.judge(&bytes[scan.at()..]), Ok(End::Nothing));
+        assert_eq!(scan.classify_end(&bytes[scan.at()..]), Ok(End::Nothing));
         for (wrong, what) in [
             (BatchHeader { salt: 78, ..good }, "another file"),
             (BatchHeader { number: 4, ..good }, "where batch 5 belongs"),
@@ -324,7 +329,7 @@ mod tests {
             (BatchHeader { previous_chain: 7, ..good }, "where batch 5 belongs"),
         ] {
             let bytes = segment(&[wrong]);
-            let defect = judge(&bytes).unwrap_err();
+            let defect = classify_end(&bytes).unwrap_err();
             assert!(defect.what.contains(what), "{}", defect.what);
             assert_eq!((defect.offset, defect.last_batch), (HEAD_BYTES, None));
         }
@@ -340,11 +345,11 @@ mod tests {
             bytes
         };
         for at in [1, 4, 20, 100, 143] {
-            assert_eq!(judge(&cut(at)), Ok(End::Torn), "cut at {at}");
+            assert_eq!(classify_end(&cut(at)), Ok(End::Torn), "cut at {at}");
             for wrong in [0, 9, 17] {
                 let mut bytes = cut(at);
                 bytes[HEAD_BYTES + wrong] ^= 0x10;
-                let defect = judge(&bytes).unwrap_err();
+                let defect = classify_end(&bytes).unwrap_err();
                 assert_eq!(defect.last_batch, Some(5), "cut at {at}, wrong at {wrong}");
             }
         }
@@ -356,10 +361,10 @@ mod tests {
         let bytes = segment(&[BatchHeader { salt: 78, number: 9, ..BatchHeader::default() }]);
         let mut shifted = vec![0; HEAD_BYTES + SECTOR_BYTES];
         shifted.extend_from_slice(&bytes[HEAD_BYTES..8192 - SECTOR_BYTES]);
-        assert_eq!(judge(&shifted), Ok(End::Torn));
+        assert_eq!(classify_end(&shifted), Ok(End::Torn));
         let same_life = segment(&[BatchHeader { salt: 77, number: 9, ..BatchHeader::default() }]);
         shifted[HEAD_BYTES + SECTOR_BYTES..].copy_from_slice(&same_life[HEAD_BYTES..7680]);
-        let defect = judge(&shifted).unwrap_err();
+        let defect = classify_end(&shifted).unwrap_err();
         assert!(defect.what.contains("a later one follows at 4608"), "{}", defect.what);
     }
 }

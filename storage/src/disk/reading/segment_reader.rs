@@ -18,7 +18,7 @@ use super::window::Window;
 use crate::disk::files::{File, Files};
 use crate::disk::segment::{self, BatchesEnd};
 use crate::format::{
-    BatchHeader, BlockFault, HEAD_BYTES, Identity, SECTOR_BYTES, SectorSums, SegmentHead, is_zero,
+    BatchHeader, BlockError, HEAD_BYTES, Identity, SECTOR_BYTES, SectorSums, SegmentHead, is_zero,
     sums_bytes,
 };
 use crate::{Entry, StorageError};
@@ -130,7 +130,7 @@ impl SegmentReader<'_> {
         is_last: bool,
         buffer: &mut Vec<u8>,
     ) -> Result<ReadSegment, StorageError> {
-        let Opened { file, head, old_content } = self.open(number)?;
+        let OpenedSegment { file, head, old_content } = self.open(number)?;
         // `open` has verified the header, and this length against the file.
         let file_bytes = usize::try_from(head.file_bytes).expect("it was compared with the file's");
         let keep = is_last || !self.map;
@@ -146,9 +146,9 @@ impl SegmentReader<'_> {
                 let split = split_entries(&header, at, batch, &content, &mut entries);
                 batches.push(ReadBatch { header, at: at as u64, split });
             } else if window.is_complete() {
-                break old_content.judge(&scan, rest);
+                break old_content.classify_end(&scan, rest);
             } else {
-                window.read_on(at)?;
+                window.read_more(at)?;
             }
         };
 
@@ -171,7 +171,7 @@ impl SegmentReader<'_> {
     }
 
     /// Opens a segment, and checks its number and length against its header.
-    pub(crate) fn open(&self, number: u64) -> Result<Opened, StorageError> {
+    pub(crate) fn open(&self, number: u64) -> Result<OpenedSegment, StorageError> {
         let (file, head) = self.open_head(number)?;
         let files = self.files;
         let name = segment::name(number);
@@ -188,7 +188,7 @@ impl SegmentReader<'_> {
                 Some(sums.ok_or_else(|| files.damaged(&name, HEAD_BYTES as u64, what))?)
             }
         });
-        Ok(Opened { file, head, old_content })
+        Ok(OpenedSegment { file, head, old_content })
     }
 
     /// Like [`open`](Self::open), but reads only the header.
@@ -206,8 +206,8 @@ impl SegmentReader<'_> {
 
         let head = file.read_at(0, HEAD_BYTES as u64)?;
         let head = SegmentHead::decode(&head).map_err(|fault| match fault {
-            BlockFault::Newer(_) => files.foreign(&name, fault.to_string()),
-            BlockFault::Damaged => files.damaged(&name, 0, format!("the head: {fault}")),
+            BlockError::Newer(_) => files.foreign(&name, fault.to_string()),
+            BlockError::Damaged => files.damaged(&name, 0, format!("the head: {fault}")),
         })?;
         if head.identity != self.identity {
             let Identity { cluster_id, node_id } = head.identity;
@@ -234,7 +234,7 @@ impl SegmentReader<'_> {
 }
 
 /// A segment whose header is valid.
-pub(crate) struct Opened {
+pub(crate) struct OpenedSegment {
     pub(crate) file: File,
     pub(crate) head: SegmentHead,
     pub(crate) old_content: OldContent,
@@ -246,7 +246,7 @@ pub(crate) struct OldContent(Option<SectorSums>);
 impl OldContent {
     /// Whether `gap`, the padding after a batch at offset `at`, is intact: each sector is zeros or
     /// has its old content.
-    pub(crate) fn is_gap(&self, at: usize, gap: &[u8]) -> bool {
+    pub(crate) fn is_padding_intact(&self, at: usize, gap: &[u8]) -> bool {
         let is_as_before = |(nth, sector): (usize, &[u8])| {
             let sums = self.0.as_ref();
             sums.is_some_and(|sums| sums.holds((at + nth * SECTOR_BYTES) as u64, sector))
@@ -257,10 +257,10 @@ impl OldContent {
 
     /// Classifies `rest`, in which `scan` found no valid batch. Sectors of a recycled segment that
     /// still have their old content count as zeros.
-    pub(crate) fn judge(&self, scan: &Scan, rest: &[u8]) -> Result<End, Defect> {
+    pub(crate) fn classify_end(&self, scan: &Scan, rest: &[u8]) -> Result<End, Defect> {
         match &self.0 {
-            None => scan.judge(rest),
-            Some(sums) => scan.judge(&sums.as_if_zero_filled(scan.at(), rest)),
+            None => scan.classify_end(rest),
+            Some(sums) => scan.classify_end(&sums.as_if_zero_filled(scan.at(), rest)),
         }
     }
 }

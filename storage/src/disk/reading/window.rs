@@ -29,7 +29,7 @@ impl<'a> Window<'a> {
         buffer: Vec<u8>,
     ) -> Result<Self, StorageError> {
         let mut window = Self { file, file_bytes, keep, buffer, begin: 0, len: 0 };
-        window.read_on(0)?;
+        window.read_more(0)?;
         Ok(window)
     }
 
@@ -46,7 +46,7 @@ impl<'a> Window<'a> {
 
     /// Reads more, and drops the bytes before `at` unless `keep` is set. The buffered bytes after
     /// `at` at least double, so that a long batch takes few reads.
-    pub(crate) fn read_on(&mut self, at: usize) -> Result<(), StorageError> {
+    pub(crate) fn read_more(&mut self, at: usize) -> Result<(), StorageError> {
         assert!(at >= self.begin, "read on from {at}, which is forgotten");
         if !self.keep {
             let from = (at - self.begin).min(self.len);

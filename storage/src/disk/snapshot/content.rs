@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use oarlock_sync::threads::Thread;
 
-use crate::disk::files::{CURE, File};
+use crate::disk::files::{CORRUPTION_ADVICE, File};
 use crate::format::{CHUNK_BYTES, HEAD_BYTES};
 use crate::{SnapshotBytes, StorageError};
 
@@ -65,7 +65,7 @@ impl SnapshotBytes for Content {
                     path: self.path.clone(),
                     offset: (HEAD_BYTES + nth * CHUNK_BYTES) as u64,
                     what: "it has changed since it was opened".to_owned(),
-                    cure: CURE,
+                    cure: CORRUPTION_ADVICE,
                 });
             }
         }
@@ -127,15 +127,15 @@ impl Unverified<'_> {
         })
     }
 
-    /// Like [`verify`](Self::verify), but on the calling thread only. `goes_on` is called with the
-    /// buffer size after each read, and stops the verification by returning false.
+    /// Like [`verify`](Self::verify), but on the calling thread only. `should_continue` is called
+    /// with the buffer size after each read, and stops the verification by returning false.
     pub(super) fn verify_while(
         &self,
-        goes_on: &mut dyn FnMut(u64) -> bool,
+        should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Result<(), u64>, StorageError> {
         for first in (0..self.crcs.len()).step_by(PIECE_CHUNKS) {
             let verified = self.verify_chunks(first..first + 1, |_| {})?;
-            if verified.is_err() || !goes_on((PIECE_CHUNKS * CHUNK_BYTES) as u64) {
+            if verified.is_err() || !should_continue((PIECE_CHUNKS * CHUNK_BYTES) as u64) {
                 return Ok(verified);
             }
         }

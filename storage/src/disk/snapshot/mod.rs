@@ -38,8 +38,8 @@ mod reader;
 mod stage;
 mod writer;
 
-pub(crate) use reader::{files_of, open, open_alone, scrub};
-pub(crate) use stage::{DiskStage, extent_of, publish};
+pub(crate) use reader::{open, open_alone, scrub, snapshot_files};
+pub(crate) use stage::{DiskStage, publish, reused_parts_and_new_bytes};
 
 use crate::EntryId;
 use crate::snapshot::PartId;

@@ -7,7 +7,8 @@ use super::{content, name};
 use crate::disk::files::{File, Files};
 use crate::disk::reading::progress_log::ProgressLog;
 use crate::format::{
-    Below, BlockFault, FOOTER_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHead, SnapshotRef,
+    BlockError, EarlierParts, FOOTER_BYTES, HEAD_BYTES, PartRef, SnapshotFooter, SnapshotHead,
+    SnapshotRef,
 };
 use crate::snapshot::PartId;
 use crate::{EntryId, Part, Snapshot, SnapshotBytes, SnapshotMeta, StorageError};
@@ -17,7 +18,10 @@ const WRONG_CONTENT: &str = "the checksum of the content does not match";
 /// The reference to the file of the part `id`, and the files that its header names.
 ///
 /// Reads the header and the footer, so that no new snapshot depends on a missing or corrupt file.
-pub(super) fn reference_to(files: &Files, id: PartId) -> Result<(PartRef, Below), StorageError> {
+pub(super) fn reference_to(
+    files: &Files,
+    id: PartId,
+) -> Result<(PartRef, EarlierParts), StorageError> {
     let name = name(id);
     let damaged = |what: &str| files.damaged(&name, 0, what);
     let file = files.open_existing(&name)?.ok_or_else(|| damaged("it is missing"))?;
@@ -41,7 +45,7 @@ fn head_of(file: &File, id: PartId) -> Result<Option<SnapshotHead>, StorageError
 
 /// Lists the files of the snapshot up to `last_included`: its own, and those it builds on. Returns
 /// `None` if a header that names some of them is missing or invalid.
-pub(crate) fn files_of(
+pub(crate) fn snapshot_files(
     files: &Files,
     last_included: EntryId,
 ) -> Result<Option<Vec<PartId>>, StorageError> {
@@ -51,7 +55,7 @@ pub(crate) fn files_of(
         let Some(file) = files.open_existing(&name(id))? else { return Ok(None) };
         let Some(head) = head_of(&file, id)? else { return Ok(None) };
         ids.extend(head.below.references().iter().map(|below| below.id));
-        let Below::Chain(next) = head.below else { return Ok(Some(ids)) };
+        let EarlierParts::Chain(next) = head.below else { return Ok(Some(ids)) };
         id = next.id;
     }
 }
@@ -91,12 +95,12 @@ fn verified(
     let mut below = Vec::new();
     let mut open = |expected: &PartRef| {
         let file = verified_file(files, expected.id, cluster_id, map, Some(expected))?;
-        below.push(Part::of(expected.id, file.content));
+        below.push(Part::with_id(expected.id, file.content));
         Ok::<_, StorageError>(file.below)
     };
 
     let mut next = newest.below;
-    while let Below::Chain(expected) = next {
+    while let EarlierParts::Chain(expected) = next {
         next = open(&expected)?;
     }
     for expected in next.references().iter().rev() {
@@ -111,7 +115,7 @@ fn verified(
 struct VerifiedFile {
     content: Arc<dyn SnapshotBytes>,
     configuration: Arc<[u8]>,
-    below: Below,
+    below: EarlierParts,
 }
 
 fn verified_file(
@@ -132,7 +136,7 @@ fn verified_file(
         let done = done >> 20;
         let what =
             format_args!("opening {dir}: {done} of {total_mib} MiB of snapshot {last_included}");
-        progress.tell(what);
+        progress.log_if_due(what);
     };
     Unverified { file: &file, content_bytes, crcs: &crcs }
         .verify(tell)?
@@ -147,11 +151,11 @@ pub(crate) fn scrub(
     files: &Files,
     id: PartId,
     cluster_id: u64,
-    goes_on: &mut dyn FnMut(u64) -> bool,
+    should_continue: &mut dyn FnMut(u64) -> bool,
 ) -> Result<(), StorageError> {
     let OpenFile { file, content_bytes, crcs, .. } = open_file(files, id, cluster_id, None)?;
     Unverified { file: &file, content_bytes, crcs: &crcs }
-        .verify_while(goes_on)?
+        .verify_while(should_continue)?
         .map_err(|at| files.damaged(&name(id), at, WRONG_CONTENT))
 }
 
@@ -162,7 +166,7 @@ struct OpenFile {
     /// The CRC of each chunk of the content.
     crcs: Box<[u32]>,
     configuration: Arc<[u8]>,
-    below: Below,
+    below: EarlierParts,
 }
 
 fn open_file(
@@ -183,9 +187,9 @@ fn open_file(
         return Err(damaged(len, "it is cut short"));
     }
 
-    let fault = |offset: u64, fault: BlockFault| match fault {
-        BlockFault::Newer(_) => files.foreign(&name, fault.to_string()),
-        BlockFault::Damaged => damaged(offset, &fault.to_string()),
+    let fault = |offset: u64, fault: BlockError| match fault {
+        BlockError::Newer(_) => files.foreign(&name, fault.to_string()),
+        BlockError::Damaged => damaged(offset, &fault.to_string()),
     };
     let head = SnapshotHead::decode(&file.read_at(0, HEAD_BYTES as u64)?);
     let head = head.map_err(|why| fault(0, why))?;

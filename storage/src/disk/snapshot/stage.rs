@@ -10,7 +10,7 @@ use super::writer::{FileWriter, WrittenFile};
 use crate::disk::files::Files;
 use crate::disk::segment_pool::ReservedSpace;
 use crate::disk::spill::Spills;
-use crate::format::{Below, LISTED_PARTS_MAX, PartRef, SnapshotHead, SnapshotRef};
+use crate::format::{EarlierParts, LISTED_PARTS_MAX, PartRef, SnapshotHead, SnapshotRef};
 use crate::snapshot::PartId;
 use crate::{
     Part, PartWriter, Payload, Snapshot, SnapshotBytes, SnapshotMeta, SnapshotStage,
@@ -34,23 +34,23 @@ impl DiskStage {
     /// Builds the header's references to the earlier `parts`. They form a chain, which older
     /// releases can read, unless one of the parts is compacted. In that case they are listed
     /// explicitly.
-    fn name_parts(&self, parts: &[Part]) -> Result<Below, StorageError> {
+    fn name_parts(&self, parts: &[Part]) -> Result<EarlierParts, StorageError> {
         if parts.iter().any(|part| part.id().is_merged()) {
             assert!(parts.len() <= LISTED_PARTS_MAX, "a head cannot list {} parts", parts.len());
             let reference = |part| match unpublished_file(part) {
                 Some(file) => Ok(file.reference),
                 None => reference_to(&self.files, part.id()).map(|(reference, _)| reference),
             };
-            return parts.iter().map(reference).collect::<Result<_, _>>().map(Below::List);
+            return parts.iter().map(reference).collect::<Result<_, _>>().map(EarlierParts::List);
         }
 
-        parts.iter().try_fold(Below::Nothing, |expected, part| {
+        parts.iter().try_fold(EarlierParts::Nothing, |expected, part| {
             let (reference, below) = reference_to(&self.files, part.id())?;
             if below != expected {
                 let what = "it builds on a different snapshot than before";
                 return Err(self.files.damaged(&name(part.id()), 0, what));
             }
-            Ok(Below::Chain(reference))
+            Ok(EarlierParts::Chain(reference))
         })
     }
 }
@@ -79,7 +79,7 @@ impl SnapshotStage for DiskStage {
 
     fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
         let id = last.id().after_merge();
-        let head = SnapshotHead { cluster_id: self.cluster_id, id, below: Below::Nothing };
+        let head = SnapshotHead { cluster_id: self.cluster_id, id, below: EarlierParts::Nothing };
         let file = FileWriter::begin(&self.files, head, Arc::default(), None)?;
         Ok(Some(Box::new(MergedWriter { file, map: self.map })))
     }
@@ -152,7 +152,7 @@ impl PartWriter for MergedWriter {
 
     fn finish_part(self: Box<Self>) -> Result<Part, StorageError> {
         let (file, content) = self.file.finish(self.map)?;
-        let mut part = Part::of(file.reference.id, content);
+        let mut part = Part::with_id(file.reference.id, content);
         part.handle = Some(Arc::new(file));
         Ok(part)
     }
@@ -172,7 +172,7 @@ struct Staged {
 
 /// Returns the ids of the already published parts that a staged snapshot reuses, and the total
 /// content size of its new files.
-pub(crate) fn extent_of(staged: &StagedSnapshot) -> (Vec<PartId>, u64) {
+pub(crate) fn reused_parts_and_new_bytes(staged: &StagedSnapshot) -> (Vec<PartId>, u64) {
     let staged = staged.handle.downcast_ref::<Staged>().expect("staged by this persister");
     let reused = staged.below.iter().filter(|part| unpublished_file(part).is_none());
     let new_bytes = staged.new_files().map(|file| file.reference.content_bytes).sum();

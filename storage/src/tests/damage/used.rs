@@ -34,7 +34,7 @@ fn in_used_file(content: &[u8], chain: &mut Option<u32>) -> Vec<u8> {
         let rest = &content[scan.at()..];
         let (header, batch) = match scan.batch(rest) {
             Some(found) => found,
-            None if scan.judge(rest) == Ok(End::Seal) => {
+            None if scan.classify_end(rest) == Ok(End::Seal) => {
                 (BatchHeader::decode(rest).unwrap().0, &rest[..SECTOR])
             }
             None => break,
