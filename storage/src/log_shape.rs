@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_made_at_once_is_the_one_made_step_by_step() {
+    fn bulk_construction_equals_appending_entries_one_by_one() {
         for terms in [&[][..], &[1], &[1, 1, 2, 2, 5]] {
             let entries: Vec<Entry> =
                 terms.iter().zip(1..).map(|(term, index)| entry(index, *term)).collect();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_known_wherever_the_log_was_cut() {
+    fn terms_stay_correct_after_truncation_and_compaction() {
         let mut log = shape(&[1, 1, 2, 2, 2, 5]);
         let terms = |log: &LogShape| (0..=7).map(|index| log.term_at(index)).collect::<Vec<_>>();
         let some = |term| Some(term);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_another_history_drops_the_log() {
+    fn a_conflicting_snapshot_discards_the_log() {
         let mut log = shape(&[1, 1, 2]);
         log.compact(EntryId::new(2, 3));
         assert_eq!(log.entry_count(), 0);

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_detached_both_ways() {
+    fn a_copy_and_its_original_do_not_affect_each_other() {
         let mut old = MemoryPersister::new();
         old.load();
         old.persist(&append(1)).unwrap();
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_entries_wait_and_votes_do_not() {
+    fn a_full_disk_rejects_entries_but_accepts_votes() {
         let mut persister = MemoryPersister::new();
         persister.set_room(MemoryRoom::NoEntries);
         let error = persister.persist(&append(1)).unwrap_err();

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_has_the_bytes_of_its_whole() {
+    fn a_slice_payload_reads_from_the_shared_buffer() {
         let whole: Arc<dyn SnapshotBytes> = Arc::new(b"one two three".to_vec());
         let two = Payload::part(whole, 4, 3);
         assert_eq!(two, Payload::from(b"two".as_slice()));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_of_parts_are_within_one_copy() {
+    fn within_one_copy_shares_one_buffer_between_payloads() {
         let whole = b"one two three".to_vec();
         let parts = [&whole[4..7], b"four", &whole[13..], &whole[..3]];
         let copies: Vec<_> = Payload::within_one_copy(&whole, parts).collect();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_stay_where_they_are() {
+    fn within_borrows_from_the_buffer_without_copying() {
         let whole = Arc::new(b"one two three".to_vec());
         let two = Payload::within(&whole, &whole[4..7]);
         assert!(std::ptr::eq(&raw const two[0], &raw const whole[4]));
@@ -232,14 +232,14 @@ mod tests {
     }
 
     #[test]
-    fn own_bytes_are_handed_on_without_a_copy() {
+    fn an_owned_buffer_converts_to_an_arc_without_copying() {
         let bytes: Arc<[u8]> = Arc::from(&b"x"[..]);
         let back: Arc<[u8]> = Payload::from(Arc::clone(&bytes)).into();
         assert!(Arc::ptr_eq(&bytes, &back));
     }
 
     #[test]
-    fn a_part_is_found_where_it_is_and_a_copy_is_not() {
+    fn position_of_finds_subslices_but_not_equal_copies() {
         let bytes = Payload::from(b"one two three".as_slice());
         assert_eq!(bytes.position_of(&bytes[4..7]), Some(4));
         assert_eq!(bytes.position_of(&bytes), Some(0));

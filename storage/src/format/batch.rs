@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_as_they_were() {
+    fn entries_round_trip() {
         let entry = |at: usize, len: &usize| Entry {
             id: EntryId::new(7 + at as u64, 8),
             tag: at as u8,
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_comes_back_as_it_was() {
+    fn a_batch_round_trips() {
         for (data_bytes, sectors) in [(0, 1), (347, 1), (348, 2), (347 + 512 * 4, 5)] {
             let (batch, chain) = stamped(sample(), &vec![0; data_bytes]);
             assert_eq!(batch.len(), sectors * SECTOR_BYTES);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_batch_is_good_in_its_new_place() {
+    fn a_reencoded_batch_is_valid_with_its_new_salt_and_chain() {
         let (mut batch, chain) = stamped(sample(), &[9; 900]);
         let moved_chain = reencode_batch(&mut batch, 77, 78);
         let (header, _) = BatchHeader::decode(&batch).unwrap();

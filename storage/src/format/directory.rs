@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_come_back_as_they_were() {
+    fn identity_and_vote_slot_round_trip() {
         let identity = Identity { cluster_id: 5, node_id: 6 };
         let storage_id = StorageId(7);
         assert_eq!(Identity::decode(&identity.encode(storage_id)), Ok((identity, storage_id)));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_major_is_told_from_damage() {
+    fn a_newer_major_version_is_distinguished_from_corruption() {
         let mut block = Identity { cluster_id: 5, node_id: 6 }.encode(StorageId(7));
         block[12] = 6;
         assert_eq!(Identity::decode(&block), Err(BlockError::Damaged));

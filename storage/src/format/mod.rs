@@ -77,7 +77,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_fields_are_taken_or_refused(fields in fields()) {
+        fn decoding_arbitrary_block_fields_never_panics(fields in fields()) {
             _ = SegmentHead::decode(&block(HEAD_BYTES, *b"OARLKSEG", &fields));
             _ = Identity::decode(&block(IDENTITY_BYTES, *b"OARLKIDN", &fields));
             _ = VoteSlot::decode(&block(SLOT_BYTES, *b"OARLKVOT", &fields));
@@ -91,7 +91,7 @@ mod tests {
         }
 
         #[test]
-        fn any_batch_header_is_taken_or_refused(
+        fn decoding_an_arbitrary_batch_header_never_panics(
             fields in fields(),
             len in BATCH_HEADER_BYTES..4 * SECTOR_BYTES,
         ) {

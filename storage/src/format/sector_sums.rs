@@ -72,7 +72,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_sector_as_before_looks_blank_and_new_zeros_do_not() {
+    fn unchanged_sectors_count_as_unwritten_and_newly_zeroed_ones_do_not() {
         let mut before = vec![0; 8192];
         before[4096..5632].copy_from_slice(&[[1; 512], [2; 512], [3; 512]].concat());
         let (mut kept, crc) = encode(&before);

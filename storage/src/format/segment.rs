@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_comes_back_as_it_was() {
+    fn a_segment_header_round_trips() {
         let full = sample();
         let bare = SegmentHead { state: LogState::default(), sums_crc: None, ..full };
         let old = SegmentHead { block_bytes: 512, ..full };

@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn head_and_footer_come_back_as_they_were() {
+    fn header_and_footer_round_trip() {
         let id = PartId::from(EntryId::new(3, 4));
         let head = |id, below| SnapshotHead { cluster_id: 1, id, below };
         let below = PartRef { id: EntryId::new(2, 4).into(), content_bytes: 5, footer_crc: 6 };

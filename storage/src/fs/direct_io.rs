@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs direct I/O"]
-    fn whole_sectors_at_a_page_are_written_and_nothing_else_is() {
+    fn only_whole_sectors_from_page_aligned_memory_are_written_directly() {
         let (_dir, path, file) = file_of_ones(4 << 20);
         let mut buffer = WriteBuffer::default();
         for len in [512, 64 << 10, (1 << 20) - 512, 3 << 20] {

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::tests::{open, options};
 use crate::fs::simulation::SimFs;
+use crate::tests::{open, options};
 use crate::{
     Batch, DiskPersister, Entry, EntryId, HardState, MemoryPersister, Persister, Recovered,
     Snapshot, SnapshotMeta,
@@ -111,7 +111,7 @@ fn an_empty_batch_changes_nothing(home: &mut dyn Home) {
     assert_eq!(found.hard_state, HardState::default());
 }
 
-fn a_snapshot_takes_over_the_log_it_covers(home: &mut dyn Home) {
+fn a_snapshot_replaces_the_entries_it_covers(home: &mut dyn Home) {
     let mut persister = home.open();
     persister.persist(&append(&[(1, 1), (2, 1), (3, 1)])).unwrap();
     let batch = Batch { entries: entries(&[(4, 2)]), ..vote(2, Some(1)) };
@@ -133,7 +133,7 @@ fn a_snapshot_takes_over_the_log_it_covers(home: &mut dyn Home) {
     assert_eq!(&*found_snapshot.bytes(), b"state at 2", "a replaced snapshot stays readable");
 }
 
-fn a_snapshot_goes_on_from_the_first_parts_of_the_last_one(home: &mut dyn Home) {
+fn a_snapshot_can_reuse_a_prefix_of_the_current_snapshots_parts(home: &mut dyn Home) {
     let mut persister = home.open();
     persister.persist(&append(&[(1, 1), (2, 1), (3, 1), (4, 1), (5, 1)])).unwrap();
     let mut current: Option<Snapshot> = None;
@@ -157,7 +157,7 @@ fn a_snapshot_goes_on_from_the_first_parts_of_the_last_one(home: &mut dyn Home) 
     }
 }
 
-fn a_snapshot_of_another_history_drops_the_log(home: &mut dyn Home) {
+fn a_conflicting_snapshot_discards_the_log(home: &mut dyn Home) {
     for id in [(2, 9), (7, 9)] {
         let mut persister = home.open();
         let next = persister.load().snapshot.map_or(1, |found| found.meta.last_included.index + 1);
@@ -173,7 +173,7 @@ fn a_snapshot_of_another_history_drops_the_log(home: &mut dyn Home) {
     }
 }
 
-fn the_batch_comes_before_the_snapshot(home: &mut dyn Home) {
+fn the_batch_is_applied_before_the_snapshot(home: &mut dyn Home) {
     let mut persister = home.open();
     persister.persist(&append(&[(1, 1), (2, 1)])).unwrap();
 
@@ -191,7 +191,7 @@ fn the_batch_comes_before_the_snapshot(home: &mut dyn Home) {
     assert_eq!(found.entries, entries(&[(4, 4)]));
 }
 
-fn what_is_staged_and_not_saved_leaves_no_trace(home: &mut dyn Home) {
+fn a_staged_snapshot_that_is_not_saved_leaves_no_trace(home: &mut dyn Home) {
     let mut persister = home.open();
     persister.persist(&append(&[(1, 1)])).unwrap();
     let stage = persister.snapshot_stage();
@@ -222,7 +222,7 @@ fn survives_many_openings(home: &mut dyn Home) {
     }
 }
 
-fn a_wrong_batch_panics_and_changes_nothing(home: &mut dyn Home) {
+fn an_invalid_batch_panics_and_changes_nothing(home: &mut dyn Home) {
     let mut persister = home.open();
     persister.persist(&append(&[(1, 1)])).unwrap();
     let wrong = Batch { entries: entries(&[(2, 1), (4, 1)]), ..vote(7, None) };
@@ -254,11 +254,11 @@ contract! {
     keeps_what_it_was_given
     truncates_before_it_appends
     an_empty_batch_changes_nothing
-    a_snapshot_takes_over_the_log_it_covers
-    a_snapshot_goes_on_from_the_first_parts_of_the_last_one
-    a_snapshot_of_another_history_drops_the_log
-    the_batch_comes_before_the_snapshot
-    what_is_staged_and_not_saved_leaves_no_trace
+    a_snapshot_replaces_the_entries_it_covers
+    a_snapshot_can_reuse_a_prefix_of_the_current_snapshots_parts
+    a_conflicting_snapshot_discards_the_log
+    the_batch_is_applied_before_the_snapshot
+    a_staged_snapshot_that_is_not_saved_leaves_no_trace
     survives_many_openings
-    a_wrong_batch_panics_and_changes_nothing
+    an_invalid_batch_panics_and_changes_nothing
 }

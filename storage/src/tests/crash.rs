@@ -172,7 +172,7 @@ fn the_log_can_be_written_after_a_crash() {
 }
 
 #[test]
-fn a_killed_process_vouches_only_for_durable_entries() {
+fn state_recovered_after_a_kill_survives_a_power_cut() {
     for steps in [standard(), round_and_round()] {
         for operation in 0.. {
             fastrand::seed(3);
@@ -276,7 +276,7 @@ fn append(index: u64, len: usize, fill: u8) -> Batch {
 }
 
 #[test]
-fn every_subset_of_the_last_batchs_sectors_starts() {
+fn recovery_succeeds_with_any_subset_of_the_last_batchs_sectors() {
     // Entries with and without sectors of zeros, of one to nine sectors.
     let mut unchanged = 0;
     for (len, fill) in [(10, 1), (3000, 7), (3000, 0), (4200, 0), (4200, 3)] {
@@ -308,7 +308,7 @@ fn every_subset_of_the_last_batchs_sectors_starts() {
 }
 
 #[test]
-fn every_cut_of_the_last_batch_starts() {
+fn recovery_succeeds_with_the_last_batch_torn_at_any_byte() {
     for len in [0, 300, 1700] {
         fastrand::seed(6);
         let fs = SimFs::new();

@@ -91,7 +91,7 @@ fn a_flipped_bit_beside_unchanged_sectors_is_refused() {
 }
 
 #[test]
-fn every_subset_of_the_last_batchs_sectors_is_a_write_cut_short() {
+fn every_subset_of_the_last_batchs_sectors_is_a_torn_write() {
     for (ground, fill) in GROUNDS.into_iter().flat_map(|ground| [(ground, 0), (ground, 3)]) {
         let reference = reference(ground, next(2600, fill));
         let (name, last, _) = &reference.last_batch;

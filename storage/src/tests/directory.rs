@@ -94,7 +94,7 @@ fn a_directory_without_a_storage_id_gets_one_that_says_whether_it_held_data() {
 }
 
 #[test]
-fn no_write_succeeds_once_the_directory_is_gone_from_its_place() {
+fn writes_fail_after_the_directory_is_moved_or_removed() {
     type Harm = fn(&Path);
     let harms: [Harm; 3] = [
         |path| fs::remove_dir_all(path).unwrap(),

@@ -88,7 +88,7 @@ fn last_index(fs: &SimFs) -> u64 {
 }
 
 #[virtual_time::test]
-fn a_full_disk_is_noticed_while_much_still_fits() {
+fn a_full_disk_is_detected_while_a_reserve_remains() {
     for segments in 0..4 {
         let (fs, mut persister) = small_disk(segments);
         let noticed = fill(&mut persister, 0, 1000);
@@ -120,7 +120,7 @@ fn terms_and_votes_fit_when_entries_do_not() {
 }
 
 #[virtual_time::test]
-fn the_log_goes_on_by_itself_once_there_is_space() {
+fn appends_resume_automatically_once_there_is_space() {
     let (fs, mut persister) = small_disk(2);
     let mut last = 0;
     for round in 2..5 {
@@ -169,7 +169,7 @@ fn a_snapshot_finds_room_on_a_full_disk_and_gives_space_back() {
 }
 
 #[virtual_time::test]
-fn a_mark_fits_when_entries_do_not() {
+fn a_snapshot_mark_fits_when_entries_do_not() {
     let (fs, mut persister) = small_disk(4);
     let last = exhaust(&mut persister, 0, 5000);
     let staged = persister.snapshot_stage().write_all(meta(last), b"state").unwrap();
@@ -181,7 +181,7 @@ fn a_mark_fits_when_entries_do_not() {
 }
 
 #[virtual_time::test]
-fn a_snapshot_that_does_not_fit_leaves_nothing_and_can_be_written_on_later() {
+fn a_snapshot_that_does_not_fit_leaves_no_file_and_can_be_resumed() {
     let (fs, mut persister) = small_disk(2);
     let last = fill(&mut persister, 0, 1000);
     let content: Vec<u8> = (0..8 * SEGMENT).map(|i| (i / 1000) as u8).collect();
@@ -215,7 +215,7 @@ fn a_snapshot_that_does_not_fit_leaves_nothing_and_can_be_written_on_later() {
 }
 
 #[virtual_time::test]
-fn workloads_on_a_disk_that_fills_up_again_and_again_come_out_right() {
+fn workloads_match_the_model_on_a_disk_that_fills_up_repeatedly() {
     let mut shortages = 0;
     for seed in 0..60 {
         let fs = SimFs::new();
@@ -253,7 +253,7 @@ fn workloads_on_a_disk_that_fills_up_again_and_again_come_out_right() {
 }
 
 #[virtual_time::test]
-fn a_snapshot_gets_its_name_though_a_name_takes_room() {
+fn a_snapshot_is_published_even_if_its_rename_runs_out_of_space() {
     let fs = SimFs::new();
     let mut persister = open_with(&fs, &options()).unwrap();
     persister.persist(&append(1, 1000)).unwrap();
@@ -268,7 +268,7 @@ fn a_snapshot_gets_its_name_though_a_name_takes_room() {
 }
 
 #[virtual_time::test]
-fn a_node_that_was_killed_starts_on_a_full_disk_that_gives_no_room_back_at_once() {
+fn a_killed_node_restarts_on_a_full_disk_that_frees_space_late() {
     let (fs, mut persister) = small_disk(3);
     let last = fill(&mut persister, 0, 1000);
     let found = fs.after_kill();
@@ -279,7 +279,7 @@ fn a_node_that_was_killed_starts_on_a_full_disk_that_gives_no_room_back_at_once(
 }
 
 #[virtual_time::test]
-fn a_file_is_removed_at_once_where_a_longer_name_has_no_room() {
+fn a_file_is_removed_immediately_if_its_rename_runs_out_of_space() {
     let fs = SimFs::new();
     let files = Files::new(Arc::new(fs.clone()), Path::new(DIR));
     for has_room in [true, false] {

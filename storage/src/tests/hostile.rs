@@ -49,7 +49,7 @@ fn blocks(fs: &SimFs) -> Vec<Block> {
 }
 
 #[test]
-fn a_segments_head_must_agree_with_the_segments_before_it() {
+fn a_segment_header_must_match_the_preceding_segments() {
     let reference = SimFs::new();
     run(&reference, &random_steps(4, 40));
     let blocks: Vec<Block> = blocks(&reference)
@@ -72,7 +72,7 @@ fn a_segments_head_must_agree_with_the_segments_before_it() {
 }
 
 #[test]
-fn a_first_head_is_refused_if_the_log_would_not_open_a_second_time() {
+fn a_first_segment_header_that_would_break_the_next_recovery_is_rejected() {
     let reference = SimFs::new();
     drop(open(&reference).unwrap());
     let head = blocks(&reference).into_iter().find(|it| it.name.starts_with("wal-")).unwrap();
@@ -90,7 +90,7 @@ fn a_first_head_is_refused_if_the_log_would_not_open_a_second_time() {
 }
 
 #[test]
-fn false_fields_with_true_checksums_never_panic() {
+fn invalid_fields_with_valid_checksums_never_panic() {
     let mut random = fastrand::Rng::with_seed(1);
     let mut tried = 0;
     let mut opened = 0;

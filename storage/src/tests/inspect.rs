@@ -62,7 +62,7 @@ pub(super) fn flip(path: &Path, at: u64) {
 }
 
 #[test]
-fn a_good_directory_is_summed_up_and_left_alone() {
+fn a_healthy_directory_is_summarized_and_not_modified() {
     let dir = directory();
     let before = contents(dir.path());
     let report = verify(dir.path()).unwrap();
@@ -75,7 +75,7 @@ fn a_good_directory_is_summed_up_and_left_alone() {
 }
 
 #[test]
-fn a_flipped_bit_is_named_in_the_words_of_the_node() {
+fn a_flipped_bit_is_reported_with_the_same_error_as_recovery() {
     let dir = directory();
     let (path, offset) = locate_entry(dir.path(), 23);
     flip(&path, offset + 300);
@@ -94,7 +94,7 @@ fn a_flipped_bit_is_named_in_the_words_of_the_node() {
 }
 
 #[test]
-fn every_defect_is_named_not_only_the_first() {
+fn every_defect_is_reported_not_only_the_first() {
     let dir = directory();
     // At least two of the first three are in one segment.
     let places = [21, 22, 23, 33, 38].map(|index| locate_entry(dir.path(), index));
@@ -126,7 +126,7 @@ fn every_defect_is_named_not_only_the_first() {
 /// Flips bits in every file but the lock. Each flip must be reported as a defect. Only in the
 /// unused space at the end of the log may it be reported as a torn write instead.
 #[test]
-fn no_flipped_bit_escapes() {
+fn every_flipped_bit_is_reported() {
     let dir = directory();
     let mut tried = 0;
 
@@ -159,7 +159,7 @@ fn no_flipped_bit_escapes() {
 }
 
 #[test]
-fn a_write_cut_short_is_no_defect() {
+fn a_torn_write_is_not_a_defect() {
     let dir = directory();
     let (path, offset) = locate_entry(dir.path(), 40);
     let mut bytes = fs::read(&path).unwrap();

@@ -124,12 +124,12 @@ fn the_space_of_spares_is_lent() {
 }
 
 #[test]
-fn spares_end_at_any_moment() {
+fn the_pool_can_be_dropped_at_any_moment() {
     explore(SCHEDULES, closed);
 }
 
 #[test]
-fn spares_come_once_there_is_space() {
+fn spares_are_retried_once_there_is_space() {
     for operation in 0..3 {
         explore(SCHEDULES / 2, move || full(operation));
     }

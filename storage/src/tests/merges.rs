@@ -49,7 +49,7 @@ fn merged_files_stay_only_as_long_as_the_previous_snapshot_needs_them() {
 }
 
 #[test]
-fn a_merged_part_that_no_snapshot_takes_is_removed() {
+fn a_compacted_part_that_no_snapshot_includes_is_removed() {
     let fs = SimFs::new();
     run(&fs, &history(9)[..=3]);
     let mut persister = open(&fs).unwrap();
@@ -85,7 +85,7 @@ fn a_crash_at_any_operation_of_a_merge_leaves_the_old_snapshot_or_the_new_one() 
 }
 
 #[test]
-fn damage_to_a_listed_file_is_made_up_for_or_named() {
+fn corruption_of_a_listed_file_is_survived_or_reported() {
     let steps = history(9);
     let previous = run(&SimFs::new(), &steps[..=4]).acked;
     let fs = SimFs::new();

@@ -16,7 +16,7 @@ proptest! {
 
     /// After any sequence of steps and restarts, the engine holds the same state as the model.
     #[test]
-    fn the_engine_agrees_with_a_vector(seeds in seeds()) {
+    fn the_persister_matches_the_reference_model(seeds in seeds()) {
         let fs = SimFs::new();
         let mut persister = open(&fs).unwrap();
         let mut model = Model::default();

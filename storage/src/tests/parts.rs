@@ -82,7 +82,7 @@ fn damage(dir: &Path, index: u64) {
 }
 
 #[test]
-fn damage_to_a_part_of_the_current_snapshot_alone_is_survived() {
+fn corruption_of_a_part_that_only_the_current_snapshot_uses_is_survived() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::begin(dir.path());
     (0..3).for_each(|kept| rounds.next(kept));
@@ -105,7 +105,7 @@ fn damage_to_a_part_of_the_current_snapshot_alone_is_survived() {
 }
 
 #[test]
-fn damage_to_a_part_that_both_snapshots_have_is_named() {
+fn corruption_of_a_part_that_both_snapshots_share_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::begin(dir.path());
     (0..3).for_each(|kept| rounds.next(kept));
@@ -176,7 +176,7 @@ fn spoil(dir: &Path, index: u64, at: u64) {
 }
 
 #[test]
-fn damage_under_an_open_snapshot_is_found_at_its_place() {
+fn corruption_of_an_open_snapshot_is_reported_with_its_offset() {
     for map_files in [true, false] {
         for is_opened_again in [false, true] {
             let dir = tempfile::tempdir().unwrap();

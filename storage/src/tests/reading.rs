@@ -49,7 +49,7 @@ fn read(
 }
 
 #[test]
-fn any_number_of_threads_finds_the_same() {
+fn the_result_does_not_depend_on_the_number_of_threads() {
     let (fs, numbers) = long_log();
     let (alone, result) = read(&fs, &numbers, 1, true);
     result.unwrap();

@@ -90,7 +90,7 @@ fn a_snapshot_stays_readable_when_its_file_is_removed() {
 }
 
 #[virtual_time::test]
-fn a_snapshot_of_far_more_than_the_state_is_not_kept_beside_the_next() {
+fn an_oversized_snapshot_is_not_kept_as_a_fallback() {
     let disk = SimFs::new();
     let mut rounds = Rounds::of(open(&disk).unwrap());
     let snapshots = || disk.contents().into_keys().filter(|name| name.ends_with("1.snap")).count();
@@ -129,7 +129,7 @@ fn while_there_is_no_room_old_files_are_removed_at_once() {
 }
 
 #[virtual_time::test]
-fn a_crash_with_threads_at_work_leaves_the_old_state_or_the_new() {
+fn a_crash_with_background_threads_leaves_the_old_state_or_the_new() {
     let mut random = fastrand::Rng::with_seed(11);
     for seed in 0..400 {
         let steps: Vec<Step> = random_steps(seed, 60);

@@ -80,7 +80,7 @@ fn snapshot_of_20(content: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_previous_snapshot_stands_in_for_a_damaged_one() {
+fn recovery_uses_the_previous_snapshot_if_the_current_one_is_corrupt() {
     for damage in ["missing", "cut", "flipped", "older", "another"] {
         let fs = SimFs::new();
         let mut persister = open(&fs).unwrap();
@@ -124,7 +124,7 @@ fn the_previous_snapshot_stands_in_for_a_damaged_one() {
 }
 
 #[test]
-fn the_whole_log_stands_in_for_a_first_snapshot() {
+fn the_whole_log_is_the_fallback_for_the_first_snapshot() {
     let fs = SimFs::new();
     let mut persister = open(&fs).unwrap();
     for index in 1..=20 {
@@ -194,7 +194,7 @@ fn a_vote_survives_the_loss_of_either_copy() {
 
 /// An entry in the same batch as a vote cannot be rebuilt, but the `VOTE` file reveals its loss.
 #[test]
-fn the_second_copy_is_a_witness_for_the_end_of_the_log() {
+fn the_vote_file_reveals_the_loss_of_the_last_batch() {
     let fs = SimFs::new();
     let mut persister = open(&fs).unwrap();
     let before = fs.contents();
@@ -242,7 +242,7 @@ fn a_copied_segment_has_a_salt_of_its_own() {
 }
 
 #[test]
-fn a_vote_that_is_vouched_for_is_in_both_places() {
+fn recovery_makes_the_second_copy_of_a_vote_durable() {
     // The process dies between the write of the slot and its sync, or before either.
     for operation in [2, 3] {
         let fs = SimFs::new();

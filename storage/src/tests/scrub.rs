@@ -92,7 +92,7 @@ fn a_changed_byte_or_a_missing_file_is_found_in_each_segment_and_snapshot() {
 }
 
 #[test]
-fn files_that_are_removed_during_a_scrub_are_no_damage() {
+fn files_removed_during_a_scrub_are_not_reported() {
     let dir = tempfile::tempdir().unwrap();
     let mut directory = Directory::open(dir.path());
     (0..2).for_each(|_| directory.grow());
@@ -109,7 +109,7 @@ fn files_that_are_removed_during_a_scrub_are_no_damage() {
 }
 
 #[test]
-fn writes_that_are_under_way_during_a_scrub_are_no_damage() {
+fn writes_in_progress_during_a_scrub_are_not_reported() {
     let dir = tempfile::tempdir().unwrap();
     let mut directory = Directory::open(dir.path());
     let scrubber = directory.persister.scrubber().unwrap();
@@ -126,7 +126,7 @@ fn writes_that_are_under_way_during_a_scrub_are_no_damage() {
 }
 
 #[test]
-fn the_mark_of_a_diverged_state_outlasts_a_restart() {
+fn the_divergence_marker_survives_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut was_diverged = false;
     for is_diverged in [false, true, true, false, false] {

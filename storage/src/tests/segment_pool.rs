@@ -39,7 +39,7 @@ fn files(fs: &SimFs) -> Arc<Files> {
 }
 
 #[virtual_time::test]
-fn a_spare_without_space_comes_when_there_is_some() {
+fn a_spare_is_retried_once_there_is_space() {
     // The file's creation, its write and its sync fail in turn.
     for operation in 0..3 {
         let fs = SimFs::new();
@@ -58,7 +58,7 @@ fn a_spare_without_space_comes_when_there_is_some() {
 }
 
 #[virtual_time::test]
-fn a_spare_that_fails_otherwise_can_be_asked_for_again() {
+fn a_spare_can_be_requested_again_after_an_io_error() {
     for operation in 0..3 {
         let fs = SimFs::new();
         let mut spares = SegmentPool::new(files(&fs), 8192);
@@ -73,7 +73,7 @@ fn a_spare_that_fails_otherwise_can_be_asked_for_again() {
 }
 
 #[virtual_time::test]
-fn another_failure_ends_the_shortage_of_space() {
+fn an_io_error_clears_the_out_of_space_state() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 8192);
     fs.set_capacity(Some(4096));
@@ -126,7 +126,7 @@ fn lent_space_is_free_until_the_loan_ends() {
 }
 
 #[virtual_time::test]
-fn the_space_of_a_spare_in_the_making_is_lent_too() {
+fn the_space_of_an_unfinished_spare_is_also_lent() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 8 << 20);
     fs.set_capacity(Some(3 << 20));
@@ -142,7 +142,7 @@ fn the_space_of_a_spare_in_the_making_is_lent_too() {
 }
 
 #[virtual_time::test]
-fn as_many_are_made_as_were_asked_for() {
+fn the_pool_creates_exactly_the_requested_number_of_spares() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 3 << 20);
     assert!(spares.take().is_none(), "none was asked for");

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_due_after_a_second_of_silence_and_not_before() {
+    fn progress_is_logged_at_most_once_per_second() {
         let mut progress = ProgressLog::begin();
         assert!(!progress.log_if_due(format_args!("too early")));
         let long_ago = Instant::now().checked_sub(INTERVAL);

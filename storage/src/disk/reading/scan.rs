@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_header_in_the_wrong_place_is_damage() {
+    fn a_valid_header_at_the_wrong_position_is_corruption() {
         let good = BatchHeader { salt: 77, number: 5, previous_chain: 6, ..BatchHeader::default() };
         let bytes = segment(&[good]);
         let mut scan = Scan::new(&head());
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_expected_header_can_have_been_cut_short() {
+    fn only_a_prefix_of_the_expected_header_counts_as_torn() {
         let good = BatchHeader { salt: 77, number: 5, previous_chain: 6, ..BatchHeader::default() };
         let whole = segment(&[good]);
         let cut = |at: usize| {
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_another_file_after_the_end_proves_nothing() {
+    fn a_later_batch_proves_corruption_only_if_its_salt_matches() {
         // Its salt is another one: these are not this file's bytes, but they are no torn write.
         let bytes = segment(&[BatchHeader { salt: 78, number: 9, ..BatchHeader::default() }]);
         let mut shifted = vec![0; HEAD_BYTES + SECTOR_BYTES];

@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_through_another_handle_or_name_is_taken_back_too() {
+    fn a_write_through_another_handle_or_name_is_also_undone() {
         let dir = tempfile::tempdir().unwrap();
         let [a, b] = ["a", "b"].map(|name| dir.path().join(name));
         fs::write(&a, "old").unwrap();
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_taken_back_unless_their_directory_was_synced() {
+    fn name_changes_are_undone_unless_the_directory_was_synced() {
         let dir = tempfile::tempdir().unwrap();
         let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| dir.path().join(name));
         for path in [&a, &b, &c] {
