@@ -1,7 +1,9 @@
-//! A comparison of the replicas' states at one index, and what it says of each replica.
+//! The result of comparing the replicas' states at one log index, and the verdict on each replica.
+//! `rules/verification.rs` describes the protocol.
 //!
-//! The leader is not believed more than any other voter: the state is right that a majority of the
-//! voters have. These types are sent between peers, so the order of fields and variants must not change.
+//! The leader is trusted no more than any other voter: the correct state is the one that a majority
+//! of the voters has. These types are sent between peers, so the order of their fields and variants
+//! must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +14,7 @@ use crate::configuration::Configuration;
 use crate::digest::Digest;
 use crate::types::{Index, PeerId, Term};
 
-/// Names one round of a comparison. A later round has a greater id.
+/// Identifies one round of comparison. A later round has a greater id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RoundId {
     /// The term of the leader that began it.
@@ -20,47 +22,49 @@ pub struct RoundId {
     pub(crate) number: u64,
 }
 
-/// A leader's request that each replica examine itself.
+/// A leader's request that each replica compute its digest and verify its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Round {
     pub(crate) id: RoundId,
     /// The digests are those of the state after this entry.
     pub(crate) index: Index,
-    /// Whether a caller waits for the result, so that the replicas pause less.
+    /// Whether a caller is waiting for the result. The replicas then throttle their work less.
     pub(crate) is_asked: bool,
 }
 
-/// How far a replica has come with its digest.
+/// A replica's progress or result in a comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// It has not answered. It may be down, or of a build that makes no digests.
+    /// The replica has not replied. It may be down, or run a release that does not compute digests.
     Silent,
-    /// It has not applied the entry yet.
+    /// The replica has not yet applied the entry at which the states are compared.
     Behind,
-    /// It has never had the state of that index: it has skipped it by a snapshot, or was starting.
+    /// The replica could not capture its state at that entry, for example because a snapshot
+    /// skipped the entry, or because the replica was starting.
     Missed,
-    /// It is still reading its state or its files.
+    /// The replica is still reading its state or its files.
     Working {
         /// About how many bytes it has read.
         bytes: u64,
     },
-    /// It could not examine itself, for this reason.
+    /// The check failed for this reason.
     Failed(String),
-    /// Its state lies in a file whose checksum is wrong.
+    /// The replica's state is stored in a file whose checksum is wrong.
     Damaged,
     /// The digest of its state.
     Digest(Digest),
 }
 
-/// What a replica has found out about itself in one round.
+/// A replica's report on itself in one round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Examination {
     pub(crate) outcome: Outcome,
     pub(crate) damaged_files: Vec<String>,
     /// Whether an earlier round has found that it has diverged.
     pub(crate) was_diverged: bool,
-    /// The [`Comparison::copies`] that it knows of. Its leader may have restarted since.
+    /// The [`Comparison::copies`] that this replica knows of. The leader needs them if it has
+    /// restarted since they were recorded.
     pub(crate) copies: BTreeSet<PeerId>,
 }
 
@@ -76,12 +80,12 @@ impl From<Outcome> for Examination {
 pub enum Verdict {
     /// A majority of the voters have this state.
     Agrees,
-    /// A majority of the voters have another state, or had one in an earlier round; or
-    /// this one is damaged, and another voter can serve.
+    /// A majority of the voters has a different state, or had one in an earlier round. A damaged
+    /// state also gets this verdict, if another voter can serve in its place.
     Diverged,
-    /// Another replica has another state, and no majority says which is right.
+    /// The replicas' states differ, and none of them has a majority.
     Disputed,
-    /// The replica has given no digest, or too few others have.
+    /// The replica has not provided a digest, or too few others have.
     Unknown,
 }
 
@@ -95,7 +99,7 @@ pub struct ComparedReplica {
     pub outcome: Outcome,
     /// What follows from all digests for this replica.
     pub verdict: Verdict,
-    /// A sentence for each of its files whose checksum is wrong.
+    /// A description of each of its files whose checksum is wrong.
     pub damaged_files: Vec<String>,
 }
 
@@ -115,7 +119,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Judges the `examinations` of all `members`.
+    /// Derives a verdict for each member from the `examinations` of all `members`.
     pub(crate) fn judge(
         round: Round,
         members: &Configuration,
@@ -146,7 +150,8 @@ impl Comparison {
         let is_intact = |id: &PeerId| members.is_voter(*id) && !examinations[id].was_diverged;
         let has_intact_voter = right.is_some() || digests.keys().any(is_intact);
 
-        // A dispute that was decided stays so while a part of its majority is away.
+        // A replica that was outvoted earlier stays diverged, even if part of that majority is now
+        // unavailable.
         let stays_diverged = |id: &PeerId| {
             examinations[id].was_diverged
                 && digests.iter().any(|(other, digest)| is_intact(other) && *digest != digests[id])
@@ -181,14 +186,14 @@ impl Comparison {
     }
 }
 
-/// What a peer knows of its own soundness, and of the others'.
+/// What a peer knows about the consistency of its own state and of the other members' states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Consistency {
     /// Whether this peer has [diverged](Verdict::Diverged). That holds, also after a restart, until a
     /// comparison finds that it agrees.
     pub is_diverged: bool,
-    /// A sentence for each of its files that was damaged when it last read them.
+    /// A description of each of this peer's files that was damaged at the last check.
     pub damaged_files: Vec<String>,
     /// The latest comparison that it has heard of since its start.
     pub latest: Option<Comparison>,

@@ -1,4 +1,8 @@
 //! The members of a cluster. Every majority is computed from this one type.
+//!
+//! Configurations are stored in log entries and snapshots, so every format that was ever released
+//! must remain readable. `rules/membership.rs` describes how a cluster moves from one configuration
+//! to the next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -142,7 +146,8 @@ impl Configuration {
         self.retired.contains(&peer)
     }
 
-    /// A number that tells this cluster from one that was bootstrapped anew with the same members.
+    /// A number that distinguishes this cluster from another that was bootstrapped with the same
+    /// members.
     #[doc(hidden)]
     pub fn bootstrap_number(&self) -> u64 {
         self.bootstrap.number
@@ -196,6 +201,8 @@ impl Configuration {
     }
 
     /// The greatest value that a majority (of each set of voters) has reached.
+    ///
+    /// For example, if three voters have the log up to the indexes 5, 7 and 9, the result is 7.
     pub fn majority_value<V: Ord + Copy + Default>(&self, value: impl Fn(PeerId) -> V) -> V {
         let reached = |set: &BTreeSet<PeerId>| {
             let mut values: Vec<V> = set.iter().map(|&p| value(p)).collect();
@@ -276,7 +283,8 @@ impl Configuration {
         Self { bootstrap, ..self.clone() }
     }
 
-    /// Whether `peer` is a voter that has never answered a leader of this cluster.
+    /// Whether `peer` is a voter for which no leader of this cluster has recorded a storage id,
+    /// although others have one.
     pub(crate) fn has_never_met(&self, peer: PeerId) -> bool {
         self.has_storage_ids() && self.is_voter(peer) && !self.storage_ids.contains_key(&peer)
     }
@@ -425,10 +433,12 @@ pub fn first_of_new_cluster(
     Ok(Entry { id, tag: EntryKind::Configuration.tag(), data: new.encode().into() })
 }
 
-/// Gives `snapshot` and `entries` the configuration of `first`, which is from [`first_of_new_cluster`].
+/// Replaces every configuration in `snapshot` and `entries` by that of `first`, the result of
+/// [`first_of_new_cluster`].
 ///
-/// A peer that joins gets this history before it gets `first`. Without this step it would take itself
-/// for a peer of the old cluster meanwhile, dial the old members, and ignore its leader from then on.
+/// A peer that joins the new cluster receives this history before it receives `first`. With the old
+/// configurations, it would consider itself part of the old cluster in the meantime, connect to the
+/// old members, and ignore its leader from then on.
 pub fn adopt_history(first: &Entry, snapshot: Option<&mut SnapshotMeta>, entries: &mut [Entry]) {
     if let Some(meta) = snapshot {
         meta.configuration = (*first.data).into();

@@ -1,7 +1,8 @@
-//! The digest of a state: 128 bits that are equal at all peers with that state.
+//! The digest of a state: a 128-bit hash that is equal at all peers that have the same state.
 //!
-//! It is made with SipHash-1-3, which finds accidents and is no defence against a peer that lies. Peers
-//! of different builds compare their digests, so the way in which one is made must never change.
+//! The hash function is SipHash-1-3. It detects accidental differences, and is no defence against a
+//! malicious peer. Peers of different releases compare their digests, so the way in which a digest
+//! is computed must never change.
 
 use std::fmt;
 use std::hash::Hasher as _;
@@ -13,16 +14,17 @@ use siphasher::sip128::{Hasher128 as _, SipHasher13};
 /// A digester may pause after this many bytes.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// Each call of [`Digester::pace`] counts as this many bytes, so that many small records are work too.
+/// Each call of [`Digester::pace`] counts as this many bytes, to account for the overhead of small
+/// records.
 const BYTES_PER_CALL: u64 = 32;
 
 /// The state of a [`StateMachine`](crate::StateMachine) at one moment, for another thread to digest.
 pub trait StateView: Send + 'static {
-    /// Feeds the whole state to `digester`. Equal states must feed it equally, also if one of them was
-    /// restored from a snapshot, and in all builds that share a log.
+    /// Feeds the whole state to `digester`. Equal states must produce the same input, even if one
+    /// of them was restored from a snapshot, and in all builds that share a log.
     ///
-    /// An error of `digester` must be returned. An error of the kind [`io::ErrorKind::InvalidData`] says
-    /// that the state is damaged.
+    /// An error from `digester` must be returned. An error of the kind
+    /// [`io::ErrorKind::InvalidData`] means that the state is damaged.
     fn digest(self: Box<Self>, digester: &mut Digester<'_>) -> io::Result<()>;
 }
 
@@ -47,7 +49,8 @@ impl Digest {
         Self::paced(view, &mut |_| true)
     }
 
-    /// Like [`of`](Self::of). `goes_on` is told the bytes of each step, and may pause or end the work.
+    /// Like [`of`](Self::of), but periodically calls `goes_on` with the number of bytes since the
+    /// last call. The callback may sleep, and returns false to cancel the digest.
     pub(crate) fn paced(
         view: Box<dyn StateView>,
         goes_on: &mut dyn FnMut(u64) -> bool,

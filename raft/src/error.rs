@@ -176,8 +176,8 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    /// The error for a snapshot that storage does not finish. Damage is then that of spilled bytes, so
-    /// the state may be wrong.
+    /// Converts an error from finishing a snapshot. At that point, a checksum error means that
+    /// spilled data was damaged, so the state itself may be wrong.
     pub(crate) fn of_finish(error: oarlock_storage::StorageError) -> Self {
         match error {
             oarlock_storage::StorageError::Damaged { .. } => Self::Damaged(error.to_string()),

@@ -1,12 +1,16 @@
 //! The in-memory log: all entries after the last snapshot.
+//!
+//! The last entry that the snapshot covers is the log's *base*. Replication and the applier read
+//! entries from here, and not from the log files. This log can be ahead of the disk; `mutation.rs`
+//! tracks how much of it is durable.
 
 use std::collections::VecDeque;
 
 use crate::mistake;
 use crate::types::{Entry, EntryId, Index, Term};
 
-/// About how much memory an entry takes besides its payload: its place in the log, which doubles as
-/// it grows, and the allocations that hold and share the payload.
+/// The approximate memory use of an entry, excluding its payload: its slot in the log's buffer,
+/// which doubles as it grows, and the allocations that hold and share the payload.
 pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 160;
 
 /// About how much memory `entry` takes.
@@ -76,7 +80,7 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Holds `copy` in place of the equal entry, if the log still has that.
+    /// Replaces an entry's payload by that of `copy`, if the log still has the entry with that id.
     pub(crate) fn replace(&mut self, copy: &Entry) {
         let held = self.position(copy.id.index).map(|at| &mut self.entries[at]);
         if let Some(entry) = held.filter(|entry| entry.id == copy.id) {

@@ -1,4 +1,8 @@
-//! The RPCs of Figures 2 and 13 in their wire format. The order of fields must not change.
+//! The RPCs between peers, in their wire format: those of Figures 2 and 13, and this crate's
+//! extensions.
+//!
+//! The encoding is not self-describing, and peers of different releases must understand each other.
+//! Fields must therefore not be added, removed or reordered.
 
 use std::sync::Arc;
 
@@ -18,10 +22,10 @@ pub(crate) const TIMEOUT_NOW: Method = Method::urgent("Raft.TimeoutNow");
 /// `InstallSnapshot`. It uses the bulk connection, so that no heartbeat waits behind a chunk.
 pub(crate) const INSTALL_SNAPSHOT: Method = Method::bulk("Raft.InstallSnapshot");
 
-/// Asks a voter for its applied index. It has no arguments, and older releases do not answer it.
+/// Asks a voter for its applied index. It has no arguments, and older releases do not support it.
 pub(crate) const APPLIED: Method = Method::urgent("Raft.Applied");
 
-/// Asks a member how far it has come with its digest, in a comparison of states.
+/// Asks a member for its progress or result in a comparison of states.
 pub(crate) const DIGEST: Method = Method::urgent("Raft.Digest");
 /// Tells a member the result of a comparison.
 pub(crate) const COMPARISON: Method = Method::urgent("Raft.Comparison");
@@ -121,10 +125,11 @@ pub(crate) enum AppendOutcome {
 }
 
 impl AppendOutcome {
-    /// The receiver holds `prev_log`, but takes no entries for now: too many wait for its applier.
+    /// The outcome for a receiver that has `prev_log`, but refuses entries for now because too many
+    /// of its entries are unapplied.
     ///
-    /// It is encoded as a conflict after `prev_log`, which no other reply is. A leader that does not
-    /// know this meaning probes again, as after any conflict.
+    /// It is encoded as a conflict just after `prev_log`, which a real conflict never is. A leader
+    /// of an older release treats it as an ordinary conflict, and probes again.
     pub(crate) fn backlogged(prev_log: EntryId) -> Self {
         Self::Conflict { term: None, first_index: prev_log.index.saturating_add(1) }
     }

@@ -1,7 +1,22 @@
 //! The queue of changes to durable state (*mutations*), between the rules and the log writer.
 //!
-//! The rules change their state in memory at once and queue a mutation. A message that depends on
-//! the change is wrapped in [`AfterDurable`], and is sent only when the mutation is on disk.
+//! The rules must not wait for the disk, so they change their state in memory at once and queue a
+//! mutation. Memory can therefore be ahead of the disk, and a crash loses the difference. That is
+//! safe as long as no other peer relies on the lost part. A message that makes a promise is wrapped
+//! in [`AfterDurable`], and is sent only once the mutations behind that promise are on disk.
+//!
+//! | message | waits for | reason |
+//! |---|---|---|
+//! | `RequestVote` | term and vote | A candidate that forgot its own vote could vote for another in the same term. |
+//! | reply to `RequestVote` | term and vote | A voter that forgot its vote could elect a second leader in the same term. |
+//! | reply to an `AppendEntries` that changed the log | all queued mutations | The leader counts the reply towards a commit. |
+//! | any other reply to `AppendEntries` | term and vote | It reports only entries that are already on disk. A follower that forgot the term could accept entries from a deposed leader. |
+//! | reply to `InstallSnapshot` | all queued mutations | The last reply counts like an acknowledgement of entries. The earlier ones limit the leader to the speed of this disk. |
+//! | reply to `TimeoutNow` | term and vote | It reports the term. |
+//! | `AppendEntries`, `InstallSnapshot`, `TimeoutNow` | nothing | The leader's term was on disk before it asked for votes, and it counts its own copy of an entry only once that is on disk. |
+//!
+//! Letting every reply wait for all mutations would be simpler, and equally safe. But a slow or
+//! full disk would then block votes and heartbeat replies, and make a live peer look dead.
 
 use std::collections::VecDeque;
 
@@ -63,8 +78,12 @@ pub(crate) struct WriteWork {
 ///
 /// Invariants:
 /// 1. `durable <= last`, and neither ever decreases.
-/// 2. The entries up to `durable_index` are on disk and are the same as in the in-memory log. A
-///    truncation therefore lowers `durable_index` at once.
+/// 2. The entries up to `durable_index` are on disk and are the same as in the in-memory log.
+///
+/// Replies wait for sequence numbers rather than log indexes, because an index can be truncated and
+/// then reused for another entry. For the same reason, a truncation lowers `durable_index` and
+/// `taken_index` at once. Otherwise the old entry on disk, or a write of it that is still in
+/// progress, would be mistaken for a durable copy of the new entry.
 #[derive(Debug, Default)]
 pub(crate) struct Mutations {
     /// The last mutation that was queued.

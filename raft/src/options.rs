@@ -1,4 +1,4 @@
-//! Time-outs and limits, with their units and defaults.
+//! Timeouts and limits, with their units and defaults.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -17,14 +17,14 @@ pub struct Options {
     /// upper end is also how long a leader stays in office without hearing from a majority.
     /// Default: 250 to 500 ms.
     pub election_timeout: RangeInclusive<Duration>,
-    /// Whether a freshly started peer uses a shorter election time-out until it hears from a leader
+    /// Whether a freshly started peer uses a shorter election timeout until it hears from a leader
     /// or a candidate. This speeds up the start of a whole cluster.
     ///
-    /// The short time-out lies between 20 % of the lower end and 30 % of the upper end of
+    /// The short timeout lies between 20 % of the lower end and 30 % of the upper end of
     /// `election_timeout`, and is at least one heartbeat interval.
     /// Default: true.
     pub quick_first_election: bool,
-    /// The seed of the random election time-outs; 0 takes a seed from the operating system.
+    /// The seed of the random election timeouts; 0 takes a seed from the operating system.
     pub seed: u64,
     /// Whether a new leader appends a no-op entry at once (section 8). Linearizable reads need it.
     /// The labs' interface must do without, because the labs' tests count indexes.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::configuration::{Bootstrap, Configuration};
 use crate::types::{Index, PeerId, Term};
 
-/// The facts about sender and receiver that accompany a message.
+/// Information about the sender and the receiver that accompanies a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PeerHeader {
     /// The sender's storage id.
@@ -27,7 +27,7 @@ pub(crate) struct PeerHeader {
     /// Whether the sender saw the receiver's storage id while the sender was still in term 0.
     pub(crate) met_early: bool,
     /// The last entry on the sender's disk. A leader sends no acknowledgements, so its followers
-    /// record this index as the leader's.
+    /// record this index instead, to detect a later rollback of the leader's data directory.
     pub(crate) durable_index: Index,
 }
 

@@ -1,4 +1,7 @@
-//! A Raft peer with the labs' interface: `make`, `start`, `get_state`, `snapshot`,
+//! [`Raft`], the handle of a running peer. It starts and stops the peer's threads, handles the RPCs
+//! of other peers, and reports the peer's status.
+//!
+//! It also has the labs' interface: `make`, `start`, `get_state`, `snapshot`,
 //! `cond_install_snapshot` and `kill`.
 
 mod apply_channel;
@@ -283,18 +286,19 @@ impl Raft {
         self.inner.shared.counters()
     }
 
-    /// Whether this peer leads, or has heard from the leader within the shortest election time-out.
+    /// Whether this peer leads, or has heard from the leader within the shortest election timeout.
     pub fn hears_leader(&self) -> bool {
         self.inner.shared.look(Rules::has_live_leader)
     }
 
-    /// Whether this peer leads, and has applied all that earlier leaders have answered.
+    /// Whether this peer leads, and has applied every write that an earlier leader acknowledged.
     #[doc(hidden)]
     pub fn is_established_leader(&self) -> bool {
         self.inner.shared.look(|rules, _| rules.is_established_leader())
     }
 
-    /// For how long this peer has failed to get entries that its leader has committed.
+    /// How long this peer has been missing entries that its leader has committed, without making
+    /// progress.
     #[doc(hidden)]
     pub fn stall(&self) -> Option<crate::rules::Stall> {
         self.inner.shared.look(Rules::stall)

@@ -18,8 +18,9 @@ pub type Index = u64;
 )]
 pub struct PeerId(pub u64);
 
-/// A node may leave a group and join it again, and then needs another id there. Its first id is that
-/// of the node, and counts as *generation* 0. A later one has a mark, the generation and the node.
+/// A node may leave a Raft group and join it again, but a peer id is never reused. So each of a
+/// node's successive peers in a group has a *generation*. In generation 0, the peer id is the node
+/// id. In later generations, it consists of a marker, the generation and the node id.
 #[doc(hidden)]
 impl PeerId {
     const NODE_BITS: u32 = 32;
@@ -27,7 +28,8 @@ impl PeerId {
     const MARK_SHIFT: u32 = Self::NODE_BITS + Self::GENERATION_BITS;
     const MARK: u64 = 0x2_A5A5;
 
-    /// The id of this node in `generation`; `None` if node or generation is too high for that.
+    /// The peer id of this node in `generation`; `None` if the node id or the generation is too
+    /// large to encode.
     pub fn in_generation(self, generation: u16) -> Option<Self> {
         let node = self.node();
         let generation = u64::from(generation);

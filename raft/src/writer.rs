@@ -1,9 +1,12 @@
-//! Takes the steps that the rules have queued to the storage, in order. It has no thread and no lock.
+//! Writes the steps that the rules have queued to storage, in order. It has no thread or lock of
+//! its own, so the log writer thread and the simulation can both use it.
 //!
 //! When the disk is full, the step that does not fit waits here with all later steps, and no reply
-//! that depends on them is sent. Two things may overtake waiting steps:
-//! - The term and the vote, which depend on no earlier step.
-//! - This peer's own snapshot, which makes the entries it covers unnecessary and frees space.
+//! that depends on them is sent. Two kinds of writes may overtake the waiting steps:
+//! - The term and the vote, which depend on no earlier step. Elections therefore work on a full
+//!   disk.
+//! - This peer's own snapshot, which frees space and makes it unnecessary to write the entries that
+//!   it covers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

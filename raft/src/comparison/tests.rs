@@ -2,8 +2,9 @@
 
 use super::*;
 
-/// The signs of the verdicts for replicas 0, 1, …, of which the first `voters` vote. In `outcomes` a letter
-/// stands for a state, `-` for silence, and `!` for a damaged state. A capital has diverged before.
+/// One character for the verdict of each replica, of which the first `voters` are voters. In
+/// `outcomes`, a letter stands for a state, `-` for no reply, and `!` for a damaged state. A
+/// capital letter marks a replica that had already diverged.
 fn verdicts(voters: u64, outcomes: &str) -> String {
     let members = Configuration::of_voters((0..voters).map(PeerId));
     let examination = |letter: u8| match letter {

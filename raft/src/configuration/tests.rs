@@ -1,4 +1,4 @@
-//! Majorities, changes of members, and the first entry of a new cluster.
+//! Majorities, membership changes, and the first entry of a new cluster.
 
 use super::*;
 

@@ -134,7 +134,7 @@ fn ask_for_vote(
 }
 
 /// Three network threads deliver requests. Unless the peer is killed, it answers all of them
-/// without waiting for a time-out.
+/// without waiting for a timeout.
 pub(super) fn requests(disk: DiskOf, with_kill: bool) {
     let platter = Platter::default();
     let notified = Told::default();
@@ -183,7 +183,7 @@ pub(super) fn leader_awaited(with_leader: bool) {
     let prompt = Prompt::begin();
     let waiter = thread::spawn({
         let peer = peer.clone();
-        // The peer forgets a silent leader after a time-out, so this wait needs a deadline.
+        // The peer forgets a silent leader after a timeout, so this wait needs a deadline.
         let deadline = deadline_in(TIMEOUT);
         move || peer.wait_for_leader((0, None), deadline)
     });

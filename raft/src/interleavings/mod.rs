@@ -27,7 +27,7 @@ use crate::{EntryId, Options, ReplicatedOptions, RestoreError, StateMachine};
 /// How many schedules of each scene are tried, unless the environment says otherwise.
 const SCHEDULES: usize = 2000;
 
-/// Longer than group commit waits, and shorter than any time-out. A longer wait means a lost
+/// Longer than group commit waits, and shorter than any timeout. A longer wait means a lost
 /// wake-up.
 const PROMPTLY: Duration = Duration::from_millis(40);
 
@@ -67,10 +67,10 @@ impl StateMachine for List {
     }
 }
 
-/// A time-out that never comes.
+/// A timeout that never comes.
 const NEVER: Duration = Duration::from_secs(100_000);
 
-/// The default options, and the same random time-outs in every execution.
+/// The default options, and the same random timeouts in every execution.
 fn options() -> ReplicatedOptions {
     ReplicatedOptions {
         raft: Options { seed: 1, ..Options::default() },

@@ -1,8 +1,9 @@
-//! The limit of this process's memory, which follows the system's limits while the process runs.
+//! The memory limit of this process, which follows changes of the system's limits at run time.
 //!
-//! Linux sends no event when a resource limit changes. So a thread that asks for the limit reads the
-//! system's limits again, if the last reading is older than [`READING_AGE_MAX`]. The other threads
-//! meanwhile go by the last reading.
+//! Linux sends no notification when a resource limit changes. So a thread that asks for the limit
+//! reads the system's limits again if the last reading is older than [`READING_AGE_MAX`] (100 ms).
+//! Other threads use the last reading in the meantime. A component that caches a value derived from
+//! the limit uses [`watch`] to keep it current.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +14,7 @@ use oarlock_sync::simulated_process::ProcessLocal;
 
 use super::system::Limits;
 
-/// The limit on a system that says nothing about its memory.
+/// The limit that is assumed if the system reports none.
 const ASSUMED_BYTES: u64 = 4 << 30;
 
 const READING_AGE_MAX: Duration = Duration::from_millis(100);
@@ -48,7 +49,7 @@ pub enum Source {
     AddressSpace,
     /// [`set_limit`].
     Given,
-    /// The system says nothing, so 4 GiB are assumed.
+    /// The system reports no limit, so 4 GiB are assumed.
     Assumed,
 }
 
@@ -102,7 +103,7 @@ type OnChange = dyn Fn() + Send + Sync;
 /// Keeps the last reading, and tells the watchers of a change.
 struct Tracker {
     system: Mutex<Limits>,
-    /// A copy from `system`, since every command that writes asks for it.
+    /// A lock-free copy of the value in `system`, because every write command reads it.
     address_bytes: AtomicU64,
     given_bytes: AtomicU64,
     /// Locked while the limits are read and the watchers are called. [`limit`] never waits for it.
@@ -193,7 +194,7 @@ fn least_of(limits: Limits) -> Limit {
     least.unwrap_or(Limit { bytes: ASSUMED_BYTES, source: Source::Assumed })
 }
 
-/// A panic of a watcher leaves these values whole.
+/// A panic in a watcher leaves these values consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

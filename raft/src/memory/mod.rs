@@ -5,15 +5,21 @@
 //!
 //! | fraction | for |
 //! |---|---|
-//! | 1/4 | applied entries, and changes of the state, that are in no snapshot yet |
+//! | 1/4 | applied entries, and changes of the state, that are not in a snapshot yet |
 //! | 1/16 | entries that are not applied yet |
-//! | 1/16 | at a leader, older entries for a follower that is away |
+//! | 1/16 | at a leader, older entries for a follower that is lagging or down |
 //! | 1/8 | the commands that are being applied |
 //!
 //! The rest is for the program's threads and clients, and for one command that needs more than its
-//! peer's share. The key-value store lets such commands run one at a time in a process.
+//! peer's share. The key-value store runs such commands one at a time, under the process's single
+//! *permit for large work*. If the command's writes exceed the peer's share, the applier keeps the
+//! permit while it waits for a snapshot to free that memory.
 //!
-//! The shares follow the limit when it changes, as that of a container can.
+//! Each peer measures its own use of these shares. They determine when it takes snapshots and
+//! applies back-pressure, but never the result of an applied command, so peers may have different
+//! limits.
+//!
+//! The limit can change at run time, for example when a container is resized. The shares follow it.
 //!
 //! ```
 //! use oarlock_raft::memory;
@@ -36,7 +42,7 @@ pub use limit::{Watch, watch};
 use oarlock_sync::simulated_process::ProcessLocal;
 use system::Quota;
 
-/// However many peers share the memory, each counts on this much of it.
+/// The minimum share of a peer, however many peers there are.
 const SHARE_BYTES_MIN: u64 = 16 << 20;
 
 /// The stacks of the threads that each peer adds. Only a resource limit counts their unused part.
@@ -45,7 +51,7 @@ const PEER_STACKS_BYTES: u64 = 24 << 20;
 /// What a resource limit must allow for each peer: its stacks, its buffers and its share.
 const PEER_RESERVED_BYTES: u64 = 64 << 20;
 
-/// Why a file is not used for which [`can_map`] is false.
+/// The error message for a file that [`can_map`] rejects.
 pub(crate) const NO_ROOM_TO_MAP: &str =
     "ulimit -v leaves no room to map it; raise that, or use ulimit -d instead";
 
@@ -118,17 +124,17 @@ impl Share {
         Self { fixed_bytes }
     }
 
-    /// The most memory for what is applied, and in no snapshot yet.
+    /// The memory limit for applied entries and state changes that are not in a snapshot yet.
     pub(crate) fn unsaved_bytes_max(&self) -> u64 {
         self.bytes() / 4
     }
 
-    /// The most memory for entries that are not applied yet.
+    /// The memory limit for entries that are not applied yet.
     pub(crate) fn unapplied_bytes_max(&self) -> u64 {
         self.bytes() / 16
     }
 
-    /// The most memory for a command that has no permit for large work.
+    /// The memory limit for a command that does not hold the permit for large work.
     pub(crate) fn command_bytes_max(&self) -> u64 {
         self.bytes() / 8
     }

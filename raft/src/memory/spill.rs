@@ -1,8 +1,13 @@
-//! Moves entries and large values to the disk while memory is short.
+//! *Spilling*: moves entries and large values to memory-mapped temporary files while memory is
+//! short.
 //!
-//! A snapshot that rewrites a large state takes many seconds, and frees nothing before its end. With
-//! spilling, large writes go on meanwhile. It also bounds a single command that makes more new values
-//! than memory holds.
+//! A snapshot of a large state can take many seconds, and frees no memory until it is complete.
+//! Spilling lets large writes continue in the meantime. It also bounds the memory use of a single
+//! command that creates more data than fits in memory.
+//!
+//! Spilled data could be damaged on disk, and copying it would store the damage under a new, valid
+//! checksum. So its checksums are verified before a snapshot is finished, and before a spilled
+//! entry is sent to a follower.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +17,7 @@ use oarlock_storage::{Payload, SnapshotStage, Spill, StorageError};
 use super::{Share, has_address_limit};
 use crate::types::Entry;
 
-/// Fewer bytes are not worth a file of their own.
+/// Less data than this is not worth a file of its own.
 const SPILLED_BYTES_MIN: usize = 16 << 10;
 
 /// A peer's share of the memory, and the disk for what exceeds it.

@@ -1,5 +1,6 @@
-//! What Linux says about the memory of this process: the machine's, that of its control groups, and
-//! its resource limits (`ulimit -d` and `ulimit -v`). Other systems say nothing.
+//! Reads the memory limits of this process from Linux: the machine's memory, the limits of its
+//! control groups, and its resource limits (`ulimit -d` and `ulimit -v`). On other systems, no
+//! limits are found.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -119,7 +120,7 @@ fn quotas_of_groups(root: &Path, groups: &str) -> Vec<Quota> {
     quotas
 }
 
-/// The folder of one control group, and what its version calls things.
+/// The directory of one control group, and the file and field names of its cgroup version.
 struct GroupFolder {
     path: PathBuf,
     limit_names: &'static [&'static str],

@@ -21,7 +21,7 @@ pub(crate) trait Sink: Send + 'static {
     fn end(&mut self, shared: &Shared);
 }
 
-/// A sink at which other threads may look while the applier has no work.
+/// A sink that other threads may read while the applier is idle.
 impl<S: Sink> Sink for Arc<Mutex<S>> {
     fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
         self.lock().take(work, shared)
@@ -35,7 +35,8 @@ impl<S: Sink> Sink for Arc<Mutex<S>> {
 /// How much of a piece of work is done.
 pub(crate) enum Taken {
     All,
-    /// The entries up to this index. The applier is given the others again.
+    /// Only the entries up to this index were applied. The rest are part of the applier's next
+    /// batch.
     UpTo(Index),
 }
 

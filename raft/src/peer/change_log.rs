@@ -1,8 +1,9 @@
-//! Logs what an operator wants to know of a peer, once per change: its leader, the members, its
-//! health issue, and the members that have lost their data.
+//! Logs the changes that matter to an operator: a peer's leader, the membership, the peer's health
+//! issue, and the members that have lost their data.
 //!
-//! The members thread does this, so no line is written under the lock. It may miss a state that
-//! lasts only a moment. The rules trace every change, in the labs' notation.
+//! The members thread writes these lines, so that none is written under the lock. It may therefore
+//! miss a state that lasts only a moment. The rules' debug trace (`trace.rs`) records every change
+//! of role and term.
 
 use std::collections::BTreeSet;
 
@@ -73,7 +74,7 @@ fn describe_leader(
     }
 }
 
-/// A sentence on the members; empty if there are none.
+/// Describes the membership in one sentence; empty if there are no members.
 fn describe(configuration: &Configuration) -> String {
     let voters = nodes(configuration.voters());
     let mut sentence = match configuration.voters().len() {

@@ -1,15 +1,17 @@
-//! Holds the results of short reads until a read round has confirmed them.
+//! Withholds the results of short reads until a read round has confirmed this peer's leadership.
+//! See "Short reads" in `rules/reads.rs`.
 //!
-//! The thread whose step ends the round also passes the results on, so the applier is not woken. If that
-//! thread goes to sleep instead, the replication thread does it.
+//! The thread whose step completes the round also delivers the results, so the applier is not
+//! woken. If that step ends with the thread going to sleep, the replication thread delivers them.
 
 use crate::error::ReadError;
 use crate::peer::{Confirmed, Shared, State};
 use crate::types::Index;
 
 impl Shared {
-    /// Confirms a `result` that was just read from the state at `applied`, and passes it to `done`. Returns
-    /// `done` if that state is too old, or if this peer cannot serve reads.
+    /// Confirms a `result` that was just read from the state at index `applied`, and then passes it
+    /// to `done`. Returns `done` without calling it if that state is too old, or if this peer
+    /// cannot serve reads.
     pub(crate) fn confirm_read<R, D>(&self, applied: Index, result: R, done: D) -> Result<(), D>
     where
         R: Send + 'static,
@@ -27,12 +29,13 @@ impl Shared {
 }
 
 impl State {
-    /// Whether a held result is confirmed, or never will be.
+    /// Whether the oldest withheld result has been confirmed, or has failed.
     pub(super) fn has_settled_reads(&self) -> bool {
         self.oldest_verdict().is_some()
     }
 
-    /// Takes the callbacks of those results, to be called outside the lock.
+    /// Removes the reads that have been confirmed or have failed. The caller runs their callbacks
+    /// outside the lock.
     pub(super) fn take_settled_reads(&mut self) -> Vec<(Confirmed, Result<(), ReadError>)> {
         let mut settled = Vec::new();
         while let Some(is_confirmed) = self.oldest_verdict()

@@ -1,5 +1,6 @@
-//! The election thread (section 5.2). It campaigns when no leader is heard, and makes a leader step
-//! down when that hears from no majority. It also sends a leader's surveys of the applied indexes.
+//! The election thread (section 5.2). It starts an election when the timeout expires, and makes a
+//! leader step down if it does not hear from a majority. It also asks the voters for their applied
+//! indexes (`rules/apply_lag.rs`).
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,9 +1,10 @@
-//! The log writer, the thread that writes the log. It takes all queued mutations, makes them
-//! durable with one write and one sync (group commit), and then releases the replies that waited
-//! for them. Other threads write this peer's own snapshots to staging files.
+//! The log writer thread. It takes all queued mutations, makes them durable together (group
+//! commit), and then sends the replies that were waiting for them. Other threads write this peer's
+//! own snapshots to staging files, and this thread only makes them current.
 //!
-//! While it sleeps, it lends an *instant* persister, such as the one in memory, to the steps that append
-//! entries. That saves a command three hand-offs between threads.
+//! An *instant* persister is one that never blocks, such as the in-memory one. While the thread
+//! sleeps, it lends such a persister to the steps that append entries, which then write those
+//! entries themselves. That saves three hand-offs between threads per command.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,8 +14,11 @@ use crate::peer::{Shared, State};
 use crate::rules::Due;
 use crate::writer::LogWriter;
 
-/// The thread's body: writes until the peer stops. The first storage error stops the peer for good,
-/// before any reply that depends on the failed write is sent.
+/// The thread's body: writes until the peer stops.
+///
+/// Any storage error other than a full disk stops the peer, before a reply that depends on the
+/// failed write is sent. A retry would be unsafe: after a failed sync, the operating system may
+/// have dropped the data, and a second sync could succeed without it.
 pub(crate) fn log_writer_thread(shared: &Arc<Shared>, writer: LogWriter) {
     let is_instant = writer.is_instant();
     let mut own = Some(writer);

@@ -76,8 +76,9 @@ impl Members {
 
     /// Connects to the members in `wanted`, and disconnects from all others.
     ///
-    /// A member with a new address keeps its old connection until the new one takes its place. Other
-    /// threads would take a member without a connection for one that is down.
+    /// A member with a new address keeps its old connection until the new one replaces it.
+    /// Otherwise other threads would briefly see no connection, and conclude that the member is
+    /// down.
     fn update_connections(&mut self, shared: &Shared, wanted: Addresses) {
         self.connected.retain(|&peer, _| {
             let stays = wanted.contains_key(&peer);
@@ -111,9 +112,9 @@ impl Members {
     }
 }
 
-/// Lets the rules know how `peer` receives the dials of `end`.
+/// Reports to the rules whether `peer` accepts or refuses the connection attempts of `end`.
 fn watch_reception(shared: &Shared, peer: PeerId, end: &dyn End) {
-    // The peer owns the end, and so its watcher.
+    // The peer owns the connection and thus this callback, so a strong reference would be a cycle.
     let shared = Weak::clone(&shared.this);
     end.watch_reception(Box::new(move |reception| {
         let Some(shared) = shared.upgrade() else { return false };
@@ -121,7 +122,8 @@ fn watch_reception(shared: &Shared, peer: PeerId, end: &dyn End) {
     }));
 }
 
-/// A node that leaves one of several groups may stay in its cluster.
+/// The word for the log message about this peer's removal. A node that leaves one of several Raft
+/// groups may remain in its cluster.
 fn what_was_left() -> &'static str {
     if oarlock_sync::log_scope::group().is_some_and(|group| group > 1) {
         "group"

@@ -1,10 +1,17 @@
-//! The merges of a snapshot's parts, which the snapshot thread advances beside its snapshots.
+//! Background merges (compactions) of a snapshot's files, which the snapshot thread runs during and
+//! between snapshots.
 //!
-//! A merge begins with one snapshot, and the first snapshot after its end names the result in place of
-//! the merged parts. Until then nothing depends on it, so a merge can be dropped at any time.
+//! An incremental snapshot consists of several files, its *parts*, and each snapshot adds one. A
+//! merge combines adjacent parts into one, and the state machine chooses which
+//! (`Frozen::next_merge`). A merge begins together with a snapshot and advances a piece at a time.
+//! The first snapshot after it has finished lists the result in place of the merged parts.
 //!
-//! For each byte that a snapshot writes, each merge reads [`READ_PER_WRITTEN_BYTE`]. So parts cannot
-//! pile up, and writers that outrun the disk are slowed evenly, by the pace of their snapshots.
+//! Until then nothing depends on the merge. Freeing memory does not wait for it to finish, it can
+//! be dropped at any time, and a restart discards it.
+//!
+//! For each byte that a snapshot writes, each running merge reads [`READ_PER_WRITTEN_BYTE`] bytes.
+//! Parts therefore cannot accumulate faster than they are merged. If clients write faster than the
+//! disk can merge, snapshots take longer, which slows the clients evenly.
 
 use std::io::{self, ErrorKind};
 use std::mem::take;
@@ -17,14 +24,15 @@ use crate::memory;
 use crate::peer::jobs::FrozenState;
 use crate::types::Part;
 
-/// The parts that are added during a merge take at most this fraction of those that it reads.
+/// How many bytes each merge reads per byte that a snapshot writes. The parts that are added during
+/// a merge thus total about a quarter of its input at most.
 const READ_PER_WRITTEN_BYTE: u64 = 4;
 
 /// The merges of one peer. No part is in two of them.
 #[derive(Default)]
 pub(crate) struct Merges {
     running: Vec<Running>,
-    /// The merged parts of each, and its result.
+    /// The input parts and the result of each finished merge.
     finished: Vec<(Vec<Part>, Part)>,
     freed_bytes: u64,
 }
@@ -40,7 +48,8 @@ impl Merges {
         !self.running.is_empty()
     }
 
-    /// By how much the merges that have ended since the last call will shorten the snapshot.
+    /// How many bytes the merges that have finished since the last call will save in the next
+    /// snapshot.
     pub(crate) fn take_freed_bytes(&mut self) -> u64 {
         take(&mut self.freed_bytes)
     }
@@ -50,8 +59,9 @@ impl Merges {
         self.running.clear();
     }
 
-    /// Returns the parts on which the snapshot of `frozen` builds. Drops the merges of other parts, and
-    /// begins the next one.
+    /// Returns the parts on which the snapshot of `frozen` builds, with the results of finished
+    /// merges substituted. Also drops the merges whose inputs are no longer among those parts, and
+    /// begins the next merge.
     pub(crate) fn begin_snapshot(
         &mut self,
         frozen: &FrozenState,
@@ -86,7 +96,8 @@ impl Merges {
         parts
     }
 
-    /// Advances each merge by its share for `written_bytes` of a snapshot. Fails only if a part is damaged.
+    /// Advances each merge in proportion to `written_bytes` of a snapshot. Fails only if a part is
+    /// damaged.
     pub(crate) fn keep_up_with(&mut self, written_bytes: u64) -> Result<(), SnapshotError> {
         for running in take(&mut self.running) {
             match self.advance(running, written_bytes * READ_PER_WRITTEN_BYTE) {
@@ -118,7 +129,7 @@ impl Merges {
     }
 }
 
-/// Where `inputs` stand among `parts`, if all of them do.
+/// The position of `inputs` in `parts`, if they occur there consecutively.
 fn place_of(inputs: &[Part], parts: &[Part]) -> Option<Range<usize>> {
     let are_inputs = |run: &[Part]| run.iter().zip(inputs).all(|(part, input)| part.is(input));
     let first = parts.windows(inputs.len()).position(are_inputs)?;

@@ -1,4 +1,18 @@
-//! The mutex around the rules, and its condition variables. This is the only module that locks.
+//! The mutex around the rules, its condition variables, and the threads that drive the rules. This
+//! is the only module that takes the peer's mutex.
+//!
+//! | thread | file | job |
+//! |---|---|---|
+//! | election | `election.rs` | Starts elections. At a leader, checks the quorum and the apply lag. |
+//! | replication | `replication.rs` | Sends the leader's messages that no other thread sends (`senders.rs`). |
+//! | log writer | `log_writer.rs` | Writes and syncs queued changes, and sends the replies that waited for them. |
+//! | applier | `applier.rs` | Passes committed entries and reads to the state machine. |
+//! | members | `members.rs` | Opens and closes connections as the membership changes. |
+//! | snapshots | `snapshots.rs` | Writes large snapshots and merges their files. Only a `Replicated` has it. |
+//! | verifier | `verifier.rs` | Computes and compares digests. It runs only if the state machine provides views. |
+//!
+//! Incoming requests and replies have no thread here. Each is handled as a step on the thread that
+//! the transport calls from.
 //!
 //! | condition variable | predicate | changed by | waited for by |
 //! |---|---|---|---|
@@ -7,8 +21,8 @@
 //! | `log_writer` | a mutation is queued, or a full disk is due to be checked | every rule that changes durable state | log writer |
 //! | `durable` | a mutation is on disk, or a snapshot has failed | log writer, applier, snapshot thread | election thread, `Raft::snapshot`, `take_snapshot`, backups |
 //! | `committed` | there are entries to apply, or reads to serve or fail | commits, read rounds, log writer, snapshot thread | applier |
-//! | `applied` | the state machine has applied further entries, or a snapshot | applier | `wait_for_stale_state` |
-//! | `members` | the members differ from the connected ones, or a change has progressed | configuration changes, learners that caught up, loss of leadership, answers to surveys | members thread, `change_membership`, `transfer_leadership` |
+//! | `applied` | the state machine has applied more entries, or a snapshot | applier | `wait_for_stale_state` |
+//! | `members` | the members differ from the connected ones, or a change has progressed | configuration changes, learners that caught up, loss of leadership, replies to surveys | members thread, `change_membership`, `transfer_leadership` |
 //! | `leader` | the known leader has changed, or a leadership transfer timed out | role changes, new configurations | `wait_for_leader`, `Leadership` |
 //! | `jobs` | a snapshot is to be written | applier | snapshot thread |
 //! | `verifier` | a view is to be digested, a round has advanced, or the leader has changed | applier, the rules of comparisons | verifier, `verify`, `wait_for_comparison` |
@@ -68,7 +82,7 @@ struct State {
     outbox: Vec<(Until, ReplySlot, Vec<u8>)>,
     /// Callers whose results wait for a read round, oldest first.
     unconfirmed: VecDeque<(Confirmation, Confirmed)>,
-    /// An instant persister, while the log writer sleeps.
+    /// A non-blocking persister that any step may write to while the log writer sleeps.
     lent_writer: Option<LogWriter>,
     stopped: Option<Stopped>,
     threads: Vec<Thread>,
@@ -299,7 +313,7 @@ impl Shared {
     }
 
     /// Repeats `step` until it returns a value or `deadline` passes. It runs whenever the members
-    /// may have changed, and once per election time-out, because a member can fall silent without
+    /// may have changed, and once per election timeout, because a member can fall silent without
     /// any event.
     pub(crate) fn wait_for_members<T>(
         &self,
@@ -401,7 +415,8 @@ impl Shared {
         self.jobs.notify_all();
     }
 
-    /// Gives `view` to the verifier, in place of one that it has not begun with.
+    /// Passes `view` to the verifier. It replaces an earlier view that the verifier has not started
+    /// on.
     pub(crate) fn queue_view(&self, view: TakenView) {
         let Ok(mut state) = self.running() else { return };
         let replaced = state.view.replace(view);

@@ -49,7 +49,8 @@ impl Pace {
         })
     }
 
-    /// Whether writers would wait long for a snapshot that may be put off; `written` counts the bytes so far.
+    /// Whether this snapshot is not urgent, but would block the applier for a long time. `written`
+    /// counts the bytes so far.
     pub(super) fn holds_up_writers(&self, shared: &Shared, written: u64) -> bool {
         let rest_bytes = self.total.saturating_sub(written);
         self.why.log_limit().is_some()

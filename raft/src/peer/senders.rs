@@ -1,12 +1,17 @@
 //! Decides which thread sends to which follower.
 //!
-//! The thread that took a step also sends the resulting short messages, because waking the
+//! The thread that ran a step also sends the resulting short messages, because waking the
 //! replication thread would take longer than sending. The replication thread sends everything else:
-//! probes, snapshots, heartbeats, and messages that became due while another thread was sending.
+//! probes, large messages, snapshots, heartbeats, and messages that became due while another thread
+//! was sending.
 //!
-//! A thread must take a follower's *sender* before it sends, so messages leave in the order in
-//! which they were made. A follower may reply on the sending thread before the send returns. The
-//! sender is still taken then, which keeps the reply from triggering further sends recursively.
+//! Messages are built under the peer's lock, but sent after it is released. Two threads could thus
+//! send pipelined messages in the wrong order, and the follower would reject the one that overtook
+//! the other. To prevent that, each follower has a *sender*: an exclusive right to send, which a
+//! thread takes together with the message and gives back after sending.
+//!
+//! A reply may be handled on the sending thread before the send returns. The sender is still taken
+//! then, which keeps the reply from triggering more sends recursively.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

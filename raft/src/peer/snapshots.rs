@@ -1,5 +1,9 @@
-//! The snapshot thread. It writes the state that the applier froze, in bursts, while the applier
-//! continues. It also merges the snapshot's parts, and drops large values for the applier.
+//! The snapshot thread. It writes the state that the applier has frozen, while the applier
+//! continues with new commands.
+//!
+//! It writes in bursts, and `pace.rs` spreads those evenly to limit the effect on clients. The
+//! thread also merges the snapshot's parts (`merges.rs`), and drops large values on behalf of the
+//! applier.
 
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};

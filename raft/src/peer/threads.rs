@@ -33,7 +33,7 @@ pub(crate) fn spawn(
     Ok(())
 }
 
-/// The stack that the environment gives new threads, if it names one.
+/// The stack size that `RUST_MIN_STACK` sets for new threads, if any.
 fn stack_bytes() -> Option<usize> {
     std::env::var("RUST_MIN_STACK").ok()?.parse().ok()
 }

@@ -1,5 +1,8 @@
-//! The verifier thread. It digests the view that the applier took, and scrubs the peer's files. At the
-//! leader it also collects the members' results, between two bursts of that work.
+//! The verifier thread. It computes the digest of the view that the applier took, and then verifies
+//! the checksums of the peer's files (*scrubbing*). `rules/verification.rs` describes the protocol.
+//!
+//! The work is done in short bursts with pauses, so that it takes little from clients. At the
+//! leader, the thread also polls the members for their results, including during those pauses.
 
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,13 +27,15 @@ use crate::types::PeerId;
 
 /// The thread works for this long at a time.
 const BURST: Duration = Duration::from_millis(2);
-/// In the background, all verifiers of a process together digest for one part in so many of the time.
+/// In a periodic round, all verifiers of a process together spend at most a tenth of the time on
+/// digests.
 const DIGEST_SHARE: u32 = 10;
-/// Likewise for scrubbing, which mostly waits for the disk.
+/// Scrubbing may take a quarter of the time, because it mostly waits for the disk.
 const SCRUB_SHARE: u32 = 4;
-/// Likewise for all work, while a caller waits for the result.
+/// Both may take half of the time if a caller is waiting for the result.
 const ASKED_SHARE: u32 = 2;
-/// The longest pause. The leader gives up a member that seems to stand still.
+/// The longest pause. It is limited because the leader stops waiting for a member that reports no
+/// progress.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// How many verifiers of this process are examining their peers.
@@ -90,7 +95,8 @@ impl Verifier<'_> {
         }
     }
 
-    /// A member that misses the result gets that of the next round.
+    /// Logs any inconsistency, and sends the result to all other members. The calls are not
+    /// retried: a member that misses one gets the result of the next round.
     fn announce(&self, comparison: &Comparison) {
         let index = comparison.index;
         for replica in &comparison.replicas {
@@ -188,7 +194,7 @@ impl<'a> Pace<'a> {
         Self { verifier, round, bytes: 0, resumed_at: Shared::now(), is_wanted: true }
     }
 
-    /// Counts `bytes`, and pauses at the end of a burst, so that the work takes one part in `share` of the
+    /// Counts `bytes`, and pauses at the end of a burst, so that the work takes `1 / share` of the
     /// time. Returns whether the result is still wanted.
     fn go_on(&mut self, bytes: u64, share: u32) -> bool {
         self.bytes += bytes;
@@ -203,7 +209,8 @@ impl<'a> Pace<'a> {
         self.is_wanted
     }
 
-    /// Does the thread's chores until `end`. Returns false as soon as the result is no longer wanted.
+    /// Pauses until `end`, running the thread's short tasks meanwhile. Returns false as soon as the
+    /// result is no longer wanted.
     fn pause_until(&self, end: Instant) -> bool {
         let Self { verifier, round, bytes, .. } = *self;
         let shared = verifier.shared;

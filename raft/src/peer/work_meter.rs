@@ -1,5 +1,7 @@
-//! Measures a thread's work by its processor time. By the wall clock, a busy machine would seem to work
-//! more, and so take more snapshots.
+//! Measures the applier's *work*, which estimates how long a restart would take to repeat it.
+//!
+//! Work is measured in processor time. Elapsed time would overestimate it on an overloaded machine,
+//! and the resulting snapshots would add to the load.
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -9,20 +11,20 @@ use rustix::time::{ClockId, clock_gettime};
 /// Reading the processor time is a system call, so it is read only after this much busy time.
 const READ_INTERVAL: Duration = Duration::from_millis(2);
 
-/// At least this fraction of the busy time counts. A state machine may wait for a disk, and a restart
-/// would wait again.
+/// At least a third of the elapsed busy time counts as work. A state machine may be waiting for a
+/// disk, and a restart would have to wait again.
 const BUSY_PER_WORK_MAX: u32 = 3;
 
 /// The processor time of the calling thread.
 pub(crate) fn processor_time() -> Duration {
-    // Explored threads share one real thread, and must not depend on it.
+    // The test scheduler runs all threads on one real thread, and must be deterministic.
     if cfg!(feature = "interleavings") {
         return Duration::ZERO;
     }
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
-/// Turns the time for which one thread was busy into its work.
+/// Converts the elapsed time for which one thread was busy into work.
 #[derive(Debug, Default)]
 pub(crate) struct WorkMeter {
     /// The busy time since the last reading.
@@ -31,7 +33,8 @@ pub(crate) struct WorkMeter {
 }
 
 impl WorkMeter {
-    /// Counts `busy` time of the calling thread. Returns its work, or leaves that to a later call.
+    /// Adds `busy` time of the calling thread, and returns the work since the last reading. Returns
+    /// zero until enough busy time has accumulated for another reading.
     pub(crate) fn count(&mut self, busy: Duration) -> Duration {
         self.busy += busy;
         if self.busy < READ_INTERVAL {

@@ -1,4 +1,5 @@
-//! A copy of a running peer's committed state, for backups.
+//! Support for backups: a copy of a running peer's committed state, and a way to freeze a leader's
+//! commit index (`rules/commit_hold.rs`).
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +16,9 @@ const ENTRIES_PER_LOCK: usize = 4096;
 /// The most bytes of entries that are cloned, or spilled, at a time.
 const BYTES_PER_LOCK: usize = 4 << 20;
 
-/// A copy keeps its entries alive after the log has dropped them. Those beyond this fraction of the
-/// peer's part of the process's memory are spilled to the disk. A backup has a copy of each peer.
+/// A copy may hold this fraction (1/32) of the peer's share of memory, and spills additional
+/// entries to disk. The limit is needed because a copy keeps its entries alive after the log has
+/// dropped them, and a backup holds a copy of every peer.
 const MEMORY_FRACTION: u64 = 32;
 
 /// A peer's snapshot and committed entries. The value shares the peer's memory and files, and keeps
@@ -32,8 +34,10 @@ pub struct CommittedState {
 }
 
 impl Raft {
-    /// Lets this leader commit nothing for at most `time_max`, and returns its last committed entry.
-    /// Returns `None` unless this peer leads, and has committed an entry in its term.
+    /// Freezes this leader's commit index for at most `time_max`, and returns its last committed
+    /// entry.
+    ///
+    /// Returns `None` unless this peer leads and has committed an entry in its term.
     #[doc(hidden)]
     pub fn hold_commits(&self, time_max: Duration) -> Option<EntryId> {
         self.shared().step(|rules, now| rules.hold_commits(now + time_max, now)).ok()?

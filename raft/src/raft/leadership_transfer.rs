@@ -8,7 +8,8 @@ use crate::raft::Raft;
 use crate::rules::{Due, Rules};
 use crate::types::{PeerId, Term};
 
-/// How many elections a successor may lose. Each leaves the cluster without a leader for an election time-out.
+/// The most elections that one transfer may cause. Each one that the successor loses leaves the
+/// cluster without a leader for an election timeout.
 const ELECTIONS_MAX: u32 = 4;
 
 /// Why a leadership transfer failed.
@@ -35,18 +36,24 @@ pub enum LeadershipTransferError {
 }
 
 impl Raft {
-    /// Lets this peer pass the leadership on if it is far behind in applying the log while another voter has
-    /// caught up. [`transfer_leadership`](Self::transfer_leadership) then chooses the voter that has applied most.
+    /// Makes this peer transfer its leadership if it is far behind in applying the log while
+    /// another voter has caught up.
     ///
-    /// A lag counts from about half a second. So a state machine that pauses for longer, as for a snapshot, costs its
-    /// leader the leadership.
+    /// [`transfer_leadership`](Self::transfer_leadership) then also chooses the voter that has
+    /// applied the most.
+    ///
+    /// The threshold is about half a second. If the leader's state machine blocks for longer than
+    /// that, for example to take a snapshot, the peer can lose the leadership.
     pub fn watch_apply_lag(&self) {
         // A stopped peer leads no more.
         _ = self.shared().step(|rules, _| rules.watch_apply_lag());
     }
 
-    /// Whether `voter` has lately told this leader that it keeps up with applying the log. Asks the voters again, and
-    /// waits a moment if it has no recent answer.
+    /// Whether `voter` keeps up with applying the log, according to this leader's recent
+    /// information.
+    ///
+    /// Asks the voters again, and waits briefly if there is no recent reply. A failed call counts
+    /// as keeping up.
     #[doc(hidden)]
     pub fn keeps_up(&self, voter: PeerId) -> bool {
         let shared = self.shared();
@@ -57,7 +64,7 @@ impl Raft {
     /// (dissertation 3.10).
     ///
     /// Call this before stopping a leader: clients then wait for one round of votes instead of an
-    /// election time-out. Commands that arrive during the transfer are refused with `NotLeader`,
+    /// election timeout. Commands that arrive during the transfer are refused with `NotLeader`,
     /// and should be retried. If the transfer does not finish within `timeout`, this peer goes on
     /// leading.
     pub fn transfer_leadership(
@@ -95,7 +102,8 @@ impl Raft {
             if !rules.is_leader() {
                 return Due::by(deadline, now, rules.leader());
             }
-            // The successor has lost its election, as after a slow sync, and this peer has won the next.
+            // The successor has lost its election, for example because of a slow sync, and this
+            // peer has won the next one.
             if rules.current_term() > term && now < deadline && elections < ELECTIONS_MAX {
                 if let Due::At(later) = rules.repeat_leadership_transfer(successor, deadline, now) {
                     return Due::At(later);

@@ -47,7 +47,7 @@ impl Raft {
         let deadline = oarlock_sync::deadline_in(timeout);
         let mut reached = None;
 
-        // `Unreachable` is returned only after a few election time-outs, because a busy member may
+        // `Unreachable` is returned only after a few election timeouts, because a busy member may
         // reply again by then.
         let mut unreachable_until = None;
         let outcome = self.shared().wait_for_members(deadline, |rules, now| {
@@ -104,11 +104,11 @@ impl Raft {
         })
     }
 
-    /// Removes a learner for good: its id is never used again. A [`Change`] that removes a learner
-    /// leaves its id free, so that the change that added it can be tried again.
+    /// Removes a learner permanently: its id is never used again. A [`Change`] that removes a
+    /// learner leaves its id free, so that the change that added it can be tried again.
     ///
     /// Returns at once, and says whether the removal has begun. It has not if this peer does not
-    /// lead, if another change is under way, or if `learner` is no learner.
+    /// lead, if another change is in progress, or if `learner` is not a learner.
     pub fn retire_learner(&self, learner: PeerId) -> bool {
         self.shared().step(|rules, now| rules.retire_learner(learner, now)).unwrap_or(false)
     }
@@ -128,7 +128,8 @@ impl Raft {
         self.shared().ends()
     }
 
-    /// The members at whose addresses a node of another cluster has answered, and the right node not since.
+    /// The members at whose addresses a node of another cluster has replied. A member leaves this
+    /// set when it accepts a connection again.
     #[doc(hidden)]
     pub fn foreign_members(&self) -> BTreeSet<PeerId> {
         self.shared().look(|rules, _| rules.foreign_members())

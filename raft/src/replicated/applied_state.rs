@@ -1,5 +1,10 @@
 //! A state machine and the callers that wait for its results. This is the applier's part of
 //! [`crate::Replicated`], without the thread.
+//!
+//! A caller waits for an entry id, that is, an index and a term. The index alone would not do:
+//! after a change of leader, another command may be committed at that index. The caller's command
+//! has then been *superseded*, and is certain to have no effect. A loss of leadership alone does
+//! not fail the caller, because the next leader may still commit the entry.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -32,7 +37,8 @@ pub(crate) struct AppliedState<M: StateMachine> {
     pub(crate) machine: M,
     /// The last entry of the log at start-up, until it has been applied.
     replay_until: Option<EntryId>,
-    /// The last entry that the machine had kept from before the start, until the applier has reached it.
+    /// For a machine that persists its own state: the last entry that it had applied before this
+    /// start. The applier skips entries up to this one, and the field is then cleared.
     kept_through: Option<Index>,
     /// The callers that wait for commands, in log order.
     submits: VecDeque<(EntryId, SubmitDone<M>)>,
@@ -120,7 +126,8 @@ impl<M: StateMachine> AppliedState<M> {
         self.replay_until.is_some() || self.is_ahead()
     }
 
-    /// Whether the machine includes entries that the applier has not reached. A snapshot would get a wrong index.
+    /// Whether the machine's state includes entries that the applier has not reached yet. No
+    /// snapshot may be taken meanwhile, because it would be labelled with too low an index.
     pub(crate) fn is_ahead(&self) -> bool {
         self.kept_through.is_some()
     }
@@ -242,8 +249,10 @@ impl<M: StateMachine> AppliedState<M> {
     }
 }
 
-/// The last entry that `machine` has kept through a restart, or 0. Such a machine gets only entries that are on
-/// its peer's disk, so that entry cannot lie beyond the log's `last`.
+/// The last entry in the state that `machine` has persisted itself, or 0.
+///
+/// Such a machine is given only entries that are on its peer's disk. So an index beyond `last`, the
+/// end of the log, means that the state belongs to another log.
 fn kept_index<M: StateMachine>(machine: &M, last: Index) -> Result<Index, RestoreError> {
     match machine.applied_index() {
         Some(_) if M::is_once() => Err(RestoreError(

@@ -1,7 +1,8 @@
-//! The free space of a peer's disk, and what the peer may write into it before its next snapshot.
+//! Tracks the free space on a peer's disk, and derives how much the peer may write before its next
+//! snapshot.
 //!
-//! The less is free, the sooner snapshots come. So a log and its changes never take the room of the snapshot that
-//! would replace them.
+//! The less space is free, the more often snapshots are taken. That keeps the log from using up the
+//! space for the snapshot that would replace it.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +10,16 @@ use oarlock_storage::SnapshotStage;
 
 use crate::memory;
 
-/// The free space is measured again once it is this old, and an entry is applied.
+/// The applier measures the free space again if the last measurement is this old.
 const AGE_MAX: Duration = Duration::from_millis(10);
 
-/// What no snapshot holds yet may take this fraction of the peer's share, or else these bytes.
+/// Unsaved entries and changes may take an eighth of the peer's share of the free space, but at
+/// least [`UNSAVED_BYTES_MIN`].
 const FREE_PER_UNSAVED_BYTE: u64 = 8;
 const UNSAVED_BYTES_MIN: u64 = 1 << 20;
 
 pub(crate) struct DiskGauge {
-    /// `None` if the storage does not tell.
+    /// `None` if the storage does not report its free space.
     free_bytes: Option<u64>,
     measured_at: Option<Instant>,
 }
@@ -38,7 +40,8 @@ impl DiskGauge {
         self.free_bytes
     }
 
-    /// This peer's share of the free space. The other peers of the process are taken to have the same disk.
+    /// This peer's share of the free space, assuming that all peers of the process use the same
+    /// disk.
     pub(crate) fn own_bytes(&self) -> u64 {
         self.free_bytes.unwrap_or(u64::MAX) / memory::running_peers()
     }

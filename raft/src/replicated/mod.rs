@@ -98,7 +98,7 @@ impl Default for ReplicatedOptions {
 pub struct Replicated<M: StateMachine> {
     raft: Raft,
     waiting: Sender<Waiting<M>>,
-    /// The applier owns it.
+    /// The state machine, for reads that bypass the applier. The applier owns it.
     sink: Weak<Mutex<MachineSink<M>>>,
     timeout: Duration,
     command_bytes_max: usize,
@@ -136,8 +136,9 @@ impl<M: StateMachine> Replicated<M> {
 
     /// Starts this peer of `cluster` from the state in `persister`.
     ///
-    /// `machine` must be in its initial state, unless it [states an index](StateMachine::applied_index). It is
-    /// restored from the last snapshot, and later entries are applied as the peer learns that they are committed.
+    /// `machine` must be in its initial state, unless it [persists its own
+    /// state](StateMachine::applied_index). It is restored from the last snapshot, and later
+    /// entries are applied as the peer learns that they are committed.
     pub fn open_in(
         me: PeerId,
         cluster: Cluster,

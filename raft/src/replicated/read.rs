@@ -1,5 +1,11 @@
-//! Linearizable reads of a replicated state machine: at the leader, or at any peer that has a read
-//! index from the leader.
+//! Reads of a replicated state machine. `rules/reads.rs` explains the protocol.
+//!
+//! | method | peer | thread | linearizable |
+//! |---|---|---|---|
+//! | `read`, `read_with` | the leader | the applier | yes |
+//! | `read_shortly_with` | the leader | the caller's if the applier is idle and up to date | yes |
+//! | `read_from_until`, `read_from_with` | any, with an index from the leader's `ask_read_index` | the applier | yes |
+//! | `read_stale` | any | the caller's | no |
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -20,7 +26,7 @@ type ReadResult<R> = Result<thread::Result<R>, ReadError>;
 
 impl<M: StateMachine> Replicated<M> {
     /// Runs `f` on the state, linearizably: `f` sees every command that any peer answered before
-    /// this call. Waits for at most the time-out in the options.
+    /// this call. Waits for at most the timeout in the options.
     ///
     /// `f` runs on the applier thread, so it should be short and must not wait for other threads.
     /// If `f` panics, this call panics.
@@ -50,11 +56,12 @@ impl<M: StateMachine> Replicated<M> {
         self.begin_read(Rules::begin_read, Box::new(done));
     }
 
-    /// Like [`read_with`](Self::read_with), for a read that takes less time than waking the applier.
+    /// Like [`read_with`](Self::read_with), for a read that takes less time than waking the
+    /// applier.
     ///
-    /// If the applier is idle, the calling thread takes a `peek` at the state, and `done` may run on any
-    /// thread. If that gives no result, or one that is too old, the applier takes a `look`. No closure may
-    /// block or panic.
+    /// If the applier is idle, the calling thread runs `peek` on the state, and `done` may run on
+    /// any thread. The applier runs `look` instead if it was busy, if `peek` returns `None`, or if
+    /// the state was too old. None of the closures may block or panic.
     #[doc(hidden)]
     pub fn read_shortly_with<R: Send + 'static>(
         &self,
@@ -71,12 +78,16 @@ impl<M: StateMachine> Replicated<M> {
         self.read_with(move |machine| done(machine.map(look)));
     }
 
-    /// Runs `f` on this peer's state as it is, without asking any other peer. So it needs no majority, and is **not
-    /// linearizable**: `f` sees only committed commands, but may miss any number of the latest. After a restart it may
-    /// see an older state than before.
+    /// Runs `f` on this peer's current state, without contacting any other peer. This works without
+    /// a majority, but is **not linearizable**.
     ///
-    /// `f` runs on the calling thread, and no command is applied meanwhile. Neither `f` nor a callback may call this.
-    /// A peer that has [diverged](crate::Consistency::is_diverged) fails with [`ReadError::NotLeader`].
+    /// `f` sees only committed commands, but may miss any number of the latest. After a restart it
+    /// may see an older state than before.
+    ///
+    /// `f` runs on the calling thread, and no command is applied meanwhile. Calling this method
+    /// from `f` or from a callback can deadlock. A peer that has
+    /// [diverged](crate::Consistency::is_diverged) fails with [`ReadError::NotLeader`], unless it
+    /// is the only voter.
     pub fn read_stale<R>(&self, f: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
         if self.is_quarantined() {
             return Err(ReadError::NotLeader { leader: self.leader().1 });
@@ -115,7 +126,8 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    /// Runs `f` on the state, unless the applier is at work. Also returns an index that it has applied.
+    /// Runs `f` on the state, unless the state machine is in use. Also returns an index that the
+    /// state is known to include.
     fn look_if_idle<R>(&self, f: impl FnOnce(&M) -> Option<R>) -> Option<(Index, R)> {
         let sink = self.sink.upgrade()?;
         let sink = sink.try_lock()?;
@@ -135,8 +147,10 @@ impl<M: StateMachine> Replicated<M> {
         });
     }
 
-    /// Makes a command *overdue* if this peer, as a leader, has not committed it within `age`. `is_awaited` chooses
-    /// among the encoded commands, and runs under the peer's lock.
+    /// Marks a command as *overdue* if this peer, as the leader, has not committed it within `age`.
+    ///
+    /// Only the encoded commands that `is_awaited` selects are tracked. It runs under the peer's
+    /// lock.
     #[doc(hidden)]
     pub fn track_overdue(&self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
         // A stopped peer appends nothing.

@@ -1,4 +1,14 @@
-//! The applier's work for a [`crate::Replicated`]: apply commands, answer callers, take snapshots.
+//! The applier's work for a [`crate::Replicated`]: it applies commands, replies to callers, and
+//! starts snapshots.
+//!
+//! A snapshot is due when the log has grown to four times the size of the last snapshot (of its
+//! largest part, if it has several), so that writing snapshots costs only a fraction of writing the
+//! log. `ReplicatedOptions` sets a lower and an upper bound for that limit, and a nearly full disk
+//! lowers it. A snapshot is taken earlier if unsaved changes use too much memory or would take too
+//! long to replay (`rules/state/unsaved.rs`), or if most of the state has been deleted.
+//!
+//! The applier only freezes the state, and the snapshot thread writes it. The exception is a small
+//! serialised state, which the applier writes itself.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;
@@ -35,15 +45,16 @@ const UNSAVED_MARGIN_BYTES: u64 = 32 << 20;
 /// The applier ends a batch of entries after this time, to serve reads and to begin a snapshot.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// If every snapshot writes the whole state, each byte of it puts off a snapshot by this much work.
-/// That is about ten times what it takes to write the byte.
+/// Without incremental snapshots, each byte of the state allows this much additional work before a
+/// snapshot is due. That is about ten times the cost of writing the byte.
 const WORK_NANOS_PER_STATE_BYTE: u64 = 50;
 
 /// The log grows to this many times the size of a snapshot, if the disk has room.
 const LOG_PER_SNAPSHOT_BYTE: u64 = 4;
 
-/// For that, the peers of a process count on this fraction of the disk's free space. The log of the
-/// previous snapshot stays too, and a leader's may grow to three times its limit.
+/// The log's limit is lowered towards this fraction (1/32) of the peer's share of the free disk
+/// space. The margin is large because storage also keeps the previous snapshot's log, and a
+/// leader's log may grow to three times its limit.
 const FREE_PER_LOG_BYTE: u64 = 32;
 
 /// The state machine, with everything that the applier needs to serve it.
@@ -56,13 +67,13 @@ pub(crate) struct MachineSink<M: StateMachine> {
     /// entry can be committed or its read confirmed.
     pub(crate) incoming: Receiver<Waiting<M>>,
     pub(crate) spiller: Arc<Spiller>,
-    /// What the rules allowed when they were last told of the applier's progress.
+    /// The memory limits for the next batch, as the rules last computed them.
     pub(crate) allowance: Allowance,
     pub(crate) snapshot_log_bytes: Option<u64>,
     pub(crate) snapshot_log_bytes_max: u64,
     /// The approximate size of the state, from the last snapshot taken here or received.
     pub(crate) last_snapshot_bytes: u64,
-    /// The most [`StateMachine::state_bytes`] since most of the state was last deleted.
+    /// The highest [`StateMachine::state_bytes`] since the last large deletion.
     pub(crate) peak_state_bytes: u64,
     pub(crate) disk: DiskGauge,
     pub(crate) work_meter: WorkMeter,
@@ -129,12 +140,13 @@ impl<M: StateMachine> MachineSink<M> {
         Ok(Taken::All)
     }
 
-    /// Notes the size that the limit of the log follows, when `snapshot` has become current.
+    /// Records the size of the new current `snapshot`, from which the log's limit is derived.
     fn measure(&mut self, snapshot: &Snapshot) {
         self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
     }
 
-    /// Passes a view of the state to the verifier. A round from before the start has long ended.
+    /// Passes a view of the state to the verifier. During the replay after a restart, the round is
+    /// reported as missed instead, since a mark in the replayed log belongs to an old round.
     fn take_view(&mut self, round: Round, shared: &Shared) {
         let is_current = !self.served.is_replaying();
         match is_current.then(|| codec::of_state(|| self.served.machine.view())).flatten() {
@@ -143,8 +155,9 @@ impl<M: StateMachine> MachineSink<M> {
         }
     }
 
-    /// Whether a large command has left more unsaved state than this peer may hold, so that no other
-    /// peer of the process may run such a command before the next snapshot is written.
+    /// Whether a large command has left more unsaved state than this peer's share of memory allows.
+    /// The applier then keeps the process's permit for large work, so that no other peer runs such
+    /// a command before a snapshot has freed the memory.
     fn exceeds_share(&self) -> bool {
         let share = &self.spiller.share;
         let bytes_max = share.unsaved_bytes_max() + share.command_bytes_max();
@@ -155,8 +168,8 @@ impl<M: StateMachine> MachineSink<M> {
         self.incoming.try_iter().for_each(|caller| self.served.expect(caller));
     }
 
-    /// Applies the first of `entries`, and further ones while time and memory last. Returns the index
-    /// of the last applied entry, and the cost of all.
+    /// Applies the first of `entries`, and more of them until the batch's time or memory limit is
+    /// reached. Returns the index of the last applied entry, and the total cost.
     fn apply(
         &mut self,
         mut entries: Vec<Entry>,
@@ -188,7 +201,8 @@ impl<M: StateMachine> MachineSink<M> {
         Ok((applied, cost))
     }
 
-    /// Ends the delays that save messages and wake-ups, if clients wait for changes of the state.
+    /// Cancels the batching delays of commit notifications and of a follower's applier, if clients
+    /// are waiting for changes of the state.
     fn hurry_if_awaited(&mut self, shared: &Shared) {
         if self.served.machine.take_news() {
             drop(shared.step(Rules::announce_commit));
@@ -206,15 +220,16 @@ impl<M: StateMachine> MachineSink<M> {
         Some(log_limit(limit_min, worth_bytes, limit_max, self.me).min(self.disk_bytes_max() / 2))
     }
 
-    /// What the disk has room for until the next snapshot. Frequent snapshots help only if they write mostly changes.
+    /// How much unsaved state the disk has space for. The limit applies only with incremental
+    /// snapshots, because frequent full snapshots would not save space.
     fn disk_bytes_max(&self) -> u64 {
         let is_bounded =
             self.served.machine.has_incremental_snapshots() && !self.served.is_replaying();
         if is_bounded { self.disk.unsaved_bytes_max() } else { u64::MAX }
     }
 
-    /// Whether most of the state has been deleted since its peak, or more than the disk can spare. The answer is true
-    /// once for each such deletion.
+    /// Whether so much has been deleted since the state's peak size that an early snapshot should
+    /// free the space. Returns true once for each such deletion.
     fn take_shrinkage(&mut self) -> bool {
         let sizes = self.served.machine.state_bytes().zip(self.snapshot_log_bytes);
         let Some((now, limit_min)) = sizes.filter(|_| !self.served.is_replaying()) else {
@@ -228,9 +243,10 @@ impl<M: StateMachine> MachineSink<M> {
         has_shrunk
     }
 
-    /// What this peer may hold before it takes a snapshot.
+    /// The limits at which this peer takes a snapshot.
     ///
-    /// Clients wait for the replay after a start, so only memory can start a snapshot then.
+    /// During the replay after a restart, only the memory limit applies, because clients are
+    /// waiting for the replay to end.
     fn bounds(&self) -> Bounds {
         let Some(log_bytes_max) = self.log_bytes_max() else { return Bounds::default() };
         let mut bounds = Bounds {
@@ -267,7 +283,8 @@ impl<M: StateMachine> MachineSink<M> {
         let state_bytes = self.served.machine.unsaved_bytes();
         let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
         let log_is_long = log_is_long(bounds.log_bytes_max, state_bytes);
-        // Only a state with a disk limit may take most of its disk.
+        // Only a state with incremental snapshots can fill most of its disk, so only its transfers
+        // are limited.
         let free_bytes =
             self.disk.free_bytes().filter(|_| bounds.is_incremental).unwrap_or(u64::MAX);
         let step = shared.step(|rules, now| {
@@ -324,8 +341,8 @@ impl<M: StateMachine> MachineSink<M> {
     }
 }
 
-/// The reason for a snapshot once the log exceeds `limit`. Short commands can make long values, so any
-/// log counts as long if its changes of the state, `unsaved_bytes`, are much larger than that.
+/// Builds the `LogIsLong` reason for `limit`. Short commands can create large values, so a log of
+/// any size counts as long if its changes to the state, `unsaved_bytes`, far exceed the limit.
 fn log_is_long(limit: u64, unsaved_bytes: u64) -> SnapshotReason {
     let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_MARGIN_BYTES);
     SnapshotReason::LogIsLong { limit: if unsaved_bytes > unsaved_max { 0 } else { limit } }
@@ -380,8 +397,8 @@ fn is_mostly_deleted(before: u64, now: u64, limit_min: u64) -> bool {
     now.saturating_mul(2).saturating_add(limit_min.saturating_mul(4)) < before
 }
 
-/// The size of a log that is worth writing `snapshot_bytes` for. With few `free_bytes` on the disk, the
-/// log stays smaller than the state.
+/// The log size that justifies writing a snapshot of `snapshot_bytes`: four times that size, or as
+/// little as half of it if the disk has few `free_bytes`.
 fn log_worth_a_snapshot(snapshot_bytes: u64, free_bytes: u64) -> u64 {
     (free_bytes / FREE_PER_LOG_BYTE)
         .clamp(snapshot_bytes / 2, snapshot_bytes * LOG_PER_SNAPSHOT_BYTE)

@@ -121,12 +121,16 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// For a machine that keeps its state through a restart, as in a database: the index of the last entry that the
-    /// state includes, or 0 in a new state. The default is `None`, for a machine that always starts empty.
+    /// The index of the last entry that the state includes, for a machine that persists its own
+    /// state, for example in a database.
     ///
-    /// It is called at the start. The peer then skips the entries and snapshots up to that index. So store `id.index`
-    /// in the same transaction as each command's changes, and likewise a snapshot's index in
-    /// [`restore_from`](Self::restore_from). A transaction need not be synced: the peer applies a lost one again.
+    /// Such a machine returns 0 while its state is new. The default is `None`, for a machine that
+    /// always starts empty.
+    ///
+    /// The method is called at start-up, and the peer then skips the entries and snapshots up to
+    /// that index. So store `id.index` in the same transaction as each command's changes, and
+    /// likewise a snapshot's index in [`restore_from`](Self::restore_from). A transaction need not
+    /// be synced: if it is lost, the peer applies the command again.
     ///
     /// Equal states may have different indexes, so leave the index out of snapshots and views.
     fn applied_index(&self) -> Option<Index> {
@@ -157,17 +161,18 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Whether a snapshot of a large state usually writes little more than the changes
-    /// ([`Frozen::below`]). The default is no.
+    /// ([`Frozen::below`]). The default is false.
     ///
-    /// If so, one is taken after three seconds of applying, so that a restart repeats at most five. Other
-    /// machines get a further second for each 20 MB of their last snapshot.
+    /// If so, a snapshot is taken after three seconds of applying commands, so that a restart
+    /// repeats at most five seconds of work. Other machines get an additional second for each 20 MB
+    /// of their last snapshot.
     #[doc(hidden)]
     fn has_incremental_snapshots(&self) -> bool {
         false
     }
 
-    /// Called once before the first command. A machine in which one command can make more new
-    /// values than memory holds can move those to the disk with `spill`. The default does nothing.
+    /// Called once before the first command. If a single command can create more data than fits in
+    /// memory, the machine can move that data to disk with `spill`. The default does nothing.
     #[doc(hidden)]
     fn set_spill(&mut self, spill: Arc<dyn Spill>) {
         let _ = spill;
@@ -213,14 +218,14 @@ pub trait StateMachine: Send + 'static {
         let _ = replaying;
     }
 
-    /// Is told before each [`freeze`](Self::freeze) how much of the disk is free, if that is known, and this peer's
-    /// share of it.
+    /// Called before each [`freeze`](Self::freeze) with the free disk space, if that is known, and
+    /// with this peer's share of it.
     #[doc(hidden)]
     fn set_free_disk_bytes(&mut self, free_bytes: u64, own_bytes: u64) {
         let _ = (free_bytes, own_bytes);
     }
 
-    /// Is shown the entries that were just applied, also those without a command.
+    /// Called with the entries that were just applied, including those that are not commands.
     #[doc(hidden)]
     fn observe_applied_entries(&self, entries: &[Entry]) {
         let _ = entries;
@@ -276,11 +281,12 @@ pub trait Frozen: Send + 'static {
         None
     }
 
-    /// The merge that should begin among `parts`, if any, and the positions of its parts. Its result
-    /// stands for them in a later snapshot.
+    /// Chooses the next merge among `parts`, if any, and returns it with the positions of its
+    /// inputs. Its result replaces those inputs in a later snapshot.
     ///
-    /// `parts` are those [`below`](Self::below), or the results of their merges. Merges are under way
-    /// within `busy`. Those that overlap the new merge are dropped.
+    /// `parts` are those [`below`](Self::below), with the results of finished merges substituted.
+    /// `busy` has the positions of the running merges. Any of those that overlaps the new merge is
+    /// dropped.
     #[doc(hidden)]
     fn next_merge(
         &self,
@@ -291,8 +297,8 @@ pub trait Frozen: Send + 'static {
         None
     }
 
-    /// Called while the applier waits for this snapshot. If the result is true, the snapshot is given up, and the
-    /// machine must make its next one quick.
+    /// Called when this snapshot is blocking the applier. Return true to abandon it; the machine
+    /// must then make its next snapshot a quick one.
     #[doc(hidden)]
     fn try_yield(&self) -> bool {
         false

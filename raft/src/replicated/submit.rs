@@ -1,4 +1,24 @@
-//! Submits commands: the caller encodes them and appends them in one step, and the applier answers.
+//! Submits commands to a replicated state machine.
+//!
+//! The calling thread encodes and validates the command outside the peer's lock. A single step then
+//! appends the entry and registers the caller's callback with the applier. If those were two steps,
+//! the entry could be applied before its callback was known. The applier runs the callback with the
+//! result.
+//!
+//! # Where an appended command waits
+//!
+//! None of these waits depends on the caller or its deadline.
+//!
+//! | the command waits | until | see |
+//! |---|---|---|
+//! | for group commit | the previous sync is complete, and the expected callers have arrived (4 ms at most, unless `Options::linger` is longer) | `rules/state/group_commit.rs` |
+//! | for replication | a majority has synced the entry. A leader that loses its majority steps down, and the next leader commits or overwrites the entry | `rules/replication.rs` |
+//! | for a follower that the majority needs, but that cannot take entries | that follower has acknowledged earlier messages, caught up from the log or a snapshot, applied half of its backlog, or freed disk space | `rules/state/progress.rs` |
+//! | while a backup has frozen the commit index | the backup releases it, or the hold expires | `rules/commit_hold.rs` |
+//! | for the applier's earlier work: entries, reads, and the start of a snapshot | that work is done | `rules/apply.rs` |
+//! | while unsaved changes fill their share of memory or disk space | the snapshot has progressed or completed | `rules/state/unsaved.rs` |
+//! | while the applier is throttled, because a restart would have too much work to repeat | a pause of at most 50 ms between batches ends | `rules/state/unsaved.rs` |
+//! | for the process's permit for large work, if the state machine asks for it | another peer's applier releases the permit | `memory/mod.rs` |
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,7 +37,7 @@ use crate::types::EntryId;
 
 impl<M: StateMachine> Replicated<M> {
     /// Replicates `command`, and returns the output of applying it at this peer. Waits for at most
-    /// the time-out in the options (5 s by default).
+    /// the timeout in the options (5 s by default).
     ///
     /// The command may take effect even after an error. Check
     /// [`SubmitError::may_have_taken_effect`] before you submit it again.
@@ -46,7 +66,7 @@ impl<M: StateMachine> Replicated<M> {
     /// on the applier thread, and possibly before this call returns. It must not block, and a panic
     /// in it stops this peer.
     ///
-    /// There is no time-out: a command at a leader that is cut off is answered when the partition
+    /// There is no timeout: a command at a leader that is cut off is answered when the partition
     /// ends.
     ///
     /// If the command is refused, `done` runs on the calling thread before this call returns. So do
@@ -59,7 +79,7 @@ impl<M: StateMachine> Replicated<M> {
         self.submit_encoded_with(codec::encode(command), done);
     }
 
-    /// Like [`submit_with`](Self::submit_with), for the result of encoding the command.
+    /// Like [`submit_with`](Self::submit_with), for a command that the caller has already encoded.
     #[doc(hidden)]
     pub fn submit_encoded_with(
         &self,

@@ -9,7 +9,7 @@ use crate::replicated::state_machine::StateMachine;
 use crate::rules::Due;
 use crate::types::PeerId;
 
-/// How often a `Node` and a server of the store compare their replicas, unless they are told otherwise.
+/// The default interval at which a `Node` and the key-value server compare their replicas.
 #[doc(hidden)]
 pub const VERIFY_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -35,19 +35,19 @@ pub enum VerifyError {
 }
 
 impl<M: StateMachine> Replicated<M> {
-    /// Lets this peer, whenever it leads, begin a comparison of all members' states once in each
-    /// `interval`. With `None` it begins one only on request. The state machine needs a
-    /// [`view`](StateMachine::view).
+    /// Sets the `interval` at which this peer compares all members' states while it leads. With
+    /// `None`, it does so only on request. The state machine needs a [`view`](StateMachine::view).
     ///
-    /// A `Node` starts with five minutes, and a peer that is opened directly with `None`.
+    /// The default is five minutes for a `Node`, and `None` for a peer that is opened directly.
     pub fn verify_every(&self, interval: Option<Duration>) {
         // A peer that has stopped compares nothing.
         drop(self.raft.shared().step(|rules, _| rules.set_verify_interval(interval)));
     }
 
-    /// Compares the states of all members now, and lets each verify its files. This peer must lead.
+    /// Compares the states of all members now, and has each verify its files. This peer must lead.
     ///
-    /// A result does not mean that all is well: see [`Comparison::is_sound`].
+    /// `Ok` means only that the comparison has finished. Use [`Comparison::is_sound`] to find out
+    /// whether the states agree.
     pub fn verify(&self, timeout: Duration) -> Result<Comparison, VerifyError> {
         let shared = self.raft.shared();
         if !shared.look(|rules, _| rules.is_verifying()) {
@@ -104,7 +104,7 @@ impl<M: StateMachine> Replicated<M> {
         self.raft.shared().look(|rules, _| rules.is_quarantined())
     }
 
-    /// Whether `peer` would take the leadership, as far as this peer knows.
+    /// Whether `peer` would accept a leadership transfer, as far as this peer knows.
     #[doc(hidden)]
     pub fn may_succeed(&self, peer: PeerId) -> bool {
         self.raft.shared().look(|rules, now| rules.may_succeed(peer, now))

@@ -1,8 +1,18 @@
-//! The applier's work (`lastApplied` of Figure 2).
+//! Chooses the applier's next work: committed entries (`lastApplied` of Figure 2), reads or
+//! snapshots.
 //!
-//! Callers wait for a leader's applier. On a follower, only reads that were given a read index do.
-//! Waking a follower's applier for every message would double the follower's cost per message, so
-//! it pauses for a few milliseconds after each batch while committed entries accumulate.
+//! One thread does all of this work in sequence, so a slow command delays later entries, reads and
+//! the start of a snapshot. `unsaved.rs` describes when the applier is throttled or has to wait for
+//! a snapshot.
+//!
+//! An entry is normally applied as soon as it is committed, even if this peer's own disk does not
+//! have it yet. A majority has it, and a restart rebuilds the state from the snapshot and the log.
+//! The exception is a state machine that persists its own state: see
+//! [`Rules::apply_only_durable_entries`].
+//!
+//! Callers wait for a leader's applier, but on a follower only reads with a read index do. Waking a
+//! follower's applier for every message would double the follower's cost per message, so it pauses
+//! for a few milliseconds after each batch while committed entries accumulate.
 
 use std::time::{Duration, Instant};
 
@@ -36,7 +46,7 @@ pub(crate) enum ApplyWork {
     Entries(Vec<Entry>),
     /// Take a snapshot of everything up to this index, for this reason.
     Snapshot(Index, SnapshotReason),
-    /// Take a view of the state, for its digest in this round.
+    /// Take a view of the state, whose digest is compared with the other members' in this round.
     View(Round),
 }
 
@@ -101,14 +111,15 @@ impl Rules {
 
     /// Records that the applier has applied everything up to `applied`.
     pub(crate) fn on_applied(&mut self, applied: Index) {
-        // Entries may have been held back until now.
+        // With a non-blocking persister, the leader delays messages while its applier is busy.
         self.wake.entries_to_send |=
             self.group_commit.is_instant && self.is_leader() && applied > self.applied.index;
         self.wake.applied |= applied > self.applied.index;
         self.applied.advance(applied, &self.log);
     }
 
-    /// Keeps a state machine that survives a crash from getting ahead of the log that survives it.
+    /// Restricts the applier to entries that are on this peer's own disk. A state machine that
+    /// persists its own state needs this, or after a crash its state could be ahead of the log.
     pub(crate) fn apply_only_durable_entries(&mut self) {
         self.applied.follows_disk = true;
     }
@@ -131,7 +142,9 @@ impl Rules {
         entries
     }
 
-    /// Lets the applier, which must not be waiting for the pause to end, take the next entries as soon as they are committed.
+    /// Cancels a follower's pause, so that the next entries are applied as soon as they are
+    /// committed. This does not wake the applier, so the applier must not be sleeping until the end
+    /// of that pause.
     pub(crate) fn end_applier_pause(&mut self) {
         self.applied.paused_until = None;
     }

@@ -1,14 +1,19 @@
-//! Keeps a peer that is far behind in applying the log from leading while another voter is far ahead.
+//! Moves the leadership away from a peer that is far behind in applying the log, if another voter
+//! has caught up.
 //!
-//! Elections compare logs, so a peer can win with a backlog that takes many seconds to apply. It
-//! answers no client until then.
+//! Elections compare logs, not applied state. A peer can therefore win with a backlog that takes
+//! many seconds to apply, and it cannot reply to any client until it has done so. These rules are
+//! off unless the service calls `Raft::watch_apply_lag`.
 //!
-//! A leader asks the voters for their applied indexes in a *survey*: before a transfer, and while
-//! committed entries wait for its own applier from one sample to the next. Otherwise it sends nothing.
-//! - A transfer without a chosen voter goes to the one that has applied most.
-//! - A leader transfers its leadership if another voter has caught up, and it does not soon do so itself.
+//! The leader asks the voters for their applied indexes in a *survey*. It does so before a
+//! leadership transfer, and while its own applier is behind, which it checks every 100 ms.
+//! Otherwise the feature sends no messages. The replies are used in two ways:
+//! - A transfer that does not name a successor goes to the voter that has applied the most.
+//! - If another voter has caught up and the leader does not do so soon, the leader transfers its
+//!   leadership. That takes about half a second at the earliest.
 //!
-//! A voter of an older release does not answer. It counts as neither far behind nor ahead.
+//! A voter that runs an older release does not reply to surveys. It counts as neither far behind
+//! nor ahead.
 
 use std::time::Instant;
 
@@ -25,13 +30,15 @@ pub(crate) struct SentSurvey {
 }
 
 impl Rules {
-    /// Lets this peer watch the lags whenever it leads.
+    /// Turns on the monitoring of apply lag for the terms in which this peer leads.
     pub(crate) fn watch_apply_lag(&mut self) {
         self.apply_lag.is_on = true;
     }
 
-    /// Samples this leader's applier if that is due, and acts on the result. Returns the time of the
-    /// next sample; an idle leader needs none before its next check of the quorum.
+    /// Samples this leader's applied index if a sample is due, and acts on the result.
+    ///
+    /// Returns the time of the next sample, or `None` if the leader is idle. The election thread
+    /// then calls again when it next checks the quorum.
     pub(super) fn sample_applier(&mut self, now: Instant) -> Option<Instant> {
         if !self.apply_lag.is_on || !self.is_leader() {
             return None;
@@ -92,7 +99,7 @@ impl Rules {
         Due::Now((SentSurvey { term: self.current_term, expected_index }, voters))
     }
 
-    /// Handles the applied index that `voter` has answered; `None` means that the call failed.
+    /// Handles the reply of `voter` to a survey; `None` means that the call failed.
     pub(crate) fn on_applied_reply(
         &mut self,
         voter: PeerId,
@@ -115,7 +122,8 @@ impl Rules {
         self.set_catch_up_target(now);
     }
 
-    /// Gives this leader a time to reach the applied index of its best successor, if that is ahead.
+    /// If the best successor is ahead of this leader, sets a deadline by which the leader must
+    /// reach that voter's applied index.
     fn set_catch_up_target(&mut self, now: Instant) {
         let successor = self.best_successor(now);
         let answered = successor.and_then(|it| self.apply_lag.survey.applied_index_of(it, now));
@@ -124,7 +132,10 @@ impl Rules {
         }
     }
 
-    /// Whether a recent call to `voter` has ended without the answer that it is far behind. Asks again.
+    /// Whether `voter` keeps up with applying the log, according to a recent survey. Also begins a
+    /// new survey if one is due.
+    ///
+    /// A failed call counts as keeping up, because older releases do not reply to surveys.
     pub(crate) fn keeps_up(&mut self, voter: PeerId, now: Instant) -> Due<bool> {
         let awaited_until = self.survey_voters(now);
         match self.apply_lag.survey.answer_of(voter, now) {
@@ -133,8 +144,10 @@ impl Rules {
         }
     }
 
-    /// The voter that could lead and has applied most of what it has on its disk. Among equals it has the longest
-    /// matching log.
+    /// The eligible voter that has applied the most entries. Ties go to the longest matching log.
+    ///
+    /// Only entries on the voter's disk count, because a transfer has to wait until the successor
+    /// has the whole log on disk.
     pub(super) fn best_successor(&self, now: Instant) -> Option<PeerId> {
         let best = self.possible_successors(now).max_by_key(|(voter, progress)| {
             let answered = self.apply_lag.survey.applied_index_of(*voter, now);

@@ -1,4 +1,11 @@
-//! How a leader appends entries, its clients' commands and its own, and when it refuses commands.
+//! How a leader appends entries, both its clients' commands and its own, and when it refuses
+//! commands.
+//!
+//! A refusal always happens before the command is appended, so a refused command has no effect and
+//! can safely be retried. The leader refuses commands:
+//! - during the bootstrap, during a leadership transfer, and in quarantine;
+//! - while its own disk is full, or the voters with free disk space are not a majority;
+//! - while too many of its entries are not applied yet (`unsaved.rs`).
 
 use std::time::Instant;
 
@@ -8,8 +15,8 @@ use super::{Progress, Role, Rules};
 use crate::error::SubmitError;
 use crate::types::{Entry, EntryId, EntryKind, Index};
 
-/// The most logical bytes sent to a follower whose disk has only its reserve left. The reserve
-/// holds far more.
+/// The most logical bytes that are sent to a follower whose disk is full except for its reserved
+/// space. The reserve is much larger than this.
 const FROM_RESERVE_BYTES_MAX: u64 = 1 << 20;
 
 impl Rules {
@@ -46,10 +53,11 @@ impl Rules {
         self.space.has_room()
     }
 
-    /// Why this peer refuses all commands, whatever the load; `None` if it takes them.
+    /// Why this peer refuses all commands regardless of the load; `None` if it accepts them.
     ///
-    /// A leader answers `NotLeader` when another peer is about to lead: during a leadership
-    /// transfer, in quarantine, or when its own disk is full while the others form a majority with room.
+    /// A leader returns `NotLeader` during the bootstrap, and when another peer is about to lead:
+    /// during a leadership transfer, in quarantine, or when its own disk is full while a majority
+    /// has free space.
     pub(crate) fn refusal(&self) -> Option<SubmitError> {
         let Role::Leader { progress } = &self.role else {
             return Some(SubmitError::NotLeader { leader: self.leader() });
@@ -82,13 +90,13 @@ impl Rules {
         }
     }
 
-    /// The first index that is sent even to a follower whose disk has no room.
+    /// The lowest `next_index` at which a follower with a full disk is still sent entries.
     ///
-    /// While the leader takes commands, such a follower gets no entries. Once the leader refuses
-    /// commands, only a short tail of the log remains, such as a new leader's no-op. A majority may
-    /// need that tail, so it is sent and goes into the follower's reserve.
+    /// While the leader accepts commands, such a follower gets no entries. Once the leader refuses
+    /// commands, the log stops growing, but a majority may still need its last few entries, such as
+    /// a new leader's no-op. That tail is sent, and the follower writes it to its reserved space.
     pub(super) fn sent_without_room(&self) -> Index {
-        // Every step asks, at a follower too, and hardly any needs the search through the log.
+        // This runs very often, on followers too, so search the log only if a disk is full.
         let is_full = |follower: &Progress| follower.room == Some(false);
         if !matches!(&self.role, Role::Leader { progress } if progress.values().any(is_full)) {
             return self.log.last().index + 1;

@@ -1,7 +1,9 @@
-//! A leader can hold its commit index for a moment, so that a backup finds one moment in several logs.
+//! Lets a leader briefly freeze its commit index, so that a backup can find a consistent point in
+//! time across the logs of several Raft groups.
 //!
-//! Entries are still appended, sent and synced meanwhile, and reads are served. To commit later is always
-//! safe: it looks like a delay of the followers' replies.
+//! During the hold, entries are still appended, sent and synced, and reads are served. Committing
+//! later is always safe, because it is indistinguishable from a delay of the followers' replies.
+//! The hold has a deadline, so a backup that fails cannot block writes.
 
 use std::time::Instant;
 
@@ -9,8 +11,8 @@ use super::Rules;
 use crate::types::EntryId;
 
 impl Rules {
-    /// Commits nothing before `until`, and returns the last committed entry. A hold that has begun is not
-    /// prolonged. Does nothing unless this peer has a [read index](Self::read_index).
+    /// Freezes the commit index until `until`, and returns the last committed entry. An existing
+    /// hold is not extended. Does nothing unless this peer has a [read index](Self::read_index).
     pub(crate) fn hold_commits(&mut self, until: Instant, now: Instant) -> Option<EntryId> {
         let last = self.read_index()?;
         self.commits_held_until.get_or_insert(until);
@@ -19,7 +21,7 @@ impl Rules {
         Some(last)
     }
 
-    /// Ends the hold, if there is one. Returns the read index of the moment before.
+    /// Ends the hold, if there is one. Returns the read index from just before the release.
     pub(crate) fn release_commits(&mut self, now: Instant) -> Option<EntryId> {
         let last = self.read_index();
         if self.commits_held_until.take().is_some() {
@@ -28,7 +30,7 @@ impl Rules {
         last
     }
 
-    /// Ends the hold if its time is over.
+    /// Ends the hold if its deadline has passed.
     pub(super) fn expire_commit_hold(&mut self, now: Instant) {
         if self.commits_held_until.is_some_and(|until| until <= now) {
             self.release_commits(now);

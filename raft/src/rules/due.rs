@@ -42,13 +42,14 @@ impl<T> Due<T> {
 }
 
 impl<T> Due<Option<T>> {
-    /// A wait with a time-out: ends with `found` if that is `Some`, and with `None` at `deadline`.
+    /// A wait with a timeout: ends with `found` if that is `Some`, and with `None` at `deadline`.
     pub(crate) fn by(deadline: Instant, now: Instant, found: Option<T>) -> Self {
         if found.is_some() || now >= deadline { Self::Now(found) } else { Self::At(deadline) }
     }
 }
 
-/// The threads to wake after a step: one flag for each condition variable.
+/// The threads to wake after a step. Each flag is named after its condition variable, and
+/// `peer/mod.rs` has a table of those.
 #[expect(clippy::struct_excessive_bools, reason = "independent flags, not a state")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wake {

@@ -1,6 +1,35 @@
-//! Elections (section 5.2), the election restriction (5.4.1), PreVote (dissertation 9.6), leader
-//! stickiness (dissertation 4.2.3), and a leader that steps down when it cannot hear a majority
-//! (dissertation 6.2).
+//! Leader election (section 5.2), with PreVote, leader stickiness and CheckQuorum.
+//!
+//! 1. A voter that has not heard from a leader for a random timeout (`state/election_timer.rs`)
+//!    asks for *pre-votes* (dissertation 9.6). A pre-vote only asks whether the receiver would vote
+//!    for it, and does not change the receiver's term or vote.
+//! 2. With a majority of pre-votes, it increments its term, writes its own vote to disk, and then
+//!    asks for real votes.
+//! 3. With a majority of votes, it becomes the leader.
+//!
+//! # Safety
+//!
+//! A peer votes at most once per term, and the vote is on disk before the reply is sent. Any two
+//! majorities share a voter, so a term has at most one leader.
+//!
+//! A peer votes only for a candidate whose log is at least as up to date as its own (section
+//! 5.4.1). A committed entry is on a majority, so every later leader has it. The comparison is by
+//! the term of the last entry first, and only then by its index. Length alone would be wrong: a
+//! deposed leader can have a long log of entries that were never committed.
+//!
+//! # Availability
+//!
+//! - Without pre-votes, a partitioned peer would increment its term at every timeout, and that term
+//!   would depose a healthy leader when the partition ends.
+//! - A peer that has recently heard from its leader refuses both votes and pre-votes, and does not
+//!   adopt the candidate's term (*leader stickiness*, dissertation 4.2.3). The exception is an
+//!   election that the leader has requested in a leadership transfer.
+//! - A leader that does not hear from a majority steps down (*CheckQuorum*, dissertation 6.2).
+//!   Otherwise its heartbeats could keep the followers that it still reaches from electing a leader
+//!   that can commit.
+//! - On a slow link, heartbeats can be queued behind a large message. While the transport reports
+//!   such a transfer, the follower postpones its election and the leader counts the follower as
+//!   responsive, so that a large entry does not cause an election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,10 +40,11 @@ use crate::mistake;
 use crate::mutation::AfterDurable;
 use crate::types::PeerId;
 
-/// A transfer from the leader's node postpones an election for at most this many of the longest time-outs.
+/// A large message from the leader's node postpones an election for at most this many times the
+/// maximum election timeout.
 const TRANSFER_TIMEOUTS_MAX: u32 = 40;
 
-/// One candidacy's requests: the same arguments for every other voter.
+/// The vote requests of one campaign. Every other voter gets the same arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VoteRound {
     pub(crate) args: RequestVoteArgs,
@@ -35,7 +65,7 @@ impl Rules {
         }
 
         if self.is_leader() {
-            // A leader that is no longer in the configuration still leads until that is committed.
+            // A leader that has removed itself still leads until that change is committed.
             if now >= self.election_timer.deadline {
                 self.check_quorum(now);
             }
@@ -65,11 +95,12 @@ impl Rules {
         Due::Now(self.vote_round())
     }
 
-    /// Whether this peer sends pre-vote requests only to get news of its cluster, and ignores the
-    /// votes. Learners do so, and voters whose storage id or quarantine forbids a campaign.
+    /// Whether this peer sends pre-vote requests only to learn about its cluster, and never
+    /// campaigns. That applies to learners, and to voters whose storage id or quarantine forbids a
+    /// campaign.
     ///
-    /// Such a peer may have been removed while it was cut off. No member contacts it then, so
-    /// without these requests it would never find out.
+    /// Such a peer may have been removed while it was partitioned. No member would contact it
+    /// again, so without these requests it would never find out.
     fn only_polls(&self) -> bool {
         let configuration = self.configuration();
         configuration.is_learner(self.me)
@@ -180,12 +211,13 @@ impl Rules {
         true
     }
 
-    /// Whether this peer leads, or has heard from the leader within the shortest election time-out.
+    /// Whether this peer leads, or has heard from the leader within the shortest election timeout.
     pub(crate) fn has_live_leader(&self, now: Instant) -> bool {
         self.is_leader() || self.election_timer.hears_leader(&self.options, now)
     }
 
-    /// Handles the end of the connection from `peer`. If `peer` leads, this peer campaigns early.
+    /// Handles the closing of the connection from `peer`. If `peer` is the leader, its process has
+    /// probably exited, so this peer shortens its election timeout.
     pub(crate) fn on_hang_up(&mut self, peer: PeerId, now: Instant) {
         if self.raw_leader().map(PeerId::node) != Some(peer.node()) || self.is_leader() {
             return;
@@ -194,11 +226,12 @@ impl Rules {
         self.wake.election |= self.election_timer.on_hang_up(self.options.heartbeat_interval, now);
     }
 
-    /// Handles the news that a long message is arriving from the node of `peer`. If `peer` leads, its heartbeats
-    /// wait behind that message, so this peer does not campaign.
+    /// Records that a large message is arriving from the node of `peer`. If `peer` is the leader,
+    /// its heartbeats are queued behind that message, so this peer postpones its election.
     ///
-    /// The message may be of another group, and `peer` may have stepped down. So this peer still grants its
-    /// vote to others, and the postponement is limited.
+    /// The message may belong to another Raft group on that node, so it does not prove that `peer`
+    /// still leads. It therefore does not keep this peer from voting for others, and the
+    /// postponement is limited.
     pub(crate) fn on_transfer_from(&mut self, peer: PeerId, now: Instant) {
         let is_from_leader = self.raw_leader().map(PeerId::node) == Some(peer.node());
         let limit = self.election_timeout_max() * TRANSFER_TIMEOUTS_MAX;
@@ -208,7 +241,7 @@ impl Rules {
         }
     }
 
-    /// Handles the news that the node of `peer` is receiving a long message from this node.
+    /// Records that the node of `peer` is receiving a large message from this node.
     pub(crate) fn on_transfer_to(&mut self, peer: PeerId, now: Instant) {
         if let Role::Leader { progress } = &mut self.role
             && let Some(follower) = progress.get_mut(&peer)
@@ -217,14 +250,14 @@ impl Rules {
         }
     }
 
-    /// Draws and starts a new random election time-out. Every change of role or leader does so.
+    /// Draws and starts a new random election timeout. Every change of role or leader does so.
     pub(super) fn draw_election_timeout(&mut self, now: Instant) {
         self.election_timer.draw(&self.options, self.space.has_room(), now);
         // The new deadline may be earlier than the one that the election thread is waiting for.
         self.wake.election = true;
     }
 
-    /// Restarts the current election time-out.
+    /// Restarts the current election timeout.
     pub(super) fn postpone_election(&mut self, now: Instant) {
         debug_assert!(!self.is_leader(), "a leader has no election to postpone");
         self.election_timer.postpone(&self.options, self.space.has_room(), now);
@@ -316,7 +349,7 @@ impl Rules {
     }
 
     /// Makes this leader step down if it has not heard from a majority for the longest election
-    /// time-out; by then every follower that does not hear the leader is campaigning. The leader
+    /// timeout; by then every follower that does not hear the leader is campaigning. The leader
     /// also steps down if its own disk has stalled.
     fn check_quorum(&mut self, now: Instant) {
         let silence_limit = now.checked_sub(self.election_timeout_max());
@@ -338,7 +371,7 @@ impl Rules {
             crate::trace!(self, "LEAD", "steps down: its disk has stalled");
             self.become_follower(None, now);
         } else if self.configuration().has_majority(heard) || mistake!(NeverStepsDown) {
-            // Check again well within the next time-out.
+            // Check again well within the next timeout.
             self.election_timer.deadline = now + self.election_timeout_min() / 2;
         } else {
             self.become_follower(None, now);

@@ -1,17 +1,23 @@
 //! Leadership transfer (dissertation 3.10), and stepping down because of a full or stalled disk.
 //!
-//! In a transfer the leader stops taking commands, waits until the successor has caught up, and
-//! sends it `TimeoutNow`. The successor campaigns at once, without pre-votes, and voters consider
-//! it although they hear from a leader. Otherwise the election is an ordinary one, so nothing here
-//! affects safety. If the transfer times out, the leader takes commands again, and callers retry
-//! the ones it refused.
+//! A transfer replaces the leader without waiting for an election timeout, for example before the
+//! leader shuts down. Unless the caller names a successor, it is the voter with the longest
+//! matching log, or the one that has applied the most if the leader monitors apply lag
+//! (`apply_lag.rs`).
 //!
-//! A leader whose disk is full steps down once a follower with room holds its whole log.
+//! The leader stops accepting commands, waits until the successor has its whole log, and sends it
+//! `TimeoutNow`. The successor campaigns at once, without pre-votes, and voters consider its
+//! request even though they have a live leader. In all other respects the election is an ordinary
+//! one, so nothing here affects safety. If the transfer times out, the leader accepts commands
+//! again. Callers have to retry the commands that it refused.
 //!
-//! A leader also steps down if its disk finishes no write for more than an election time-out while
-//! a majority has entries that it lacks on disk. Heartbeats need no disk, so the followers would
-//! otherwise see a working leader while every entry has one copy fewer. Stepping down is always
-//! safe.
+//! A leader whose disk is full steps down once a majority has free space, and one of those voters
+//! has the leader's whole log.
+//!
+//! A leader also steps down if one of its log writes takes longer than an election timeout while a
+//! majority has entries that are not on its own disk. Heartbeats do not touch the disk, so the
+//! followers would otherwise see a healthy leader while every new entry has one copy fewer.
+//! Stepping down is always safe.
 
 use std::time::{Duration, Instant};
 
@@ -52,8 +58,8 @@ impl Rules {
         Some(to)
     }
 
-    /// The voters that have replied to this leader recently, have room on their disks, and have not
-    /// diverged.
+    /// The voters that are eligible as a successor: they have replied recently, have their recorded
+    /// storage id and free disk space, and have neither diverged nor recently declined a transfer.
     pub(super) fn possible_successors(
         &self,
         now: Instant,
@@ -72,8 +78,11 @@ impl Rules {
         })
     }
 
-    /// Begins a transfer of an earlier term again, or returns when to try that next. A new leader counts every
-    /// follower as heard, so `successor` must have replied in this term.
+    /// Restarts a transfer after `successor` has lost its election and this peer has been
+    /// re-elected. If that is not possible yet, returns when to try again.
+    ///
+    /// A new leader initially treats every follower as responsive, so this waits for an actual
+    /// reply from `successor` in the current term.
     pub(crate) fn repeat_leadership_transfer(
         &mut self,
         successor: PeerId,
@@ -113,7 +122,7 @@ impl Rules {
         let Role::Leader { progress } = &self.role else { return Due::WhenWoken };
         let Some(transfer) = &mut self.transfer else { return Due::WhenWoken };
 
-        // Entries that the successor lacks would be lost with this leader.
+        // A successor that lacks entries could lose the election, or win it and discard them.
         let last_index = self.log.last().index;
         let is_caught_up = progress.get(&peer).is_some_and(|p| p.match_index == last_index);
         match transfer.ask_at {
@@ -178,7 +187,7 @@ impl Rules {
         if self.is_leader() {
             self.step_down_if_disk_is_full(now);
         } else {
-            // A peer without room has a longer election time-out.
+            // A peer without room has a longer election timeout.
             self.draw_election_timeout(now);
         }
     }
@@ -205,9 +214,9 @@ impl Rules {
         }
     }
 
-    /// Whether one log write has been running for 1.5 times the longest election time-out, while a
+    /// Whether one log write has been running for 1.5 times the longest election timeout, while a
     /// majority has entries on disk that this leader has not. The election thread checks often
-    /// enough to notice before two time-outs have passed.
+    /// enough to notice before two timeouts have passed.
     pub(super) fn is_own_disk_stalled(&self, now: Instant) -> bool {
         let limit = self.election_timeout_max() * 3 / 2;
         let stalls = self.group_commit.writes_for(now) >= limit;

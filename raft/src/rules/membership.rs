@@ -1,9 +1,32 @@
-//! Membership changes by joint consensus (section 6; chapter 4 of the dissertation). New voters
-//! first catch up as learners.
+//! Membership changes by joint consensus (section 6; chapter 4 of the dissertation).
 //!
-//! A configuration is in force as soon as it is in the log. A change of voters takes two entries.
-//! The leader appends the joint configuration on request. Once that is committed, any leader
-//! appends the new configuration, so the change completes even if the first leader fails.
+//! Peers cannot all switch to a new configuration at the same moment. With a direct switch, a
+//! majority of the old voters and a majority of the new ones could be disjoint, and each could
+//! elect a leader. So a change of voters has three steps:
+//!
+//! 1. Each new member is added as a *learner*, which receives the log but does not vote, until it
+//!    has nearly caught up. A new voter with an empty log could block commits for as long as it
+//!    takes to copy the data.
+//! 2. The leader appends the *joint* configuration. Under it, commits and elections need both a
+//!    majority of the old voters and a majority of the new ones.
+//! 3. Once that entry is committed, the leader appends the new configuration. Any leader does this,
+//!    so the change completes even after a failover.
+//!
+//! Every change of voters uses joint consensus, even the addition of a single one. The
+//! dissertation's single-server method would be a second mechanism with its own proof and tests,
+//! and it cannot replace a voter in one change.
+//!
+//! # Invariants
+//!
+//! - The latest configuration in a peer's log is *in force* at that peer, whether or not it is
+//!   committed. Followers learn of commits late, so if they waited for the commit, the leader could
+//!   not tell when a majority has stopped using the old configuration. As a consequence, truncating
+//!   the entry brings the previous configuration back.
+//! - Only one change runs at a time: see [`Rules::may_change_configuration`].
+//! - A leader that removes itself keeps leading until the new configuration is committed, but does
+//!   not count towards that configuration's majority.
+//! - The id of a removed voter is *retired*, and is never used again. A new peer with that id would
+//!   not remember the votes that were cast under it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -26,7 +49,7 @@ impl Rules {
         self.must_stop == Some(MustStop::Removed) || self.is_retired_for_good(self.me)
     }
 
-    /// Whether `peer` retired, and that is committed.
+    /// Whether the configuration in force lists `peer` as retired, and is committed.
     pub(super) fn is_retired_for_good(&self, peer: PeerId) -> bool {
         self.configuration().is_retired(peer) && self.is_configuration_committed()
     }
@@ -170,8 +193,10 @@ impl Rules {
     /// Whether a membership change may begin. This peer must lead, the configuration in force must
     /// be committed and not joint, and an entry of the current term must be committed.
     ///
-    /// Without the last condition, two successive leaders could each begin a change unaware of the
-    /// other's.
+    /// The last condition is needed because an earlier leader may have appended a configuration
+    /// that this leader has never seen. Once an entry of the current term is committed, a peer
+    /// whose log ends in that earlier term can no longer be elected, so the two changes cannot both
+    /// take effect.
     pub(crate) fn may_change_configuration(&self) -> bool {
         self.is_leader()
             && !self.configuration().is_joint()
@@ -225,7 +250,8 @@ impl Rules {
         self.confirm_reads();
         self.wake.members = true;
         self.wake.election = true;
-        // The bootstrap may be done now, so that the leader takes commands.
+        // The new configuration may complete the bootstrap, after which the leader accepts
+        // commands.
         self.wake.leader = true;
         self.wake.entries_to_send |= self.is_leader();
     }
@@ -289,11 +315,11 @@ impl Rules {
         lagging.collect()
     }
 
-    /// Whether a majority of `voters` replies to this leader, so that the change could be
-    /// committed.
+    /// Whether a majority of `voters` has recently replied to this leader. Without one, the joint
+    /// configuration could not be committed, and would block all later commits too.
     ///
-    /// Returns false if the leader is too new to know, and an error if a majority is known to be
-    /// silent.
+    /// Returns false if the leader is too new to know, and an error if too many of the voters are
+    /// known to be unresponsive.
     fn are_reachable(&self, voters: &BTreeSet<PeerId>, now: Instant) -> Result<bool, ChangeError> {
         let Role::Leader { progress } = &self.role else { return Ok(true) };
         let silence_limit = now.checked_sub(self.election_timeout_max());

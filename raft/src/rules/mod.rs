@@ -1,20 +1,41 @@
-//! The Raft protocol as a value: the state of one peer, its role changes and its invariants.
+//! The Raft protocol as a deterministic state machine: the state of one peer, its role changes and
+//! its invariants.
 //!
-//! The rules get the time as an argument and draw random numbers from a seeded generator. They
-//! never read a clock, sleep, lock, send or touch a file. A method's name tells who calls it:
+//! The rules receive the time as an argument, and draw random numbers from a seeded generator. They
+//! never read a clock, sleep, lock, send a message or touch a file. Instead they return the
+//! messages to send, queue disk writes in [`Mutations`], and set flags in [`Wake`] for the threads
+//! that have new work. Each file of this module adds the methods for one subject to [`Rules`], and
+//! `state/` has the data structures that those methods use.
+//!
+//! A method's name shows how it is called:
 //! - `handle_<rpc>(args, now)` handles a request and returns the reply.
-//! - `on_<rpc>_reply(peer, sent, reply, now)` handles the reply to a request of this peer.
-//! - `<duty>_due(now)` gives a thread its next work, or the time to ask again ([`Due`]).
+//! - `on_<rpc>_reply(peer, sent, reply, now)` handles the reply to a request that this peer sent.
+//! - `<duty>_due(now)` returns a thread's next piece of work, or the time to ask again ([`Due`]).
 //!
-//! Invariants. A debug build checks them after every step, except the third, which the simulation
-//! checks:
-//! 1. `last_included.index ≤ commit_index ≤ last log index`, and `last_applied ≤ commit_index`.
+//! To learn the protocol, read `election.rs` and `replication.rs` first, and then `reads.rs`,
+//! `snapshots.rs` and `membership.rs`. `../mutation.rs` lists what must be on disk before each
+//! message may be sent.
+//!
+//! A peer always starts as a follower, with the state of its snapshot. It applies the rest of its
+//! log once it learns that those entries are committed.
+//!
+//! # Invariants
+//!
+//! A debug build checks the state against these invariants after every step. The third is about a
+//! sequence of states, so the simulation checks it instead.
+//!
+//! 1. `last_included.index ≤ commit_index ≤ last log index`, and `last_applied ≤ commit_index`. A
+//!    snapshot contains only committed entries, and only committed entries are applied, because
+//!    neither can be undone. `last_applied` can be below `last_included.index`: that is the case
+//!    until the applier has restored a snapshot from the leader.
 //! 2. `current_term` is at least the term of every entry.
-//! 3. A leader never truncates entries of its own term (leader append-only, section 5.3).
-//! 4. A leader has `match_index < next_index` for every follower.
-//! 5. A peer counts its own copy of an entry towards a majority only once the copy is on disk.
-//! 6. A leader's followers are the other members of the configuration in force.
-//! 7. Entries that are kept for a follower end at the log's base.
+//! 3. A leader never truncates entries of its own term (Leader Append-Only, section 5.3).
+//! 4. A leader has `match_index < next_index ≤ last log index + 1` for every follower.
+//! 5. A peer counts its own copy of an entry towards a majority only once the copy is on disk. The
+//!    in-memory log can be ahead of the disk, and a crash loses the difference.
+//! 6. A leader tracks the progress of exactly the other members of the configuration in force.
+//! 7. The compacted entries that a leader retains for a lagging follower end at the log's base, so
+//!    that there is no gap between them and the log.
 
 mod apply;
 mod apply_lag;
@@ -84,21 +105,24 @@ use crate::mutation::{Mutations, WriteWork};
 use crate::options::Options;
 use crate::types::{EntryId, EntryKind, Index, PeerId, Term};
 
-/// One peer's state.
+/// The protocol state of one peer.
 #[derive(Debug)]
 pub(crate) struct Rules {
     me: PeerId,
     options: Options,
     configurations: Configurations,
 
-    // Persistent at every peer.
+    // Persistent state. These fields change at once, and `mutations` takes the change to disk.
     current_term: Term,
     voted_for: Option<PeerId>,
     log: Log,
     snapshots: Snapshots,
     mutations: Mutations,
 
-    // Volatile at every peer.
+    // Volatile state, which a restart resets.
+    /// The highest index that this peer knows to be committed. It never decreases while the peer
+    /// runs, but it is not persisted: a restarted peer begins at its snapshot's index, and learns
+    /// the rest from a leader.
     commit_index: Index,
     applied: Applied,
     apply_lag: ApplyLag,
@@ -113,7 +137,8 @@ pub(crate) struct Rules {
     stall_watch: StallWatch,
     /// The leadership transfer that this leader has under way, if any.
     transfer: Option<LeadershipTransfer>,
-    /// As a leader, this peer commits nothing before this time.
+    /// While this peer leads, its commit index does not advance before this time. See
+    /// `commit_hold.rs`.
     commits_held_until: Option<Instant>,
     identity: StorageIdentity,
     verification: Verification,
@@ -123,8 +148,11 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    /// The state of a starting peer: a follower with the term, vote, snapshot and log from its
-    /// disk.
+    /// Builds the state of a starting peer: a follower with the term, vote, snapshot and log from
+    /// its disk.
+    ///
+    /// The entries after the snapshot are not applied yet. Some of them may never have been
+    /// committed, and only a leader can tell which.
     pub(crate) fn recovered(
         me: PeerId,
         initial: Configuration,
@@ -203,7 +231,7 @@ impl Rules {
         self.raw_leader().filter(|_| self.is_bootstrapped())
     }
 
-    /// The leader of the current term, even during the bootstrap, when it takes no commands yet.
+    /// The leader of the current term, even during the bootstrap, when it does not accept commands.
     fn raw_leader(&self) -> Option<PeerId> {
         match self.role {
             Role::Follower { leader } => leader,
@@ -217,7 +245,8 @@ impl Rules {
         self.leader() == Some(self.me)
     }
 
-    /// The contradiction that forces this peer to stop, if a leader's message has revealed one.
+    /// Describes the violation of Raft's safety properties that a leader's message has revealed, if
+    /// there is one. The peer must then stop.
     pub(crate) fn contradiction(&self) -> Option<&str> {
         match &self.must_stop {
             Some(MustStop::Contradiction(what)) => Some(what),
@@ -244,7 +273,7 @@ impl Rules {
         self.group_commit.recent_write_time(now)
     }
 
-    /// How long the write to the log that is under way has taken so far.
+    /// How long the log write in progress has taken so far.
     pub(crate) fn writes_for(&self, now: Instant) -> Duration {
         self.group_commit.writes_for(now)
     }
@@ -285,12 +314,15 @@ impl Rules {
         due
     }
 
-    /// Records whether the persister writes without waiting.
+    /// Records whether the persister completes its writes without blocking, as the in-memory one
+    /// does.
     pub(crate) fn set_instant_writes(&mut self, is_instant: bool) {
         self.group_commit.is_instant = is_instant;
     }
 
-    /// The log writer's work, if that is only to append entries at once. Its thread is then not woken.
+    /// Takes the queued entries, so that the calling thread can write them to a non-blocking
+    /// persister without waking the log writer. Returns `None` if anything other than entries is
+    /// queued, if the disk is full, or if `Options::linger` is set.
     pub(crate) fn take_instant_write(&mut self) -> Option<WriteWork> {
         if !self.mutations.only_entries_queued()
             || !self.space.has_room()
@@ -335,12 +367,12 @@ impl Rules {
         replaced
     }
 
-    /// Takes the set of threads that the steps since the last call have to wake.
+    /// Returns and clears the set of threads to wake.
     pub(crate) fn take_wake(&mut self) -> Wake {
         std::mem::take(&mut self.wake)
     }
 
-    /// Takes only the flag which says that there may be messages for followers.
+    /// Returns and clears only the flag that says that messages to followers may be due.
     pub(crate) fn take_entries_to_send(&mut self) -> bool {
         std::mem::take(&mut self.wake.entries_to_send)
     }
@@ -352,8 +384,10 @@ impl Rules {
         self.become_follower(None, now);
     }
 
-    /// Becomes a follower in the current term, of `leader` if one is known. The vote is kept: a
-    /// peer that steps down within a term must not vote again in that term.
+    /// Becomes a follower in the current term, of `leader` if one is known.
+    ///
+    /// `voted_for` is kept. A candidate or leader has voted for itself, and if stepping down
+    /// cleared that vote, the peer could help to elect a second leader in the same term.
     fn become_follower(&mut self, leader: Option<PeerId>, now: Instant) {
         let was_leader = self.is_leader();
         // A leader's applier sleeps without a deadline, so it would not wake at the end of a pause.
@@ -361,7 +395,8 @@ impl Rules {
             self.end_applier_pause();
         }
 
-        // A follower that only learns of a higher term keeps its election deadline.
+        // A follower that only learns of a higher term keeps its election deadline. Otherwise a
+        // candidate that cannot win could keep postponing the campaign of one that can.
         let leader_changes = self.raw_leader() != leader;
         let needs_new_timeout =
             (leader_changes && leader.is_some()) || !matches!(self.role, Role::Follower { .. });

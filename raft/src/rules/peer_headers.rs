@@ -33,8 +33,8 @@ impl Rules {
     fn admit(&mut self, from: PeerId, term: &mut Term, header: &PeerHeader, now: Instant) {
         self.learn_from_header(from, header, now);
         if self.bootstrap().is_done() && self.bootstrap().differs_from(header.bootstrap) {
-            // A sender whose own bootstrap is unfinished gives it up when it hears this cluster's
-            // leader. So only a finished bootstrap is reported as another cluster.
+            // A sender whose own bootstrap is unfinished abandons it when it hears from this
+            // cluster's leader. So only a finished bootstrap is reported as another cluster.
             if header.bootstrap.is_done() {
                 self.identity.foreign_peer = Some((from, header.voters));
             }

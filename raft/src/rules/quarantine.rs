@@ -1,11 +1,17 @@
-//! Keeps a peer whose state has diverged from serving that state.
+//! Quarantine: keeps a peer whose state has diverged from the majority's from serving that state.
+//! `verification.rs` detects the divergence.
 //!
-//! Its log is as good as any, so it still votes and counts towards a majority. But it does not campaign.
-//! As a leader it takes no command, serves no read, sends no snapshot, and transfers its leadership.
+//! Only the peer's state machine is suspect, not its log. So the peer still votes and counts
+//! towards a majority; excluding it would cost fault tolerance for no gain. But it does not
+//! campaign. If it is the leader, it accepts no commands, serves no reads, sends no snapshots, and
+//! transfers its leadership. A cluster's only voter is never quarantined, since no other peer could
+//! replace it.
 //!
-//! There is one exception. When the leader fails, the diverged peer may have the only log that holds all
-//! committed entries, and must refuse its vote to every other voter. It then campaigns, passes its log
-//! on, and transfers the leadership, without having served anything.
+//! There is one exception to the rule against campaigning. When the leader fails, the diverged peer
+//! may be the only remaining one that has all committed entries. It must then refuse its vote to
+//! every other voter, and the cluster could be left without a leader. So after refusing a voter
+//! whose log is behind, it campaigns, replicates its log, and transfers the leadership without
+//! serving any request.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,8 +22,8 @@ use crate::comparison::{Outcome, Verdict};
 use crate::message::RequestVoteArgs;
 use crate::types::PeerId;
 
-/// A voter that has declined the leadership is not offered it again for this long. Each offer holds up
-/// commands for a round trip.
+/// A voter that has declined a leadership transfer is not chosen again for this long, because each
+/// attempt blocks commands for a round trip.
 const DECLINED_FOR: Duration = Duration::from_secs(10);
 
 impl Rules {
@@ -49,19 +55,20 @@ impl Rules {
         self.is_quarantined() && !self.verification.quarantine.is_log_wanted
     }
 
-    /// Notes a request for a vote, which has come while this peer hears no leader.
+    /// Examines a vote request that this peer did not ignore in favour of a live leader. If a
+    /// voter's log is behind that of this quarantined peer, this peer may campaign after all.
     pub(super) fn note_candidate(&mut self, args: &RequestVoteArgs, now: Instant) {
         let lacks_entries = args.last_log < self.log.last();
         let is_voter = self.configuration().is_voter(args.candidate_id);
         if self.abstains() && lacks_entries && is_voter && !self.is_leader() {
             self.verification.quarantine.is_log_wanted = true;
-            // A sound voter with a log as long as this one may still come first.
+            // Give a healthy voter with an equally recent log the chance to win first.
             self.postpone_election(now);
         }
     }
 
-    /// Lets a quarantined leader transfer its leadership, once it knows which followers answer.
-    /// Returns until when it waits for their applied indexes, if it does.
+    /// Makes a quarantined leader transfer its leadership. If it first has to wait for the voters'
+    /// applied indexes, returns the end of that wait.
     pub(super) fn hand_over_if_quarantined(&mut self, now: Instant) -> Option<Instant> {
         // Without a no-op, a leader that refuses all commands never commits an entry of its term.
         let awaits_no_op = self.options.no_op_on_election && !self.has_committed_in_term();
@@ -96,8 +103,9 @@ impl Rules {
         })
     }
 
-    /// Ends the leadership transfer, because the successor has answered without campaigning. That is how
-    /// a leader that has seen no comparison learns of a quarantine.
+    /// Ends the leadership transfer, because the successor has replied without starting an
+    /// election. This is how a leader that has not seen a comparison learns that a voter is
+    /// quarantined.
     pub(super) fn on_transfer_declined(&mut self, now: Instant) {
         if self.verification.is_on
             && let Some(transfer) = self.transfer.take()
@@ -109,8 +117,9 @@ impl Rules {
         }
     }
 
-    /// Fails if a change to these `voters` drops one whose state has a digest and has not diverged, and
-    /// leaves no majority without the diverged ones. The wrong state could not be outvoted any more.
+    /// Refuses a change to these `voters` if it removes a voter whose state was checked and has not
+    /// diverged, and leaves the non-diverged voters without a majority. Later comparisons could
+    /// then no longer outvote the wrong state.
     pub(super) fn check_keeps_right_state(
         &self,
         voters: &BTreeSet<PeerId>,
@@ -124,13 +133,13 @@ impl Rules {
         });
         let sound = voters.iter().filter(|it| latest.verdict_of(**it) != Verdict::Diverged).count();
         if drops_sound_voter && 2 * sound <= voters.len() {
-            // Like a voter that has lost its data, a diverged one counts as silent.
+            // A diverged voter is reported as unreachable, like one that has lost its data.
             return Err(ChangeError::Unreachable { voters: voters.len(), reachable: sound });
         }
         Ok(())
     }
 
-    /// Whether `peer` would take the leadership, as far as this peer knows.
+    /// Whether `peer` would accept a leadership transfer, as far as this peer knows.
     pub(crate) fn may_succeed(&self, peer: PeerId, now: Instant) -> bool {
         let latest = self.verification.known.latest.as_ref();
         let declined_until = self.verification.quarantine.declined_until.get(&peer);

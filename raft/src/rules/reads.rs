@@ -1,19 +1,43 @@
-//! Linearizable reads by *read index* (dissertation 6.4). They append nothing to the log.
+//! Linearizable reads with the ReadIndex protocol (dissertation 6.4). A read appends nothing to the
+//! log.
 //!
-//! A read notes the leader's commit index. A round of messages then confirms that the leader still
-//! leads; all reads that begin before the round is sent share it. After that, any state that has
-//! applied the noted index may serve the read: the leader's own, or that of a follower which asked
-//! the leader for the index.
+//! A read must see every write that was acknowledged before it began. Reading the leader's state is
+//! not enough, because the leader may have been replaced without knowing it. So a read takes three
+//! steps:
 //!
-//! A short read may also look at the leader's state first, if that has applied all committed entries.
-//! Its result is then held until the round confirms it.
+//! 1. The leader records its commit index as the *read index*. A new leader first has to commit an
+//!    entry of its own term. It has all committed entries, but until then its commit index may be
+//!    lower than that of its predecessor.
+//! 2. The leader sends a *round* of `AppendEntries` messages. If a majority replies in the leader's
+//!    term, no later leader had been elected when the read began. All reads that begin before the
+//!    round's first message is sent share that round. A read must not join a round that is already
+//!    in flight, because those replies may have been sent before the read began.
+//! 3. The read is served from a state that has applied the read index.
 //!
-//! A leader may be confirmed and yet commit nothing, as when its only follower that answers waits for a snapshot.
-//! A caller whose write has timed out would then not find that write, and see it take effect much later. So a service
-//! can ask for the entries that are *overdue*, and hold back the reads that they may affect.
+//! There are no leader leases. A lease would save the round, but it is only as safe as the clocks,
+//! and a paused virtual machine can outlive its lease without noticing. Each round also goes to all
+//! followers: asking only a majority would need a timer to fall back on the others.
 //!
-//! A follower that is given a read index need not wait for the leader's commit index. If its log
-//! holds an entry with the same index and term, that entry is committed.
+//! # Follower reads
+//!
+//! Step 3 can run on a follower that has asked the leader for a read index. The follower need not
+//! wait for the leader's next commit index: if its log has an entry with the same index and term,
+//! that entry is committed.
+//!
+//! # Short reads
+//!
+//! Waking the applier can cost more than the read itself. So the caller's thread may read the
+//! leader's state first, and have the result confirmed afterwards ([`Rules::begin_confirmation`]).
+//! That is equally safe, provided that the state included the read index, and that the result is
+//! withheld until a later round has succeeded.
+//!
+//! # Overdue entries
+//!
+//! A leader can confirm reads and yet be unable to commit, for example when its only responsive
+//! follower is waiting for a snapshot. A client whose write has timed out would then read the old
+//! value, and see the write take effect much later. That is linearizable, but surprising. A service
+//! can therefore ask which entries are *overdue*, that is, still uncommitted after a given time,
+//! and delay the reads that they may affect.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +47,7 @@ use crate::error::SubmitError;
 use crate::mistake;
 use crate::types::{Entry, EntryId, Index, Term};
 
-/// The round that confirms a result which was read already.
+/// Identifies the round that must succeed before the result of a short read may be returned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     term: Term,
@@ -31,8 +55,9 @@ pub(crate) struct Confirmation {
 }
 
 impl Rules {
-    /// Begins to confirm a result that was just read from the state at `applied`. Returns `None` unless
-    /// that state has the read index.
+    /// Begins to confirm a result that was just read from the state at index `applied`. Returns
+    /// `None` if this peer cannot serve reads as the leader, or if that state does not include the
+    /// read index.
     pub(crate) fn begin_confirmation(
         &mut self,
         applied: Index,
@@ -71,12 +96,14 @@ impl Rules {
         Some(number)
     }
 
-    /// Makes the commands that `is_awaited` chooses overdue, if this peer, as a leader, has not committed them within `age`.
+    /// Turns on the tracking of overdue entries. A command is overdue if `is_awaited` selects it,
+    /// and this peer, as the leader, has not committed it within `age` of appending it.
     pub(crate) fn track_overdue(&mut self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
         self.uncommitted.rule = Some(OverdueRule { is_awaited, age });
     }
 
-    /// The overdue entries. Full disks may last for days, so no entry counts as overdue meanwhile.
+    /// The overdue entries. There are none while a majority of the disks is full, because that can
+    /// last for days and reads must continue.
     pub(crate) fn overdue_entries(&self, now: Instant) -> Vec<Entry> {
         let are_disks_full = matches!(self.refusal(), Some(SubmitError::NoSpace));
         let overdue = self.uncommitted.overdue(now).take_while(|_| !are_disks_full);
@@ -98,12 +125,12 @@ impl Rules {
         number
     }
 
-    /// Commits up to the latest read index that a leader gave this peer, if the log holds that
-    /// entry.
+    /// Commits up to the latest read index that a leader gave this peer, if the log has that entry.
     ///
-    /// All earlier entries then match that leader's (Log Matching, section 5.3). No earlier leader
-    /// can still replace the entry: it is of that leader's term, so this peer is at least in that
-    /// term.
+    /// The term must match as well as the index, since this peer may have a deposed leader's entry
+    /// at that index. If both match, all earlier entries match too (Log Matching, section 5.3). A
+    /// deposed leader cannot overwrite the entry afterwards: this peer's term is at least that of
+    /// the entry, so it rejects that leader's messages.
     pub(super) fn commit_read_index(&mut self, now: Instant) {
         let read_index = self.reads.read_index;
         if read_index.index <= self.commit_index || self.is_leader() {
@@ -134,7 +161,8 @@ impl Rules {
         self.wake.committed |= self.reads.confirm(confirmed);
     }
 
-    /// Whether this peer leads, and has applied all that earlier leaders have answered.
+    /// Whether this peer leads and has applied an entry of its own term. Its state then includes
+    /// every write that an earlier leader acknowledged.
     pub(crate) fn is_established_leader(&self) -> bool {
         let applied = self.log.id_at(self.applied.index);
         self.is_leader() && applied.is_some_and(|id| id.term == self.current_term)

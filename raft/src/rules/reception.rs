@@ -1,15 +1,19 @@
-//! What a peer concludes from the way in which the other members receive its connections.
+//! Prevents a split brain at bootstrap when another member refuses this peer's connections.
 //!
-//! A node that refuses a connection sends no message, so the [bootstrap](super::storage_identity)
-//! would take it for one that is down. But it may hold the data of a cluster whose list of members was
-//! edited. A majority of empty peers would then bootstrap a second cluster that names it.
+//! A node of another cluster refuses the connection, and so sends no Raft message. The
+//! [bootstrap](super::storage_identity) would treat that node as down. But it may hold the data of
+//! an existing cluster whose member list was edited, and a majority of empty peers would then
+//! bootstrap a second cluster that also names it. The transport therefore reports the outcome of
+//! each connection attempt to the rules, as a [`Reception`].
 //!
-//! So a peer with an empty log leaves term 0 when a voter refuses it, and forgets the storage ids that
-//! it saw there. A bootstrap with this peer then needs the votes of all initial voters. The term is on
-//! the disk, so that also holds after a restart, and while the refusing node is down.
+//! When a voter refuses a peer whose log is empty, that peer leaves term 0 and forgets the storage
+//! ids that it saw in term 0. A bootstrap that involves this peer then needs the votes of all
+//! initial voters. The term is on disk, so this requirement survives a restart, and still holds if
+//! the refusing node goes down.
 //!
-//! A voter that does not listen at all cannot be told from a new one, and a majority bootstraps without it.
-//! If it returns with another cluster's data, the nodes that list it report that.
+//! A voter that is not listening at all cannot be distinguished from a new one, so a majority
+//! bootstraps without it. If it later returns with another cluster's data, the nodes that list it
+//! as a member report the conflict.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,12 +23,12 @@ use oarlock_rpc_core::Reception;
 use super::{HealthIssue, Rules};
 use crate::types::PeerId;
 
-/// A bootstrap waits this much longer for a voter that listens and does not answer. That node may be
-/// reading the directory of another cluster.
+/// A bootstrap waits this much longer for a voter that is listening but does not reply. That node
+/// may still be starting, with the data directory of another cluster.
 const LISTENER_PATIENCE: Duration = Duration::from_secs(10);
 
 impl Rules {
-    /// Notes how `peer` has received this peer's latest dial.
+    /// Records the outcome of this peer's latest attempt to connect to `peer`.
     pub(crate) fn on_reception(&mut self, peer: PeerId, reception: Reception, now: Instant) {
         if matches!(reception, Reception::Pending | Reception::Accepted) {
             self.identity.listening.insert(peer);
@@ -50,7 +54,7 @@ impl Rules {
         self.tracks_storage_ids() && self.log.last().index == 0
     }
 
-    /// Gives up a bootstrap that is under way, and lets the next one need every initial voter.
+    /// Abandons any bootstrap in progress, and makes the next one require every initial voter.
     fn require_all_initial_voters(&mut self, now: Instant) {
         self.identity.met_early.clear();
         self.wake.members = true;
@@ -75,8 +79,10 @@ impl Rules {
         (self.awaits_bootstrap() && !by.is_empty()).then_some(HealthIssue::Refused { by })
     }
 
-    /// The members at whose addresses a node of another cluster has answered. One with another secret
-    /// may have a cluster too, unless it has been part of this one.
+    /// The members at whose addresses a node of another cluster has replied.
+    ///
+    /// A node with a different secret is included only if it has never been part of this cluster,
+    /// because it may then have a cluster of its own.
     pub(crate) fn foreign_members(&self) -> BTreeSet<PeerId> {
         let configuration = self.configuration();
         let is_foreign = |(peer, reception): &(&PeerId, &Reception)| match reception {

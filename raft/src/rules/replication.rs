@@ -1,5 +1,40 @@
-//! Log replication (section 5.3): both sides of `AppendEntries`, and when an entry is committed
-//! (5.4.2).
+//! Log replication (section 5.3): both sides of `AppendEntries`, and the commit rule (section
+//! 5.4.2).
+//!
+//! # At the leader
+//!
+//! The leader keeps a [`Progress`](super::Progress) for each follower, which decides what to send
+//! and when. It sends new entries while its own disk is still writing them (dissertation 10.2.1).
+//! That is safe because the leader counts its own copy towards a majority only once the copy is on
+//! disk. An entry can therefore be committed by the followers' disks alone.
+//!
+//! # At a follower
+//!
+//! Each message names the entry that precedes its entries, `prev_log`. The follower accepts the
+//! message only if it has an entry with that index and term. By induction, two logs that share an
+//! entry are identical up to that entry (the Log Matching property).
+//!
+//! Messages can be delayed, duplicated or reordered, so a follower must observe three more rules:
+//! - It truncates its log only at an entry that conflicts with one of the leader's. Truncating
+//!   after `prev_log` in every case would let an old message remove entries that the follower has
+//!   since acknowledged.
+//! - It advances its commit index only as far as this message shows the logs to match. Its entries
+//!   beyond that point may come from a deposed leader, even if their indexes are below
+//!   `leader_commit`.
+//! - It acknowledges only entries that are on its disk. The reply to a message that changes the log
+//!   waits for the sync. Any other reply reports only what is durable already, and does not wait
+//!   for the log.
+//!
+//! # The commit rule
+//!
+//! The leader commits the highest index that a majority of the voters has on disk, but only if the
+//! entry at that index is from the leader's own term. All earlier entries are committed with it.
+//!
+//! A majority alone is not enough for an entry of an earlier term. Elections compare the terms of
+//! the last entries first, so a peer that lacks the entry but has one from a later term can still
+//! be elected, and would overwrite it (Figure 8). Once a majority has an entry of the current term,
+//! no such peer can win. This is why a new leader appends an entry at once, unless
+//! `Options::no_op_on_election` is off.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +55,7 @@ pub(crate) enum Outgoing {
     Append(AppendEntriesArgs, SentAppend, PeerHeader),
     /// A chunk of this snapshot. The sending thread copies the bytes after releasing the lock.
     Chunk(Snapshot, SentChunk, PeerHeader),
-    /// The order to campaign, in a leadership transfer.
+    /// Tells the successor in a leadership transfer to start an election.
     TimeoutNow(TimeoutNowArgs),
 }
 
@@ -53,8 +88,9 @@ impl Rules {
         }
     }
 
-    /// An `AppendEntries` for `peer` that any thread may send: it is short, and the follower's log
-    /// is known to match.
+    /// Returns an `AppendEntries` for `peer` that the calling thread may send without waking the
+    /// replication thread. There is one only if a message is due, it is short, and the follower's
+    /// log is known to match.
     pub(crate) fn quick_append(&mut self, peer: PeerId, now: Instant) -> Option<Outgoing> {
         if self.transfers_leadership() {
             return None;
@@ -102,6 +138,8 @@ impl Rules {
         }
 
         let view = self.leader_view(now);
+        // A reply to a request of an earlier term says nothing about the current log: this peer may
+        // have truncated those entries between its two terms as leader.
         if term != self.current_term && !mistake!(BelievesOldReplies) {
             return;
         }
@@ -112,7 +150,7 @@ impl Rules {
         let Some(follower) = progress.get_mut(&peer) else { return };
         if let Some(reply) = reply {
             follower.room = Some(reply.has_room);
-            // A change of members waits until a majority of the future voters has answered.
+            // A membership change waits until a majority of the future voters has replied.
             self.wake.members |= !follower.has_answered;
         }
 
@@ -133,7 +171,10 @@ impl Rules {
             Some(AppendOutcome::Conflict { .. }) => {
                 let next_index = next_index.unwrap_or(1);
                 follower.on_conflict(sent, next_index, now);
-                // A learner may restart with an empty data directory. A voter must not.
+                // A conflict at or below `match_index` is either a late reply or a sign of lost
+                // entries. A learner may restart with an empty data directory, and lowering its
+                // `match_index` is harmless because it counts in no majority. A voter's loss of
+                // data is detected by its storage id instead.
                 if is_learner && sent.prev.index <= follower.match_index {
                     follower.reset(next_index, now);
                 }
@@ -152,8 +193,8 @@ impl Rules {
         self.step_down_if_disk_is_full(now);
     }
 
-    /// Advances a leader's commit index. An entry is committed when a majority has it on disk *and*
-    /// it is of the leader's own term. Earlier entries are committed with it (Figure 8 shows why).
+    /// Advances a leader's commit index according to the commit rule in the module documentation. A
+    /// voter that has lost its data directory counts as having no entries.
     pub(super) fn advance_commit(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
         if self.commits_held_until.is_some_and(|until| now < until) {
@@ -221,12 +262,14 @@ impl Rules {
             return self.mutations.after_durable(reply);
         }
 
-        // A message that adds no entries is answered at once, with the index that is already on
-        // disk. A slow disk must not make this peer look dead, nor delay the leader's reads.
+        // A message that adds no entries is answered without waiting for the log, with the index
+        // that is already on disk. Otherwise a slow disk would make this peer look dead, and would
+        // delay the leader's reads.
         self.mutations.after_hard_state(reply)
     }
 
-    /// For how long this peer has failed to get entries that its leader has committed.
+    /// How long this peer has been missing entries that its leader has committed, without making
+    /// progress.
     pub(crate) fn stall(&self, now: Instant) -> Option<super::Stall> {
         self.stall_watch.stall(self.commit_index, now)
     }
@@ -300,8 +343,11 @@ impl Rules {
         AppendOutcome::Matched { index: matched }
     }
 
-    /// Truncates conflicting entries and appends the new ones (Figure 2, steps 3 and 4). A message
-    /// without new entries changes nothing, because it may be an old one that was delayed.
+    /// Truncates conflicting entries and appends the new ones (Figure 2, steps 3 and 4).
+    ///
+    /// If the log already has all of `entries`, nothing changes. In particular, any later entries
+    /// stay: the message may be an old one, and the leader may have counted those entries towards a
+    /// commit.
     fn append_new(&mut self, mut entries: Vec<Entry>, now: Instant) {
         let mut held = entries.iter().take_while(|entry| self.log.holds(entry.id)).count();
         if mistake!(TruncatesOnOldAppend) && held > 0 && held == entries.len() {
@@ -346,11 +392,13 @@ impl Rules {
         AppendOutcome::Conflict { term, first_index }
     }
 
-    /// The `next_index` to try after a conflict at `prev` (section 5.3). Each round skips a whole
-    /// term.
+    /// The `next_index` to try after a conflict at `prev` (section 5.3). Each round trip skips a
+    /// whole term of the follower's log, rather than a single entry.
     ///
-    /// The follower's hint is the first index of its conflicting term. The logs cannot match later
-    /// than the leader's last entry before `prev` whose term is at most that term.
+    /// The follower reports its conflicting term, and its first index of that term. If the leader
+    /// has entries of that term too, it resumes after the last of them. Otherwise it resumes at the
+    /// follower's first index, or earlier if the leader's entries before that index have higher
+    /// terms, and so cannot match either.
     fn next_index_after(&self, prev: EntryId, outcome: &AppendOutcome) -> Index {
         let AppendOutcome::Conflict { term, first_index } = *outcome else { return 1 };
         let next_index = match term {
@@ -420,7 +468,8 @@ impl Rules {
         Outgoing::Append(args, sent, self.header_for(peer))
     }
 
-    /// The log that has the entry after `index`: this peer's own, or the older entries that it keeps.
+    /// The log that contains the entry after `index`: the main log, or the compacted entries that
+    /// this leader retains for a lagging follower.
     pub(super) fn log_after(&self, index: Index) -> &Log {
         self.kept.log().filter(|_| index < self.log.base().index).unwrap_or(&self.log)
     }
@@ -466,9 +515,10 @@ impl Rules {
     }
 }
 
-/// How soon a message is resent after the first loss: far below any time-out, yet no busy loop.
+/// The delay before a message is resent after a first loss, or after a backlogged follower has
+/// refused it. It is far below any timeout, but avoids a busy loop.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
-/// A message with more entries than these is left to the replication thread.
+/// A message with more entries than this is left to the replication thread.
 const QUICK_ENTRIES_MAX: Index = 256;
-/// So is a message with more bytes than these.
+/// A message with more bytes than this is left to the replication thread.
 const QUICK_BYTES_MAX: u64 = 64 << 10;

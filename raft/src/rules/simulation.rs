@@ -11,7 +11,7 @@ impl Rules {
         self.configurations.at(self.commit_index)
     }
 
-    /// When this peer campaigns unless something happens, and its random time-out.
+    /// When this peer campaigns unless something happens, and its random timeout.
     pub(crate) fn election_timer(&self) -> (Instant, Duration) {
         (self.election_timer.deadline, self.election_timer.timeout)
     }

@@ -1,4 +1,35 @@
 //! Snapshots (section 7): log compaction, and both sides of `InstallSnapshot`.
+//!
+//! A snapshot replaces the log up to one entry, the log's *base*. It keeps that entry's index and
+//! term, which the consistency check of the next `AppendEntries` needs. It also keeps the
+//! configuration that was in force at that entry. Storing the latest configuration instead would be
+//! wrong, because that one may be uncommitted and later be truncated.
+//!
+//! # Taking a snapshot
+//!
+//! Each peer takes its own snapshots, of applied entries only. `state/snapshots.rs` lists the
+//! steps, and `replicated/sink.rs` and `state/unsaved.rs` decide when one is due. The in-memory log
+//! is compacted before the log writer has made the snapshot durable. Until it has,
+//! [`Rules::newest_snapshot`] returns `None`, and any work that needs the snapshot waits.
+//!
+//! Sending a snapshot costs far more than sending entries, so a leader avoids it in two ways. It
+//! postpones its own snapshot while a responsive follower still needs the log, until the log has
+//! three times its normal limit. And if it takes a snapshot early because of memory or replay time,
+//! it retains the compacted entries for a lagging follower (`state/kept_log.rs`).
+//!
+//! # Sending a snapshot
+//!
+//! A follower that needs compacted entries receives the snapshot in chunks, one at a time. Each
+//! reply names the offset that the follower wants next, so a lost or duplicated chunk does no harm.
+//! The follower observes these rules:
+//! - It combines only chunks of the same term and the same last entry. Two leaders' snapshots of
+//!   the same state need not have the same bytes.
+//! - It ignores a snapshot that does not reach beyond its commit index. Installing that could move
+//!   its state backwards.
+//! - If its log has the snapshot's last entry, it keeps the entries after it, because it may have
+//!   acknowledged them. Otherwise it discards its whole log.
+//! - It replies to the last chunk only once the snapshot is durable, because the leader then raises
+//!   the follower's `match_index`.
 
 use std::mem::take;
 use std::time::Instant;
@@ -21,7 +52,7 @@ const PATIENCE_MAX: u32 = 16;
 /// from it.
 const LOG_LIMIT_FACTOR_MAX: u64 = 3;
 
-/// The files that only a transfer keeps may take this fraction of the free space.
+/// Files that are kept only for a snapshot transfer may take the free disk space divided by this.
 const FREE_PER_PINNED_BYTE: u64 = 2;
 
 /// A value that may be slow to drop. The caller drops it after releasing the peer's lock.
@@ -77,7 +108,8 @@ impl Rules {
         self.mutations.after_durable(Box::new((discarded, unkept)))
     }
 
-    /// Whether a follower needs entries up to `index`, and none that this leader has dropped.
+    /// Whether a follower still needs entries up to `index`, and can catch up from the entries that
+    /// this leader has.
     fn is_needed_by_a_follower(&self, index: Index) -> bool {
         let Role::Leader { progress } = &self.role else { return false };
         let sendable = self.log_after(0).base().index..index;
@@ -197,8 +229,12 @@ impl Rules {
         self.advance_commit(now);
     }
 
-    /// Ends the transfers of earlier snapshots whose files take too much of the disk's `free_bytes`, since a full leader
-    /// could not even delete. Those followers get the newest snapshot instead. Returns the earlier ones as garbage.
+    /// Aborts each transfer of an older snapshot whose files take too much of the disk's
+    /// `free_bytes`. That follower is sent the newest snapshot instead.
+    ///
+    /// A transfer keeps the old files from being deleted, and a leader whose disk filled up could
+    /// not even accept commands that delete data. Returns the old snapshots, for the caller to drop
+    /// outside the lock.
     pub(crate) fn end_transfers_beyond(&mut self, free_bytes: u64, now: Instant) -> Vec<Snapshot> {
         let mut ended = Vec::new();
         let (Role::Leader { progress }, Some(current)) = (&mut self.role, &self.snapshots.current)
@@ -239,7 +275,7 @@ impl Rules {
         };
 
         transfer.first_sent_at.get_or_insert(now);
-        // If the chunk is sent again after a time-out, wait twice as long for its reply.
+        // If the chunk is sent again after a timeout, wait twice as long for its reply.
         if transfer.sent_at.replace(now).is_some() {
             transfer.patience = (transfer.patience * 2).min(PATIENCE_MAX);
         }
@@ -301,7 +337,8 @@ impl Rules {
             return Box::new(staged);
         }
 
-        // A snapshot that came before the log was long must not shorten what followers may miss.
+        // This snapshot may have been taken before the log reached its limit. Retain the entries,
+        // so that an early snapshot does not reduce how far a follower may lag.
         let kept_bytes_max = match why {
             SnapshotReason::Costly { limit, .. } => limit.saturating_mul(LOG_LIMIT_FACTOR_MAX),
             _ => 0,
@@ -319,8 +356,9 @@ impl Rules {
         self.wake.committed |= self.unsaved.is_costly();
     }
 
-    /// Ends this peer's own snapshot in favour of a quicker one, which begins at once. The one after that begins the
-    /// merges that do this one's work.
+    /// Abandons this peer's own snapshot in favour of a quicker one, which begins at once. A second
+    /// snapshot follows, and starts the merges that reclaim the space which the abandoned one would
+    /// have reclaimed.
     pub(crate) fn snapshot_yielded(&mut self) {
         self.snapshots.own.end();
         self.unsaved.not_saved();
@@ -376,12 +414,12 @@ impl Rules {
         current
     }
 
-    /// Whether a responsive follower with room still needs entries that a snapshot up to `applied` would
-    /// discard.
+    /// Whether to postpone a snapshot up to `applied`, because a responsive follower with free disk
+    /// space still needs entries that it would discard.
     ///
-    /// The follower would need that snapshot instead. Sending a large one can take so long that the
-    /// next is taken in the meantime, and the follower never catches up. But a leader that is
-    /// short of memory or of room cannot wait.
+    /// The follower would otherwise need the snapshot. Sending a large one can take so long that
+    /// the leader takes the next in the meantime, and the follower never catches up. A leader that
+    /// is short of memory or disk space does not postpone.
     fn is_log_needed(&self, applied: Index, why: SnapshotReason, now: Instant) -> bool {
         let Role::Leader { progress } = &self.role else { return false };
         let is_urgent = self.unsaved.is_urgent() || self.unsaved.outruns_disk();

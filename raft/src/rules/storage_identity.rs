@@ -18,10 +18,11 @@
 //!
 //! # Bootstrap
 //!
-//! A new cluster is bootstrapped in three steps. The leader takes no commands before the last.
+//! A new cluster is bootstrapped in three steps. Until the last, the leader accepts no commands,
+//! and no leader is reported to callers.
 //! 1. While all logs are empty, the vote of any voter with an empty log counts. The elected leader
 //!    appends nothing yet. It waits until all voters have replied, for at most twice the longest
-//!    election time-out.
+//!    election timeout.
 //! 2. The leader's first entry gives the bootstrap a number, and records the storage id of every
 //!    voter that has replied.
 //! 3. Once a majority has that entry, and either all voters have it or the same deadline has
@@ -32,10 +33,11 @@
 //! continue with the ids in the first entry. So if all initial voters had replied, a majority of
 //! them can continue after any step.
 //!
-//! A log with an unfinished bootstrap holds no client's write, so its peer gives it up for the log
-//! of another bootstrap. A log with a finished bootstrap may hold clients' writes, so its peer
-//! ignores messages with another bootstrap number. A peer with an empty log never begins a
-//! bootstrap once it has heard of a finished one.
+//! A log with an unfinished bootstrap holds no client's write, so its peer discards it in favour of
+//! the log of another bootstrap. A log with a finished bootstrap may hold clients' writes, so its
+//! peer ignores messages with another bootstrap number. Clusters that were bootstrapped separately
+//! therefore never mix their logs. A peer with an empty log never begins a bootstrap once it has
+//! heard of a finished one.
 //!
 //! **An initial voter with a recorded id and an empty log** replied to the leader but missed the
 //! first entry. It must not bootstrap a second cluster with a peer that has lost its data since.
@@ -51,8 +53,8 @@
 //! once and node 3 were new. If they could continue in that case, they would continue in this one
 //! too, and lose the writes.
 //!
-//! **An initial voter that refuses this peer** may hold the data of another cluster, as after an edit
-//! of the list of members. `reception.rs` keeps such a peer from bootstrapping.
+//! **An initial voter that refuses this peer** may hold the data of another cluster, for example
+//! after the member list was edited. `reception.rs` then requires the votes of all initial voters.
 //!
 //! # Rolled-back directories
 //!
@@ -60,7 +62,7 @@
 //! remembers what every other peer last acknowledged: the term, a vote, and the last entry (for a
 //! leader, the last entry on its disk). Each message repeats that record to its receiver. A
 //! starting peer asks all voters before it votes, and waits for at most the shortest election
-//! time-out. A peer that has less than it once acknowledged takes a new storage id, which no
+//! timeout. A peer that has less than it once acknowledged takes a new storage id, which no
 //! configuration records.
 //!
 //! # What is not detected
@@ -165,8 +167,8 @@ impl Rules {
         }
     }
 
-    /// Takes a storage id that no configuration records, because this peer has less on its disk
-    /// than it once acknowledged.
+    /// Switches to a new storage id, because this peer has less on its disk than it once
+    /// acknowledged. No configuration records the new id, so the peer stops counting in majorities.
     fn renew_storage_id(&mut self, now: Instant) {
         self.identity.storage_id = self.identity.storage_id.renewed();
         self.mutations.push(WriteStep::SetStorageId(self.identity.storage_id));
@@ -285,7 +287,8 @@ impl Rules {
         Some(Due::Now(()))
     }
 
-    /// Whether the bootstrap is done as far as this peer knows, so that the leader takes commands.
+    /// Whether the bootstrap is complete as far as this peer knows. Until then, the leader accepts
+    /// no commands, and no peer reports a leader to its callers.
     ///
     /// Either this peer's log says so and records storage ids, or this peer does not lead and has
     /// heard so from another peer.
@@ -401,7 +404,7 @@ impl Rules {
             return Some(HealthIssue::LostMemory);
         }
 
-        // A joining peer is no voter yet. For it, waiting for a leader with an empty log is normal.
+        // A joining peer is not a voter yet, and it is normal for it to wait with an empty log.
         if let Some((founded_by, voters)) = self.identity.bootstrapped_by
             && configuration.is_voter(me)
             && self.log.last().index == 0

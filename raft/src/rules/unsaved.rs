@@ -1,18 +1,25 @@
-//! Keeps a peer within its memory, and its restart short.
+//! Back-pressure that bounds a peer's memory use and its restart time.
 //!
-//! Applied entries are bounded by snapshots, for which the applier waits if it must. Entries then pile
-//! up in front of the applier, and these are bounded too: a leader refuses commands, and a follower
-//! refuses its leader's entries, until the applier has caught up.
+//! *Unsaved* entries are those that are applied but not yet covered by a snapshot. They occupy
+//! memory and disk space, and a restart has to apply them again. `state/unsaved.rs` accounts for
+//! them and decides when a snapshot is due. If they reach their limit, the applier waits for the
+//! snapshot.
+//!
+//! Unapplied entries then accumulate in the log, so they have a limit too. At that limit a leader
+//! refuses commands. A follower refuses its leader's entries until it has applied half of its
+//! backlog.
 
 use std::time::Instant;
 
 use super::{Allowance, Bounds, Cost, Due, Rules, SnapshotReason};
 use crate::types::{Entry, Index};
 
-/// After this many failed snapshots in a row, not even the changes alone have fitted on the disk.
+/// After this many consecutive failed snapshots, the disk is considered full. At least one of those
+/// attempts was allowed to write only the changes.
 const FAILURES_OF_A_FULL_DISK: u32 = 2;
 
-/// A snapshot is taken early if it will be shorter by this fraction of the last, or of the log that the disk has room for.
+/// A merge triggers an early snapshot if it frees at least a quarter of the current snapshot's
+/// size, or of the log size that the disk has space for.
 const FREED_SHARE_DIVISOR: u64 = 4;
 
 impl Rules {
@@ -38,20 +45,21 @@ impl Rules {
         }
     }
 
-    /// Lets the next snapshot, which will be much shorter, begin as soon as there is an entry for it. The disk keeps the
-    /// previous snapshot and its log, so a second one follows likewise.
+    /// Requests two snapshots, each as soon as there is an applied entry for it to cover, because
+    /// the state has become much smaller. It takes two to free the space, since storage also keeps
+    /// the previous snapshot and its log.
     pub(crate) fn on_shrunk(&mut self) {
         self.unsaved.free_disk_by(2);
         self.wake.committed = true;
     }
 
-    /// What the applier may do with its next entries.
+    /// The memory limits for the applier's next batch.
     pub(crate) fn allowance(&self) -> Allowance {
         self.unsaved.allowance()
     }
 
-    /// Lets the log hold `entries`, which the applier has spilled to the disk, in place of their
-    /// equals in memory.
+    /// Replaces the log's in-memory payloads by those of `entries`, which the applier has spilled
+    /// to disk.
     pub(crate) fn replace_by_spilled(&mut self, entries: &[Entry]) {
         for entry in entries {
             self.log.replace(entry);
@@ -65,7 +73,8 @@ impl Rules {
         self.unsaved.is_costly().then_some(SnapshotReason::Costly { limit, is_retry })
     }
 
-    /// When the applier is to try such a snapshot, although it has applied no further entry.
+    /// When the applier should attempt the snapshot that [`costly_reason`](Self::costly_reason)
+    /// calls for, even if it applies no more entries.
     pub(super) fn costly_snapshot_due(&self, applied: Index, now: Instant) -> Due<SnapshotReason> {
         match self.costly_reason() {
             Some(why) if self.wants_snapshot(applied) => {
@@ -84,7 +93,8 @@ impl Rules {
         may_be_freed && (self.unsaved.is_full() || (may_fit && self.unsaved.outruns_disk()))
     }
 
-    /// Whether the applier waits for a snapshot whose `rest_bytes` take longer to write than all changes would.
+    /// Whether the applier is blocked by a snapshot whose remaining `rest_bytes` exceed the limit
+    /// on unsaved changes. A snapshot of only the changes would then finish sooner.
     pub(crate) fn is_applier_held_up_by(&self, rest_bytes: u64) -> bool {
         self.applied.index < self.commit_index
             && self.unsaved.is_full()
@@ -113,11 +123,12 @@ impl Rules {
                 || self.applied.pending_memory_bytes(&self.log) > memory_max)
     }
 
-    /// Decides whether this follower refuses further entries for now. Once it has refused some, it
-    /// waits until half of its backlog is applied.
+    /// Decides whether this follower refuses additional entries for now. Once it has refused some,
+    /// it keeps refusing until its backlog is down to half of the limit.
     ///
-    /// A follower whose applier has nothing to do never refuses: its entries may be waiting for a
-    /// later one to be committed.
+    /// A follower that has applied all committed entries never refuses. Its backlog may be
+    /// committable only together with a later entry, so refusing that entry could block the cluster
+    /// for ever.
     pub(super) fn refuses_entries(&mut self) -> bool {
         // Entries that wait for the applier take room on the disk too.
         let Bounds { unapplied_bytes_max, disk_bytes_max, .. } = self.unsaved.bounds;

@@ -1,15 +1,27 @@
-//! Compares the members' states, in rounds that the leader begins.
+//! Consistency checks: the leader periodically compares digests of all members' states.
 //!
-//! 1. The leader appends a *mark*: a no-op whose payload names the round. A build that makes no digests
-//!    skips it like any no-op. If the log has not grown since the last round, the leader appends nothing,
-//!    and names the log's last index instead.
-//! 2. Each applier stops at that index, and takes a view of its state. The verifier thread digests the
-//!    view, and then scrubs the peer's files.
-//! 3. The leader asks each member again and again, until that has a result or is given up. The question
-//!    names the round too, and so starts a member for which there is no mark.
-//! 4. The leader [judges](Comparison::judge) the results, and tells all members.
+//! Raft guarantees equal logs, but a non-deterministic state machine or a damaged file can still
+//! make the states differ. A `Node` and the key-value server check for that every five minutes by
+//! default. Each check is a *round*:
 //!
-//! A round ends with its leader's term. `quarantine.rs` has what follows for a peer that has diverged.
+//! 1. The leader appends a *mark*: a no-op entry whose payload identifies the round. A release
+//!    without this feature skips it like any other no-op, so it is safe during a rolling upgrade.
+//!    If the log has not grown since the last round, or the disks are full, the leader appends
+//!    nothing and uses the last index of the log instead.
+//! 2. Each applier stops at exactly that index, and takes a read-only *view* of its state. While
+//!    the applier continues, the verifier thread computes the view's digest, and then *scrubs* the
+//!    peer's files, that is, verifies their checksums.
+//! 3. The leader polls each member until it has a result or times out. The request also identifies
+//!    the round, which starts the check at a member if there is no mark.
+//! 4. The leader [evaluates](Comparison::judge) the results by a majority of the voters, and sends
+//!    the outcome to all members.
+//!
+//! A member that received its state as a snapshot from a leader whose own state is disputed is
+//! merely a *copy* of that leader. It does not count towards the majority until the dispute is
+//! over; otherwise a wrong leader could outvote a correct follower.
+//!
+//! A round is abandoned when its leader steps down. `quarantine.rs` describes what happens to a
+//! peer that has diverged.
 
 use std::time::{Duration, Instant};
 
@@ -26,10 +38,10 @@ use crate::types::{Entry, EntryId, EntryKind, Index, PeerId};
 /// How often a leader asks the members for their results.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A short piece of work for the verifier thread.
+/// A short task for the verifier thread, which it also runs during the pauses of a digest.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum VerifierChore {
-    /// Ask these members for their examinations.
+    /// Ask these members for their results.
     Ask(Round, Vec<PeerId>),
     /// Tell all other members this result.
     Announce(Comparison),
@@ -39,7 +51,7 @@ pub(crate) enum VerifierChore {
 
 /// At the leader.
 impl Rules {
-    /// The verifier thread's next chore.
+    /// The verifier thread's next short task.
     pub(crate) fn verifier_chore_due(&mut self, now: Instant) -> Due<VerifierChore> {
         if std::mem::take(&mut self.verification.quarantine.must_record) {
             return Due::Now(VerifierChore::Record { is_diverged: self.is_diverged() });
@@ -59,7 +71,8 @@ impl Rules {
         self.collection_due(now).or_at(next_round.deadline())
     }
 
-    /// Whether a round is to begin. One that a caller waits for replaces one that none waits for.
+    /// When the next round begins. A round that a caller has requested replaces a running periodic
+    /// one.
     fn round_due(&self, now: Instant) -> Due<()> {
         let schedule = &self.verification.schedule;
         match (&self.verification.collection, schedule.next_at()) {
@@ -71,12 +84,13 @@ impl Rules {
         }
     }
 
-    /// Begins a round, unless this leader takes no entries for the moment.
+    /// Begins a round. Returns false if this leader is refusing entries for a reason other than
+    /// full disks.
     fn begin_round(&mut self, now: Instant) -> bool {
         let last_index = self.log.last().index;
         let has_entry = match self.refusal() {
             None => self.verification.known.latest.as_ref().is_none_or(|it| it.index != last_index),
-            // The log stands still while the disks are full.
+            // The log does not grow while the disks are full, so no mark is needed.
             Some(SubmitError::NoSpace) => false,
             Some(_) => return false,
         };
@@ -104,7 +118,7 @@ impl Rules {
             let comparison = collection.into_comparison();
             self.handle_comparison(comparison.clone(), now);
 
-            // Rounds of a large state do not follow each other without a rest.
+            // Pause for half of the round's duration, so that long rounds do not run back to back.
             self.verification.schedule.since = Some(began_at);
             self.verification.schedule.rests_until = Some(now + (now - began_at) / 2);
             return Due::Now(VerifierChore::Announce(comparison));
@@ -125,7 +139,7 @@ impl Rules {
         Due::Now(VerifierChore::Ask(round, members))
     }
 
-    /// Handles a member's answer to the question of `round`; `None` means that the call failed.
+    /// Handles a member's reply to the leader's poll in `round`; `None` means that the call failed.
     pub(crate) fn on_digest_reply(
         &mut self,
         peer: PeerId,
@@ -152,7 +166,8 @@ impl Rules {
         self.wake.verifier = true;
         let is_overtaken = !collection.has_entry && self.log.last().index > index;
         if is_overtaken && examination.outcome == Outcome::Missed {
-            // A command has come between. The round begins again, with a mark.
+            // The member applied a later entry before it learned of the round. Start again, this
+            // time with a mark.
             verification.schedule.is_asked |= collection.round.is_asked;
             verification.collection = None;
         } else {
@@ -160,8 +175,8 @@ impl Rules {
         }
     }
 
-    /// Notes that `peer` is sent this leader's snapshot. If this leader's state is in dispute, a round begins
-    /// anew, which tells all members that `peer` is a mere copy.
+    /// Records that this leader is sending its snapshot to `peer`. If the leader's state is
+    /// disputed, a new round begins, which tells all members that `peer` is only a copy.
     pub(super) fn note_copy(&mut self, peer: PeerId) {
         let Some(latest) = &mut self.verification.known.latest else { return };
         let is_in_dispute = latest.verdict_of(self.me) == Verdict::Disputed
@@ -173,7 +188,8 @@ impl Rules {
         }
     }
 
-    /// Asks for a comparison, or with the `ticket` of an earlier call, for its state.
+    /// Requests a comparison. With the `ticket` from an earlier call, returns the state of that
+    /// request instead.
     pub(crate) fn pursue_verification(&mut self, ticket: Option<RoundId>) -> VerifyState {
         let serves = |it: &&Comparison| {
             ticket.is_some_and(|ticket| it.round.term == ticket.term && it.round >= ticket)
@@ -219,7 +235,7 @@ impl Rules {
         &self.verification.known
     }
 
-    /// Handles the leader's question for this peer's examination in `round`.
+    /// Handles the leader's poll for this peer's result in `round`.
     pub(crate) fn handle_digest(&mut self, round: Round) -> Examination {
         if !self.verification.is_on {
             return Outcome::Failed("its state machine makes no digests".to_owned()).into();
@@ -234,7 +250,7 @@ impl Rules {
         Examination { was_diverged: self.is_diverged(), copies, ..examination }
     }
 
-    /// Gives up the examination of an earlier round, and waits for the index of `round`.
+    /// Abandons any earlier round, and waits for the applier to reach the index of `round`.
     fn join_round(&mut self, round: Round) {
         if self.verification.own.as_ref().is_none_or(|(own, _)| own.id < round.id) {
             self.verification.own = Some((round, Outcome::Behind.into()));
@@ -249,7 +265,7 @@ impl Rules {
         (examination.outcome == Outcome::Behind).then_some(round.index)
     }
 
-    /// Ends the applier's next `entries` where it is to take a view.
+    /// Shortens the applier's next batch, so that it ends at the index at which a view is due.
     pub(super) fn cut_at_round(&mut self, entries: &mut Vec<Entry>) {
         if !self.verification.is_on {
             return;
@@ -264,7 +280,8 @@ impl Rules {
         }
     }
 
-    /// Takes the round for which the applier is to take a view now, having `applied` that far.
+    /// Returns the round whose view is due at exactly `applied`. If the applier has already passed
+    /// that round's index, records that the round was missed.
     pub(super) fn take_view_due(&mut self, applied: Index) -> Option<Round> {
         let index = self.awaited_index().filter(|index| *index <= applied)?;
         let (round, examination) = self.verification.own.as_mut()?;
@@ -306,7 +323,8 @@ impl Rules {
     }
 }
 
-/// The round that `entry` is the mark of. An entry that a tool has moved to another log marks nothing.
+/// The round that `entry` marks, if any. A mark is ignored unless it has the index and term that
+/// its payload names, since a tool may have copied it from another log.
 fn round_of_mark(entry: &Entry) -> Option<Round> {
     let payload = (entry.tag == EntryKind::NoOp.tag()).then_some(&entry.data)?;
     let round: Round = codec::decode(payload).ok()?;

@@ -150,7 +150,7 @@ impl Request {
         }
     }
 
-    /// The sender's term; of a pre-vote, the one it would campaign in.
+    /// The sender's term; for a pre-vote, the term in which it would campaign.
     pub fn term(&self) -> Term {
         match &self.kind {
             Kind::Vote(args) => args.term,

@@ -104,7 +104,7 @@ enum Sent {
     TimeoutNow(Term),
 }
 
-/// A change of members that a caller waits for.
+/// A membership change that a caller waits for.
 #[derive(Debug)]
 struct WaitingChange {
     number: u64,
@@ -195,7 +195,7 @@ impl<M: StateMachine> Peer<M> {
         Ok(peer)
     }
 
-    /// From now on this peer may hear messages that no correct peer sends.
+    /// Allows this peer to receive messages that no correct peer would send.
     pub fn stop_at_contradiction(&mut self) {
         self.stops_at_contradiction = true;
     }
@@ -338,7 +338,8 @@ impl<M: StateMachine> Peer<M> {
         self.settle(now);
     }
 
-    /// The index up to which a read that begins now must see, if this peer leads and knows.
+    /// The last entry that a read beginning now must see, if this peer leads and has committed an
+    /// entry in its term.
     pub fn read_index(&self) -> Option<EntryId> {
         self.rules.read_index()
     }
@@ -394,7 +395,7 @@ impl<M: StateMachine> Peer<M> {
         self.settle(now);
     }
 
-    /// Stops, as after a storage error: every caller that waits is told.
+    /// Stops the peer, as after a storage error, and fails every waiting caller.
     pub fn stop(mut self, error: &StorageError) {
         self.served.end(&Stopped(error.to_string()));
     }

@@ -111,7 +111,7 @@ impl<M: StateMachine> Peer<M> {
         self.rules.is_checking_rollback()
     }
 
-    /// The peer's current random election time-out.
+    /// The peer's current random election timeout.
     pub fn election_timeout(&self) -> Duration {
         self.rules.election_timer().1
     }

@@ -20,7 +20,7 @@ pub(super) enum Thread {
     Writer,
     Applier,
     Members,
-    /// A caller that waits for a change of members.
+    /// A caller that waits for a membership change.
     Changer,
     To(PeerId),
 }
@@ -80,7 +80,7 @@ impl<M: StateMachine> Peer<M> {
         self.threads.insert(thread, sleeping);
     }
 
-    /// Ends a step, and lets every thread run that can, until all sleep.
+    /// Ends a step, and runs the threads that are ready until all of them sleep.
     pub(super) fn settle(&mut self, now: Instant) {
         loop {
             self.notify(None);

@@ -13,7 +13,7 @@ use crate::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(10);
-/// An election time-out that no test reaches.
+/// An election timeout that no test reaches.
 const NEVER: Duration = Duration::from_secs(600);
 
 /// A counter that sleeps for each command.

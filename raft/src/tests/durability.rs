@@ -172,7 +172,7 @@ fn a_leader_with_a_slow_follower_disk_goes_on_leading() {
     let (tx, rx) = crossbeam_channel::bounded(1);
     cluster.peers[&leader].submit_with(&Add(1), move |answer| drop(tx.send(answer)));
 
-    // This wait spans several election time-outs.
+    // This wait spans several election timeouts.
     assert!(rx.recv_timeout(Duration::from_secs(2)).is_err(), "no majority has it on disk");
     assert_eq!(cluster.peers[&leader].leader(), (term, Some(leader)), "heartbeats were answered");
 

@@ -9,7 +9,7 @@ use crate::{LeadershipTransferError, Options, PeerId};
 /// Far longer than any of these tests takes: only the first peer campaigns by itself.
 const NEVER: Duration = Duration::from_secs(600);
 
-/// Three peers with S1 as their leader. The election time-outs of the other two never expire.
+/// Three peers with S1 as their leader. The election timeouts of the other two never expire.
 fn led_by_the_first() -> Cluster {
     let cluster = Cluster::with_options(3, None, |id| {
         let options = Options::default();

@@ -19,7 +19,7 @@ const MIB: u64 = 1 << 20;
 struct Hoarder {
     applied: u64,
     saved: u64,
-    /// If set, each command counts as so many, and says that it needs their memory.
+    /// If set, each command counts as this many commands, and requests that much memory.
     large_command_mib: Option<u64>,
     /// The most unsaved commands so far.
     peak: Arc<AtomicU64>,
@@ -186,7 +186,8 @@ fn entries_are_spilled_while_a_snapshot_is_slow() {
     let gate = Arc::clone(&machine.gate);
     let peer = open(dir.path(), machine, 48);
 
-    // The 16th command starts a snapshot. After three more, an eighth of the room beside it is used.
+    // The 16th command starts a snapshot. Three more use an eighth of the memory that remains while
+    // it is written.
     let closed = gate.write();
     for _ in 0..21 {
         peer.submit(&"x".repeat(20_000)).unwrap();

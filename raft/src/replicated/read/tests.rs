@@ -23,7 +23,7 @@ fn a_panic_in_a_read_goes_to_its_caller() {
     peer.kill();
 }
 
-/// Three peers and their leader's id. The election time-outs are long, so that the leader stays
+/// Three peers and their leader's id. The election timeouts are long, so that the leader stays
 /// even on a busy machine.
 fn steady_cluster() -> (Cluster, PeerId) {
     let options = |_| Options {

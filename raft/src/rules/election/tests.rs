@@ -7,7 +7,7 @@ use crate::configuration::Configuration;
 use crate::options::Options;
 use crate::types::{EntryId, Term};
 
-/// S0 of three, at the moment its first election time-out comes.
+/// S0 of three, at the moment its first election timeout comes.
 fn pre_candidate() -> (Rules, Instant) {
     let now = crate::peer::Shared::now();
     let voters = Configuration::of_voters([0, 1, 2].map(PeerId));

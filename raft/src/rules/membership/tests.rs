@@ -1,4 +1,4 @@
-//! Changes of members, step by step.
+//! Membership changes, step by step.
 
 use oarlock_storage::Recovered;
 

@@ -1,4 +1,4 @@
-//! Bootstraps beside a voter that refuses, that is slow, or that is down.
+//! Bootstraps in which one voter refuses connections, is slow, or is down.
 
 use oarlock_storage::{HardState, Recovered, StorageId};
 

@@ -12,7 +12,7 @@ pub(crate) struct Applied {
     pub(crate) index: Index,
     /// A follower's applier takes no entries before this moment.
     pub(crate) paused_until: Option<Instant>,
-    /// Whether this follower refused the last entries, because too many wait for the applier.
+    /// Whether this follower refused the leader's last entries because too many are unapplied.
     pub(crate) is_backlogged: bool,
     /// Whether the applier gets only entries that are on this peer's own disk.
     pub(crate) follows_disk: bool,
@@ -42,7 +42,7 @@ impl Applied {
         self.index = index;
     }
 
-    /// Counts again, after the base of `log` has moved.
+    /// Recomputes the byte count after the base of `log` has moved.
     pub(crate) fn on_compacted(&mut self, log: &Log) {
         let base = log.base().index;
         self.log_bytes = log.bytes_between(base, self.index.max(base));

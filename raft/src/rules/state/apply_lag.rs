@@ -1,7 +1,9 @@
-//! What a leader knows of how far it and the other voters have applied the log.
+//! What a leader knows about how far it and the other voters have applied the log. The rules that
+//! use this are in `rules/apply_lag.rs`.
 //!
-//! An entry can take a microsecond or a minute to apply, so a lag is measured in time: for how long a
-//! peer has not reached an index that another peer has applied.
+//! Applying an entry can take a microsecond or a minute, so a number of entries says little. Lag is
+//! measured in time instead: how long a peer has failed to reach an index that another peer has
+//! applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -11,14 +13,15 @@ use crate::types::{Index, PeerId};
 /// The shortest time between two samples of the leader's applier, and between two surveys.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A leader has at least this long to apply what another voter has applied. That is more than the two
-/// samples by which a chosen successor may lag, so the successor keeps the leadership.
+/// The minimum time that a leader gets to reach another voter's applied index. A newly chosen
+/// successor may lag by two sample intervals, and this is longer, so that it does not lose the
+/// leadership again at once.
 const CATCH_UP_TIME_MIN: Duration = Duration::from_millis(350);
 
 /// How long a transfer waits for the answers to a survey.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// How long a voter's answer counts.
+/// How long a voter's reply to a survey remains valid.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(2);
 
 /// A leader's samples of its own applier in one term.
@@ -29,7 +32,8 @@ pub(crate) struct OwnLag {
     pub(crate) applied_earlier: Index,
     /// The commit index of that sample. A voter below it has not caught up either.
     committed_earlier: Index,
-    /// Since when each sample has found entries unapplied that were committed at the sample before.
+    /// Since when the applier has been behind. It is behind if a sample finds that it has not
+    /// reached the commit index of the previous sample.
     behind_since: Option<Instant>,
     /// An index that another voter has applied, and the time by which this leader must reach it.
     target: Option<(Index, Instant)>,
@@ -69,11 +73,12 @@ impl OwnLag {
         self.target = None;
     }
 
-    /// Notes that another voter has applied `index`, which this leader has not. That counts only if the voter has
-    /// caught up: it could not serve otherwise.
+    /// Sets a deadline for this leader to reach `index`, which another voter has applied. Does
+    /// nothing unless the leader is behind and that voter has caught up, since the voter could not
+    /// serve clients either.
     ///
-    /// The leader gets as much time again as it has been behind. Peers that do the same long work end
-    /// it seconds apart, and that is no reason for an election.
+    /// The leader gets as much additional time as it has already been behind. Peers that execute
+    /// the same slow command can finish it seconds apart, which is no reason for an election.
     pub(crate) fn set_target(&mut self, index: Index, now: Instant) {
         let Some(behind_since) = self.behind_since.filter(|_| index >= self.committed_earlier)
         else {
@@ -89,7 +94,7 @@ impl OwnLag {
     }
 }
 
-/// A leader's questions for the voters' applied indexes in one term, and the answers.
+/// A leader's requests for the voters' applied indexes in one term, and the replies.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     began_at: Option<Instant>,
@@ -100,7 +105,7 @@ pub(crate) struct Survey {
     answers: BTreeMap<PeerId, Answer>,
 }
 
-/// How the call to a voter has ended.
+/// The outcome of one survey call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Answer {
     pub(crate) at: Instant,
@@ -110,7 +115,8 @@ pub(crate) struct Answer {
 }
 
 impl Survey {
-    /// Queues questions for `voters`, unless the last survey is recent. Returns whether any are queued.
+    /// Queues requests to `voters`, unless the last survey is recent. Returns whether any requests
+    /// are queued.
     pub(crate) fn begin(&mut self, voters: Vec<PeerId>, now: Instant) -> bool {
         if self.began_at.is_none_or(|began_at| now >= began_at + SAMPLE_INTERVAL) {
             self.began_at = Some(now);
@@ -135,12 +141,12 @@ impl Survey {
         self.answers.insert(voter, answer);
     }
 
-    /// The latest answer of `voter`, if that still counts.
+    /// The outcome of the latest call to `voter`, unless it has expired.
     pub(crate) fn answer_of(&self, voter: PeerId, now: Instant) -> Option<Answer> {
         self.answers.get(&voter).copied().filter(|answer| now < answer.at + ANSWER_LIFETIME)
     }
 
-    /// How far `voter` has applied the log, by an answer that still counts.
+    /// The applied index in the latest reply of `voter`, unless that has expired.
     pub(crate) fn applied_index_of(&self, voter: PeerId, now: Instant) -> Option<Index> {
         self.answer_of(voter, now)?.applied_index
     }
@@ -149,7 +155,7 @@ impl Survey {
 /// A leader's own lag, and that of the other voters.
 #[derive(Debug, Default)]
 pub(crate) struct ApplyLag {
-    /// Whether this peer watches the lags while it leads.
+    /// Whether this peer monitors apply lag while it leads.
     pub(crate) is_on: bool,
     pub(crate) own: OwnLag,
     pub(crate) survey: Survey,

@@ -1,13 +1,13 @@
-//! Whether this peer's disk has room for new entries.
+//! Whether this peer's disk has space for new entries.
 //!
-//! The storage keeps a reserve, and reports "no room" while the reserve is still free. From then on
-//! a leader takes commands only if a majority can write them, and steps down in favour of a peer
-//! with room. Entries that were already appended go into the reserve. If the reserve is full too,
-//! they wait unacknowledged, as they would for a slow disk.
+//! Storage sets some space aside as a *reserve*, and reports a full disk ("no room") while the
+//! reserve is still free. A leader then accepts commands only if a majority can write them, and
+//! steps down in favour of a peer with free space. Entries that were already appended are written
+//! to the reserve. If that is used up too, they wait unacknowledged, as they would for a slow disk.
 //!
-//! A leader whose followers have no room either stays in office, so that reads are still served.
-//! Peers can elect a leader even if all disks are full, because terms, votes and the new leader's
-//! no-op fit in the reserve.
+//! A leader whose followers are full too remains the leader, so that reads are still served. Peers
+//! can elect a leader even if all disks are full, because terms, votes and the new leader's no-op
+//! fit in the reserve.
 
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 //! Two cases shorten the wait. Campaigning too early is harmless in both, because voters that still
 //! hear from a leader refuse the pre-vote.
 //!
-//! **At start-up**, a peer uses a short time-out until it hears from a leader or a candidate, or
+//! **At start-up**, a peer uses a short timeout until it hears from a leader or a candidate, or
 //! campaigns itself. A live leader sends a heartbeat within that time, and after a restart of the
 //! whole cluster there is no leader to wait for.
 //!
@@ -20,8 +20,8 @@ use crate::mistake;
 use crate::options::Options;
 use crate::types::PeerId;
 
-/// The short start-up time-out applies for this many of the longest election time-outs, because
-/// other peers may need longer to read their logs.
+/// The start-up phase lasts at most this many times the maximum election timeout. It is that long
+/// because other peers may need more time to read their logs.
 const START_UP_TIMEOUTS: u32 = 10;
 
 /// The longest wait after the leader's connection has closed, however rare heartbeats are.
@@ -31,7 +31,7 @@ const AFTER_HANG_UP_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct ElectionTimer {
     random: SplitMix64,
-    /// The random time-out drawn at the last change of role or leader.
+    /// The random timeout drawn at the last change of role or leader.
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
     /// The end of the start-up phase; `None` once the peer has heard from a leader or a candidate.
@@ -58,7 +58,7 @@ impl ElectionTimer {
         timer
     }
 
-    /// Draws and starts a new random time-out.
+    /// Draws and starts a new random timeout.
     pub(crate) fn draw(&mut self, options: &Options, has_room: bool, now: Instant) {
         let mut shortest = *options.election_timeout.start();
         let mut longest = *options.election_timeout.end();
@@ -76,7 +76,7 @@ impl ElectionTimer {
         self.deadline = now + self.timeout;
     }
 
-    /// Restarts the time-out. The short start-up time-out is replaced by a normal one.
+    /// Restarts the timeout. The short start-up timeout is replaced by a normal one.
     pub(crate) fn postpone(&mut self, options: &Options, has_room: bool, now: Instant) {
         if self.starts_until.take().is_some() {
             return self.draw(options, has_room, now);
@@ -89,12 +89,13 @@ impl ElectionTimer {
         self.heard_from_leader = None;
     }
 
-    /// Whether this peer has heard from the current leader within the shortest time-out.
+    /// Whether this peer has heard from the current leader within the shortest timeout.
     pub(crate) fn hears_leader(&self, options: &Options, now: Instant) -> bool {
         self.heard_from_leader.is_some_and(|at| now < at + *options.election_timeout.start())
     }
 
-    /// Handles the end of the leader's connection. Returns whether the deadline has moved forward.
+    /// Shortens the timeout because the leader's connection has closed. Returns whether the
+    /// deadline is now earlier.
     pub(crate) fn on_hang_up(&mut self, heartbeat_interval: Duration, now: Instant) -> bool {
         self.forget_leader();
         let wait = heartbeat_interval.min(AFTER_HANG_UP_MAX / 2);

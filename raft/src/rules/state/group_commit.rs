@@ -1,13 +1,16 @@
 //! Group commit: when a leader's new entries go to its disk and to its followers.
 //!
-//! Callers whose commands shared a sync are answered together, and usually submit their next
+//! One sync costs about the same for one entry as for many. Entries that arrive during a sync wait
+//! for it to finish, and then share the next one.
+//!
+//! Callers whose commands shared a sync get their replies together, and usually submit their next
 //! commands together. If the first of them started a sync alone, the others would have to wait for
 //! it, and every sync would serve only some of the callers. So the log writer waits until one of
 //! these happens:
 //! - As many callers have arrived as shared the last sync.
 //! - No caller has arrived for the duration of two writes (1 ms at most).
 //! - The first caller has waited for the duration of eight writes (4 ms at most).
-//! - So many entries are queued that the sync costs each of them next to nothing ([`ENOUGH`]).
+//! - So many entries are queued that the cost of the sync per entry is negligible ([`ENOUGH`]).
 //!
 //! A single caller never waits, unless `Options::linger` is set.
 
@@ -33,7 +36,7 @@ const GATHER_MAX: Duration = Duration::from_millis(4);
 const ENOUGH: Index = 200;
 const ENOUGH_EACH: Index = 16;
 
-/// For how long after the last write the average still says something about the disk.
+/// The average write duration is considered stale this long after the last write.
 const RECENT: Duration = Duration::from_secs(30);
 
 /// The callers and entries that have arrived since the log writer last took entries.
@@ -41,7 +44,7 @@ const RECENT: Duration = Duration::from_secs(30);
 pub(crate) struct GroupCommit {
     /// How long every command waits for others, alone or not.
     linger: Duration,
-    /// Whether the persister writes without waiting, so that any thread may do it.
+    /// Whether the persister is non-blocking, so that any thread may write entries.
     pub(crate) is_instant: bool,
     /// The moving average of the duration of a write.
     write_takes: Duration,

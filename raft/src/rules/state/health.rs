@@ -3,7 +3,7 @@
 use crate::configuration::Configuration;
 use crate::types::PeerId;
 
-/// Why a peer that runs does not take part in its cluster as it should.
+/// A condition that keeps a running peer from taking part in its cluster normally.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HealthIssue {
@@ -35,8 +35,8 @@ pub enum HealthIssue {
         /// The voters that have refused.
         by: Vec<PeerId>,
     },
-    /// Two clusters run, and one of them has a node of the other among its members. The peer goes on
-    /// serving its own cluster. Only a `Node` reports this.
+    /// Split brain: two clusters are running, and one lists a node of the other as a member. The
+    /// peer continues to serve its own cluster. Only a `Node` reports this.
     OtherCluster {
         /// The nodes of the other cluster that have refused this peer, or that it refuses.
         nodes: Vec<PeerId>,
@@ -46,7 +46,7 @@ pub enum HealthIssue {
     Diverged,
 }
 
-/// No node can tell which of two clusters has the data that matters.
+/// The advice for a split brain. Only the operator can tell which cluster has the data to keep.
 const CURE_OF_TWO_CLUSTERS: &str = "Find out which of the two has the data to keep, and remove none of its nodes. Copy \
      what the other has stored, if anything, since the two are not merged. Stop its nodes, set their directories aside, \
      start them with --join, and add them as members. If they were members before, remove their former ids";

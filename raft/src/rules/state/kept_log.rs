@@ -1,8 +1,9 @@
-//! Entries that a snapshot covers, and that a leader keeps for a follower that is away.
+//! Compacted entries that a leader retains in memory for a follower that is lagging or down.
 //!
-//! Under load, work starts a snapshot every few seconds. Without these entries, a follower that was
-//! only restarted would have to be sent the whole state. They are committed, so any leader may send
-//! them, and they are in memory only.
+//! Under load, a peer takes a snapshot every few seconds to keep its restart short. Without these
+//! entries, a follower that was merely restarted would have to be sent the whole state. They are
+//! committed, so they remain valid in any later term. They are not persisted, because the snapshot
+//! can always be sent instead.
 
 use std::collections::VecDeque;
 
@@ -23,7 +24,8 @@ impl KeptLog {
         self.log.as_ref()
     }
 
-    /// Keeps `entries` too, which follow `base`: the last kept entry, if there is one.
+    /// Appends `entries`, which follow `base`. If entries are retained already, `base` must be the
+    /// last of them.
     pub(crate) fn extend(&mut self, base: EntryId, entries: VecDeque<Entry>) {
         let log = self.log.get_or_insert_with(|| Log::recovered(base, Vec::new()));
         for entry in entries {
@@ -32,7 +34,8 @@ impl KeptLog {
         }
     }
 
-    /// Whether the entries have more than `log_bytes_max`, or take more than `memory_bytes_max`.
+    /// Whether the entries' logical size exceeds `log_bytes_max`, or their memory use exceeds
+    /// `memory_bytes_max`.
     pub(crate) fn exceeds(&self, log_bytes_max: u64, memory_bytes_max: u64) -> bool {
         self.log().is_some_and(|log| log.entries_bytes() > log_bytes_max)
             || self.memory_bytes > memory_bytes_max

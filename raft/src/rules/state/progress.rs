@@ -1,5 +1,20 @@
 //! A leader's record of one follower (`nextIndex` and `matchIndex` of Figure 2), and the decision
-//! what to send to that follower and when.
+//! of what to send to that follower and when.
+//!
+//! The leader replicates to each follower in one of three modes ([`ReplicationMode`]):
+//!
+//! | mode | entered when | the leader sends |
+//! |---|---|---|
+//! | `Probe` | the leader is elected or the member is added; entries are lost or rejected; a snapshot transfer ends | one small message per heartbeat interval, to find where the logs match |
+//! | `Replicate` | the follower accepts a probe | new entries, without waiting for replies (pipelining) |
+//! | `Snapshot` | the follower needs entries that the leader has compacted | one chunk of the snapshot at a time |
+//!
+//! Pipelining is limited by a window of unacknowledged messages and bytes (`Options::in_flight_max`
+//! and `Options::in_flight_bytes_max`; by default 1,024 messages and 8 MiB). While the window is
+//! full, the follower gets only messages without entries.
+//!
+//! Only `match_index` and `round_acked` affect safety. A wrong value in any other field costs time
+//! or bandwidth, because the follower checks every message against its own log.
 
 use std::time::{Duration, Instant};
 
@@ -8,12 +23,13 @@ use crate::mistake;
 use crate::rules::due::Due;
 use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
 
-/// A snapshot transfer is not resumed after the follower has been silent for this long, or has had no room for a
-/// chunk. The follower gets the newest snapshot instead, so that the leader need not keep the older one.
+/// A snapshot transfer starts over with the newest snapshot if the follower has been silent, or has
+/// had no disk space for a chunk, for this long. The leader can then release the older snapshot.
 const TRANSFER_RESUMABLE_FOR: Duration = Duration::from_secs(10);
 
-/// A leader whose writes are instant holds entries back for this long at most, and only so many.
+/// With a non-blocking persister, the leader delays entries for at most this long to batch them.
 const INSTANT_HOLD_MAX: Duration = Duration::from_millis(2);
+/// That delay ends early once more than this many entries are waiting.
 const INSTANT_HELD_MAX: Index = 200;
 
 /// How the leader replicates to a follower.
@@ -28,7 +44,7 @@ pub(crate) enum ReplicationMode {
     Snapshot(SnapshotTransfer),
 }
 
-/// The leader's state and options at the moment when a thread asks what to send.
+/// A copy of the leader's state and options, taken when a thread asks what to send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderView {
     pub(crate) now: Instant,
@@ -41,7 +57,8 @@ pub(crate) struct LeaderView {
     pub(crate) gathers: bool,
     /// Until when entries that the log writer has not taken may be held back from followers.
     pub(crate) held_until: Option<Instant>,
-    /// Whether entries are written at once, so that no write gathers them.
+    /// Whether the persister is non-blocking. There is then no sync during which entries would
+    /// accumulate into a batch.
     pub(crate) is_instant: bool,
     pub(crate) applied_index: Index,
     pub(crate) commit_index: Index,
@@ -55,7 +72,7 @@ pub(crate) struct LeaderView {
     pub(crate) patience: Duration,
     pub(crate) in_flight_max: usize,
     pub(crate) in_flight_bytes_max: usize,
-    /// A follower whose disk has no room is sent entries only from this index on.
+    /// A follower whose disk is full is sent entries only if its `next_index` is at least this.
     pub(crate) sent_without_room: Index,
 }
 
@@ -92,11 +109,36 @@ pub(crate) struct SentAppend {
 /// One follower, as its leader sees it.
 #[derive(Debug)]
 pub(crate) struct Progress {
+    /// The highest index up to which the follower has confirmed that its log matches the leader's
+    /// and is on its disk. The commit index is computed from these values, so this one must never
+    /// be too high.
+    ///
+    /// It therefore starts at 0 in every term, and only a reply to a request of that term raises
+    /// it. It is taken from the reply, and not from `next_index` or the leader's last index,
+    /// because those may have advanced since the request was sent. Replies can arrive out of order,
+    /// so a lower value in a reply is ignored.
+    ///
+    /// Only [`reset`](Self::reset) lowers it, when the follower may have lost its data.
     pub(crate) match_index: Index,
+    /// The index of the next entry to send. It is an optimistic guess, and always greater than
+    /// `match_index`.
+    ///
+    /// In `Replicate` mode it advances when entries are sent, and not when they are acknowledged;
+    /// otherwise each message would repeat all entries in flight. The entries between `match_index`
+    /// and `next_index` may thus be on the network, waiting for the follower's disk, or lost. After
+    /// a loss it returns to `match_index + 1`, and after a conflict to the index that the
+    /// follower's hint suggests.
+    ///
+    /// In `Probe` mode, sending does not advance it.
     pub(crate) next_index: Index,
     pub(crate) mode: ReplicationMode,
-    /// Grows whenever the leader stops tracking the messages in flight, as on a change of `mode`.
-    /// Replies and losses from earlier epochs do not affect the window or the mode.
+    /// Increases whenever the leader stops tracking the messages in flight, as on a change of
+    /// `mode`.
+    ///
+    /// When a pipelined message is lost, the follower rejects every later one. Only the first
+    /// rejection may restart probing, or each of the others would undo the progress made since. So
+    /// rejections and losses from earlier epochs affect neither the window nor the mode. A
+    /// successful reply from an earlier epoch still raises `match_index`.
     epoch: u64,
     /// The number of unanswered messages with entries in this epoch.
     in_flight: usize,
@@ -110,7 +152,7 @@ pub(crate) struct Progress {
     losses: u32,
     /// Only heartbeats are sent before this moment.
     send_after: Instant,
-    /// How many probes with entries are under way.
+    /// The number of probes with entries that are in flight.
     probes: usize,
     last_sent: Instant,
     /// When the follower last replied; initially, when this record was created.
@@ -123,14 +165,17 @@ pub(crate) struct Progress {
     news_after: Instant,
     /// The latest round of read confirmations sent to the follower.
     round_sent: u64,
-    /// The latest round that the follower has acknowledged.
+    /// The latest read round that the follower has confirmed, by replying in this term to a message
+    /// of that round. A rejection of the entries counts too, since it also shows that the follower
+    /// had not moved to a later term.
     pub(crate) round_acked: u64,
     /// Whether the follower's disk has room, according to its last reply.
     pub(crate) room: Option<bool>,
 }
 
 impl Progress {
-    /// A new leader's initial guess: the follower is caught up, and is to be probed at once.
+    /// The record for a follower about which nothing is known. `next_index` assumes that the
+    /// follower is caught up, and an immediate probe tests that assumption.
     pub(crate) fn new(next_index: Index, now: Instant) -> Self {
         Self {
             match_index: 0,
@@ -160,7 +205,7 @@ impl Progress {
         self.room == Some(false) && self.next_index < view.sent_without_room
     }
 
-    /// The follower will need the entries after this index, as far as the leader knows.
+    /// The leader's best estimate of the index after which the follower still needs entries.
     pub(crate) fn needs_entries_after(&self) -> Index {
         match &self.mode {
             ReplicationMode::Snapshot(transfer) => transfer.snapshot.meta.last_included.index,
@@ -203,14 +248,15 @@ impl Progress {
         }
     }
 
-    /// Until when the next entries are held back, so that more can join them in one message.
+    /// Until when the next entries are delayed, so that later ones can share their message.
     ///
-    /// Entries that the log writer has not taken are held while group commit waits for more, or
-    /// while this follower has unanswered messages. The deadline ensures that followers do not wait
-    /// for a slow disk at the leader.
+    /// Entries that the log writer has not taken yet are delayed while group commit waits for more,
+    /// or while this follower has unacknowledged messages. The deadline ensures that followers do
+    /// not wait for a slow disk at the leader.
     ///
-    /// Entries that were written instantly are also held while the applier answers callers, whose next
-    /// commands are about to come.
+    /// With a non-blocking persister, entries are written at once. They are then delayed while
+    /// messages are unacknowledged, or while the applier is replying to callers, who are likely to
+    /// submit their next commands.
     fn gathers_until(&self, view: &LeaderView) -> Option<Instant> {
         if view.is_instant && self.next_index <= view.taken_index {
             let is_busy = self.in_flight > 0 || view.applied_index < view.commit_index;
@@ -253,7 +299,7 @@ impl Progress {
         self.commit_sent < view.commit_index && view.now >= self.news_after
     }
 
-    /// Lets a new commit index have a message of its own from `now` on.
+    /// Allows a new commit index to be sent at once, without waiting for entries to carry it.
     pub(crate) fn end_commit_news_delay(&mut self, now: Instant) {
         self.news_after = self.news_after.min(now);
     }
@@ -356,7 +402,8 @@ impl Progress {
         }
     }
 
-    /// Handles a reply that the follower takes no entries for now. It is asked again after `pause`.
+    /// Handles a reply that the follower is too far behind in applying its log to accept entries.
+    /// The leader probes again after `pause`.
     pub(crate) fn on_backlog(&mut self, sent: &SentAppend, pause: Duration, now: Instant) {
         self.answered(sent, now);
         if sent.epoch == self.epoch && !matches!(self.mode, ReplicationMode::Snapshot(_)) {
@@ -391,10 +438,12 @@ impl Progress {
         self.send_after = view.now + pause;
     }
 
-    /// Handles the news that the follower's node is receiving a long message, behind which later messages wait. The
-    /// follower counts as heard, and its entries as in flight: sending them again would only fill the link further.
+    /// Records that the follower's node is receiving a large message, behind which later messages
+    /// are queued.
     ///
-    /// After a failed call the node may be alive without this follower, so only a reply counts then.
+    /// The follower counts as responsive, and its entries as still in flight, since resending them
+    /// would only add to the congestion. This does not apply after a failed call: the node may then
+    /// be running without this follower, so only a reply counts.
     pub(crate) fn on_transfer(&mut self, now: Instant) {
         if self.losses == 0 {
             self.last_contact = now;
@@ -402,7 +451,8 @@ impl Progress {
         }
     }
 
-    /// Starts over from `next_index`, in probes.
+    /// Switches to `Probe` mode at `next_index`, but not below `match_index + 1`, and forgets the
+    /// messages in flight.
     pub(crate) fn probe_from(&mut self, next_index: Index, now: Instant) {
         self.mode = ReplicationMode::Probe;
         self.next_index = next_index.max(self.match_index + 1);
@@ -442,7 +492,7 @@ impl Progress {
 
         let (next_message, ready_at) = match &self.mode {
             ReplicationMode::Snapshot(transfer) => {
-                // A chunk is large, so it gets twice the time-out of other messages.
+                // A chunk is large, so it gets twice the timeout of other messages.
                 let lost_at =
                     transfer.sent_at.map(|sent| sent + view.patience * 2 * transfer.patience);
                 let stuck_since = transfer.first_sent_at.filter(|_| self.room == Some(false));

@@ -29,9 +29,10 @@ pub(crate) struct ReadQueue {
     /// The reads up to this number have failed, because this peer lost its leadership.
     failed_through: Option<ReadNumber>,
     pub(crate) latest_round: u64,
-    /// When the latest round may start, if it lingers for more reads.
+    /// When the latest round may start. `Options::linger` delays it, so that more reads can join.
     round_after: Option<Instant>,
-    /// Whether a message of the latest round has been sent. Later reads need a new round.
+    /// Whether a message of the latest round has been sent. A later read needs a new round, because
+    /// a reply to that message may predate the read.
     pub(crate) has_started: bool,
     pub(crate) confirmed_round: u64,
     /// The latest read index that a leader gave this peer.

@@ -13,7 +13,8 @@ pub(crate) enum Role {
         /// The leader of the current term, once it is known.
         leader: Option<PeerId>,
     },
-    /// Asks whether an election could be won, before it disturbs other peers (PreVote).
+    /// Collects pre-votes to find out whether it could win, before it increments its term
+    /// (PreVote).
     PreCandidate {
         votes: BTreeSet<PeerId>,
     },

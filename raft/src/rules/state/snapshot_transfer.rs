@@ -18,7 +18,7 @@ pub(crate) struct SnapshotTransfer {
     pub(crate) sent_at: Option<Instant>,
     /// When the chunk at `offset` was sent for the first time.
     pub(crate) first_sent_at: Option<Instant>,
-    /// The factor on the usual time-out for a reply. It doubles with each resend, because resending
+    /// The factor on the usual timeout for a reply. It doubles with each resend, because resending
     /// over a slow link only adds to the delay.
     pub(crate) patience: u32,
 }

@@ -26,8 +26,9 @@ pub(crate) const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 pub(crate) enum SnapshotReason {
     /// The log after the last snapshot has more than `limit` bytes.
     LogIsLong { limit: u64 },
-    /// The applied entries hold much memory, or took much work. `limit` is that of `LogIsLong`, and
-    /// `is_retry` says that the last attempt has failed.
+    /// The unsaved entries use too much memory or disk space, or would take too long to replay; or
+    /// a snapshot would free much disk space. `limit` is the same as in `LogIsLong`, and `is_retry`
+    /// says that the last attempt has failed.
     Costly { limit: u64, is_retry: bool },
     /// The disk is full, and a snapshot at the last entry can replace the whole log.
     DiskIsFull,
@@ -36,7 +37,8 @@ pub(crate) enum SnapshotReason {
 }
 
 impl SnapshotReason {
-    /// The limit of the log, if the snapshot may be put off or slowed down while the log grows.
+    /// The log's size limit, if this kind of snapshot may be postponed or throttled while the log
+    /// grows.
     pub(crate) fn log_limit(self) -> Option<u64> {
         match self {
             Self::LogIsLong { limit } | Self::Costly { limit, is_retry: false } => Some(limit),
@@ -44,7 +46,7 @@ impl SnapshotReason {
         }
     }
 
-    /// Whether the disk may have no room for more than the changes.
+    /// Whether disk space may be so short that only an incremental snapshot fits.
     pub(crate) fn is_room_short(self) -> bool {
         matches!(self, Self::DiskIsFull | Self::Costly { is_retry: true, .. })
     }
@@ -163,7 +165,7 @@ impl OwnSnapshot {
         }
     }
 
-    /// Records that the state machine has been notified, or that the snapshot has yielded.
+    /// Ends the snapshot, after it has been published or abandoned for a quicker one.
     pub(crate) fn end(&mut self) {
         self.stage = Stage::None;
     }

@@ -33,7 +33,8 @@ pub(crate) struct StorageIdentity {
     pub(crate) bootstrapped_by: Option<(PeerId, VoterSet)>,
     /// A peer that belongs to a separately bootstrapped cluster, and that cluster's voters.
     pub(crate) foreign_peer: Option<(PeerId, VoterSet)>,
-    /// The members at whose addresses a process listens that may yet send a reply.
+    /// The members whose latest connection attempt is pending or was accepted, so that they may
+    /// still reply.
     pub(crate) listening: BTreeSet<PeerId>,
     /// The members that have refused this peer's connection, and have not accepted one since.
     pub(crate) refusals: BTreeMap<PeerId, Reception>,

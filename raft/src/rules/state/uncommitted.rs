@@ -1,11 +1,12 @@
-//! When a leader has appended the commands that are not committed yet.
+//! Tracks how long a leader's commands have been uncommitted. See "Overdue entries" in
+//! `rules/reads.rs`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::types::Index;
 
-/// Which commands are *overdue* after how long without a commit.
+/// A command that `is_awaited` selects is *overdue* once it has been uncommitted for `age`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OverdueRule {
     pub(crate) is_awaited: fn(&[u8]) -> bool,
@@ -16,7 +17,8 @@ pub(crate) struct OverdueRule {
 pub(crate) struct Uncommitted {
     /// With `None`, no entry is ever overdue.
     pub(crate) rule: Option<OverdueRule>,
-    /// The index of each awaited command, and when it is overdue. Both ascend.
+    /// The index of each tracked command, and the time at which it becomes overdue. Both are
+    /// ascending.
     appends: VecDeque<(Index, Instant)>,
 }
 

@@ -1,26 +1,37 @@
-//! What a peer has applied since its last snapshot: the memory that this holds, and the work that a
-//! restart would repeat. Both are measured at this peer, and decide nothing that is replicated.
+//! Accounts for the *unsaved* state: everything that a peer has applied since its last snapshot.
 //!
-//! At a third of the memory's bound, or after three seconds of work, a snapshot begins. While it is
-//! written, the applier may use the memory that is left, in step with the snapshot's progress. So a
-//! long snapshot slows the applier evenly, and does not let it run ahead and then stop it for long.
-//! Work is allowed in the same way, but too much of it only makes the applier rest between batches.
-//! A disk with little room bounds the same bytes, unless its snapshots fail.
+//! Unsaved state has three costs: memory, disk space, and the *work* (processor time) that a
+//! restart would have to repeat. Each peer measures these locally. They affect only the timing of
+//! snapshots and of the applier, and never the result of a command, so peers need not agree on
+//! them.
+//!
+//! A snapshot begins when the unsaved state uses a third of its memory limit, when it reaches its
+//! disk limit, or after three seconds of work. A state machine without incremental snapshots gets
+//! more time for work, in proportion to its size.
+//!
+//! A snapshot frees nothing until it is complete, so the applier is paced while one is written:
+//! - The remaining memory is released to the applier in proportion to the snapshot's progress. If
+//!   the applier could use it all at once, it would run at full speed and then block clients until
+//!   the snapshot ends.
+//! - Disk space is released in the same way, unless the disk is full or snapshots keep failing.
+//! - With incremental snapshots, so is an allowance of work. Exceeding it does not block the
+//!   applier, but makes it pause for up to 50 ms between batches.
 
 use std::time::{Duration, Instant};
 
 /// The work after which an incremental snapshot begins.
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(3);
 
-/// The work that is allowed while it is written.
+/// The additional work that is allowed while that snapshot is written.
 const WORK_BESIDE_SNAPSHOT: Duration = Duration::from_millis(1500);
 
-/// An applier that is ahead of the snapshot rests this many times as long as it has worked.
+/// An applier that has exceeded its work allowance pauses for this many times the work of its last
+/// batch.
 const REST_PER_WORK: u32 = 3;
-/// The longest rest. Reads wait for it too.
+/// The longest such pause. It also delays reads that wait for unapplied entries.
 const REST_MAX: Duration = Duration::from_millis(50);
 
-/// What a peer may hold.
+/// The limits on a peer's unsaved and unapplied entries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// The memory for applied entries and for changes of the state.
@@ -29,12 +40,13 @@ pub(crate) struct Bounds {
     pub(crate) unapplied_bytes_max: u64,
     /// The size of the log at which a snapshot begins.
     pub(crate) log_bytes_max: u64,
-    /// The bytes of applied entries and changes at which the disk's free space calls for a snapshot. As many again
-    /// are allowed while that is written.
+    /// The size of the applied entries and state changes at which a snapshot begins because of
+    /// limited disk space. The same amount again is allowed while that snapshot is written.
     pub(crate) disk_bytes_max: u64,
     /// The work at which a snapshot begins.
     pub(crate) work_max: Duration,
-    /// Whether snapshots write mostly changes. Then the applier rests when it has done too much work during one.
+    /// Whether snapshots are incremental. Only then is the applier throttled for doing too much
+    /// work during one.
     pub(crate) is_incremental: bool,
 }
 
@@ -68,7 +80,7 @@ impl Cost {
     }
 }
 
-/// The share of the unsaved state that a snapshot is saving.
+/// The part of the unsaved state that the snapshot in progress covers.
 #[derive(Clone, Copy, Debug, Default)]
 struct Saving {
     cost: Cost,
@@ -77,7 +89,7 @@ struct Saving {
     permille_written: u32,
 }
 
-/// What the applier may do with its next entries.
+/// The memory limits for the applier's next batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Allowance {
     /// The applier ends its batch once the state and the batch's entries take this much memory.
@@ -88,17 +100,18 @@ pub(crate) struct Allowance {
     pub(crate) state_bytes_max: u64,
 }
 
-/// The account of what no snapshot holds yet.
+/// The cost of everything that is applied but not yet in a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Unsaved {
     pub(crate) bounds: Bounds,
     /// The memory that the state machine holds for its changes, frozen ones included.
     state_bytes: u64,
-    /// The entries that no snapshot under way covers.
+    /// The cost of the entries that the snapshot in progress, if any, does not cover.
     recent: Cost,
     saving: Option<Saving>,
 
-    /// How many of the next snapshots help to free so much of the disk that they should not wait.
+    /// How many of the next snapshots should begin without delay, because they free much disk
+    /// space.
     freeing_snapshots: u32,
     /// The applier takes no entries before this moment.
     pub(crate) rests_until: Option<Instant>,
@@ -122,7 +135,8 @@ impl Unsaved {
         self.state_bytes.saturating_add(self.recent.log_bytes + saving.cost.log_bytes)
     }
 
-    /// Lets so many `snapshots` begin, each as soon as there is an entry for it.
+    /// Requests this many `snapshots`, each to begin as soon as there is an applied entry for it to
+    /// cover.
     pub(crate) fn free_disk_by(&mut self, snapshots: u32) {
         self.freeing_snapshots = self.freeing_snapshots.max(snapshots);
     }
@@ -144,7 +158,7 @@ impl Unsaved {
         self.bytes() >= self.bytes_allowed()
     }
 
-    /// Whether the applier has got further ahead of its snapshots than the disk has room for.
+    /// Whether the unsaved state exceeds the disk space that it may use at this moment.
     pub(crate) fn outruns_disk(&self) -> bool {
         let bytes_max = self.bounds.disk_bytes_max;
         let allowed = self.saving.map_or(bytes_max.saturating_mul(2), |saving| {
@@ -160,8 +174,9 @@ impl Unsaved {
         saving.bytes.saturating_add(room).min(self.bounds.unsaved_bytes_max)
     }
 
-    /// The memory for all that is applied while `saving` is written. Half of the bound is kept for
-    /// what will be applied during the next snapshot.
+    /// The memory for entries that are applied while `saving` is written. It is at most half of the
+    /// limit, because those entries stay in memory during the next snapshot, which needs headroom
+    /// of its own.
     fn room_beside(&self, saving: Saving) -> u64 {
         let bytes_max = self.bounds.unsaved_bytes_max;
         bytes_max.saturating_sub(saving.bytes).min(bytes_max / 2)
@@ -243,8 +258,8 @@ impl Unsaved {
 }
 
 impl Saving {
-    /// How much of its room the applier may have used by now, in thousandths: a quarter at once, and
-    /// the rest as the snapshot is written.
+    /// How much of its allowance the applier may have used by now, in thousandths: a quarter at
+    /// once, and the rest in proportion to the snapshot's progress.
     fn allowed(self) -> u32 {
         250 + self.permille_written * 3 / 4
     }

@@ -1,5 +1,5 @@
-//! A peer's share in the comparison of states: its own examination, the round that it leads, and what
-//! it knows of the result.
+//! A peer's state in the consistency checks of `rules/verification.rs`: its own result, the round
+//! that it runs as the leader, and the latest outcome.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,11 +8,11 @@ use crate::comparison::{Comparison, Consistency, Examination, Outcome, Round};
 use crate::configuration::Configuration;
 use crate::types::PeerId;
 
-/// A leader gives up a member that has not answered for this long.
+/// A leader stops waiting for a member whose calls have failed for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// It gives up a member that has not reached the round's index after this time.
+/// A leader stops waiting for a member that has not reached the round's index within this time.
 const LAG_MAX: Duration = Duration::from_secs(20);
-/// It gives up a member that is at work, and has read nothing for this long.
+/// A leader stops waiting for a member whose check has made no progress for this long.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// All that a peer knows about comparisons.
@@ -21,7 +21,7 @@ pub(crate) struct Verification {
     /// Whether the state machine makes digests. Otherwise the peer takes no part.
     pub(crate) is_on: bool,
     pub(crate) schedule: Schedule,
-    /// The latest round that this peer was asked into, and how far it has come.
+    /// The latest round that this peer has joined, and its progress or result in that round.
     pub(crate) own: Option<(Round, Examination)>,
     /// The round that this peer leads.
     pub(crate) collection: Option<Collection>,
@@ -36,7 +36,7 @@ pub(crate) struct Schedule {
     pub(crate) interval: Option<Duration>,
     /// The time from which the interval counts.
     pub(crate) since: Option<Instant>,
-    /// However short the interval is, no round begins by itself before this time.
+    /// No periodic round begins before this time, however short the interval is.
     pub(crate) rests_until: Option<Instant>,
     /// Whether a caller waits for a round that has not begun yet.
     pub(crate) is_asked: bool,
@@ -52,19 +52,19 @@ impl Schedule {
     }
 }
 
-/// What keeps diverged peers from leading.
+/// The state of the rules in `rules/quarantine.rs`.
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
-    /// Whether the storage is yet to be told whether this peer has diverged.
+    /// Whether this peer's divergence flag still has to be written to storage.
     pub(crate) must_record: bool,
-    /// Whether this peer has had to refuse its vote to a voter with a shorter log, and has heard no
-    /// leader since.
+    /// Whether this peer may campaign despite its quarantine, because it has seen a candidate whose
+    /// log is behind its own, and has not heard from a leader since.
     pub(crate) is_log_wanted: bool,
     /// The voters that have declined to succeed this peer, and until when they are not asked again.
     pub(crate) declined_until: BTreeMap<PeerId, Instant>,
 }
 
-/// A round at its leader, which asks all members until each has a result or is given up.
+/// The leader's state of a round. It polls each member until that member has a result or times out.
 #[derive(Debug)]
 pub(crate) struct Collection {
     pub(crate) round: Round,
@@ -115,7 +115,8 @@ impl Collection {
         Self { round, has_entry, began_at: now, ask_at: now, configuration, members }
     }
 
-    /// Takes the members that have no result, and no question in flight.
+    /// Returns the members that have neither a result nor a request in flight, and marks them as
+    /// asked.
     pub(crate) fn take_members_to_ask(&mut self) -> Vec<PeerId> {
         let open = self.members.iter_mut().filter(|(_, it)| it.stage == Stage::ToBeAsked);
         open.map(|(id, member)| {
@@ -135,8 +136,8 @@ impl Collection {
             member.advanced_at = now;
         }
 
-        // Only progress gains a member time. Otherwise a link that loses some calls would keep the round
-        // open for ever.
+        // Only progress extends a member's deadline. If any reply did, a link that loses some of
+        // its calls could keep the round open for ever.
         let silent_since = member.silent_since.take().unwrap_or(now);
         let settles_at = match examination.outcome {
             Outcome::Silent => {

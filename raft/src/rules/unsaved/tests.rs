@@ -1,4 +1,5 @@
-//! When memory and work start a snapshot, and whom they hold up. The tests pass in the time.
+//! When memory use and work trigger a snapshot, and the resulting back-pressure. The tests supply
+//! the time.
 
 use std::time::Duration;
 

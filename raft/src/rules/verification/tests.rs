@@ -59,7 +59,7 @@ impl Leader {
         self.rules.start(&mut [b"x"[..].into()].into_iter(), self.now).unwrap();
     }
 
-    /// Lets time pass until the verifier has a chore.
+    /// Advances the time until the verifier has a task.
     fn next_chore(&mut self) -> VerifierChore {
         loop {
             match self.rules.verifier_chore_due(self.now) {
@@ -291,7 +291,7 @@ fn a_copy_of_a_disputed_leader_does_not_decide_the_dispute() {
     assert_eq!(verdict_after(&mut leader, [None, Some(0)]), Verdict::Unknown);
     assert_eq!(verdict_after(&mut leader, [Some(1), Some(0)]), Verdict::Disputed);
 
-    // Once all have agreed, a snapshot costs no member its say.
+    // Once all members agree, one that receives a snapshot still counts towards the majority.
     assert_eq!(verdict_after(&mut leader, [Some(0), Some(0)]), Verdict::Agrees);
     leader.rules.note_copy(PeerId(2));
     assert_eq!(verdict_after(&mut leader, [Some(1), Some(0)]), Verdict::Diverged);

@@ -8,7 +8,7 @@ fn timer() -> (ElectionTimer, Options, Instant) {
     (ElectionTimer::start(PeerId(2), &options, now), options, now)
 }
 
-/// The shortest and the longest of a thousand time-outs.
+/// The shortest and the longest of a thousand timeouts.
 fn drawn(timer: &mut ElectionTimer, options: &Options, now: Instant) -> (Duration, Duration) {
     let drawn = (0..1000).map(|_| {
         timer.draw(options, true, now);
@@ -17,8 +17,8 @@ fn drawn(timer: &mut ElectionTimer, options: &Options, now: Instant) -> (Duratio
     drawn.fold((Duration::MAX, Duration::ZERO), |(min, max), t| (min.min(t), max.max(t)))
 }
 
-/// After all nodes were killed there is no leader to wait for, so the first time-out is short. A
-/// peer that has voted gives the candidate a full time-out.
+/// After all nodes were killed there is no leader to wait for, so the first timeout is short. A
+/// peer that has voted gives the candidate a full timeout.
 #[test]
 fn a_peer_that_has_just_started_waits_for_a_heartbeat_or_two() {
     let (mut timer, options, now) = timer();
