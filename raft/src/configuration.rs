@@ -82,7 +82,7 @@ impl Bootstrap {
 
     /// Whether the two bootstraps are different and both complete, so that both clusters may hold
     /// acknowledged writes.
-    pub(crate) fn is_apart_from(self, other: Self) -> bool {
+    pub(crate) fn is_separate_cluster_from(self, other: Self) -> bool {
         self.differs_from(other) && self.is_done && other.is_done
     }
 }
@@ -285,7 +285,7 @@ impl Configuration {
 
     /// Whether `peer` is a voter for which no leader of this cluster has recorded a storage id,
     /// although others have one.
-    pub(crate) fn has_never_met(&self, peer: PeerId) -> bool {
+    pub(crate) fn lacks_recorded_storage_id(&self, peer: PeerId) -> bool {
         self.has_storage_ids() && self.is_voter(peer) && !self.storage_ids.contains_key(&peer)
     }
 

@@ -178,7 +178,7 @@ pub enum SnapshotError {
 impl SnapshotError {
     /// Converts an error from finishing a snapshot. At that point, a checksum error means that
     /// spilled data was damaged, so the state itself may be wrong.
-    pub(crate) fn of_finish(error: oarlock_storage::StorageError) -> Self {
+    pub(crate) fn from_finish_error(error: oarlock_storage::StorageError) -> Self {
         match error {
             oarlock_storage::StorageError::Damaged { .. } => Self::Damaged(error.to_string()),
             other => Self::Storage(other),

@@ -206,7 +206,7 @@ impl Raft {
     pub fn start(&self, command: impl Into<Arc<[u8]>>) -> Start {
         let refused = || Start { index: 0, term: self.get_state().0, is_leader: false };
         if self.inner.is_replicated {
-            log::error!(target: "CLNT", "`Raft::start` appends nothing here: {NOT_OURS}; use `submit`");
+            log::error!(target: "CLNT", "`Raft::start` appends nothing here: {OWNED_BY_STATE_MACHINE}; use `submit`");
             return refused();
         }
 
@@ -241,7 +241,7 @@ impl Raft {
     /// [`Replicated`](crate::Replicated), whose state machine writes its own snapshots.
     pub fn snapshot(&self, index: Index, bytes: &[u8]) -> Result<(), SnapshotError> {
         if self.inner.is_replicated {
-            return Err(SnapshotError::StateMachine(NOT_OURS.to_owned()));
+            return Err(SnapshotError::StateMachine(OWNED_BY_STATE_MACHINE.to_owned()));
         }
         let shared = &self.inner.shared;
         let Some(meta) = shared.step(|rules, _| rules.snapshot_meta(index))? else { return Ok(()) };
@@ -321,7 +321,8 @@ impl Raft {
 }
 
 /// Why `start` and `snapshot` are refused for the log of a state machine.
-const NOT_OURS: &str = "this log belongs to a state machine, which could not read these bytes";
+const OWNED_BY_STATE_MACHINE: &str =
+    "this log belongs to a state machine, which could not read these bytes";
 
 impl fmt::Debug for Raft {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

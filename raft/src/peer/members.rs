@@ -63,7 +63,7 @@ impl Members {
             }
             change_log.log_changes(shared);
             let Some(wanted) = wanted else {
-                log::info!(target: "CONF", "this node was removed from its {}", what_was_left());
+                log::info!(target: "CONF", "this node was removed from its {}", group_or_cluster());
                 shared.stop(Stopped::removed());
                 break;
             };
@@ -124,7 +124,7 @@ fn watch_reception(shared: &Shared, peer: PeerId, end: &dyn End) {
 
 /// The word for the log message about this peer's removal. A node that leaves one of several Raft
 /// groups may remain in its cluster.
-fn what_was_left() -> &'static str {
+fn group_or_cluster() -> &'static str {
     if oarlock_sync::log_scope::group().is_some_and(|group| group > 1) {
         "group"
     } else {

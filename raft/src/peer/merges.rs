@@ -69,8 +69,8 @@ impl Merges {
     ) -> Vec<Part> {
         let mut parts = frozen.state.below().to_vec();
         for (inputs, result) in take(&mut self.finished) {
-            if let Some(place) = place_of(&inputs, &parts) {
-                parts.splice(place, [result]);
+            if let Some(position) = position_of(&inputs, &parts) {
+                parts.splice(position, [result]);
             }
         }
         if frozen.why.is_room_short() {
@@ -78,14 +78,17 @@ impl Merges {
             return parts;
         }
 
-        self.running.retain(|running| place_of(&running.inputs, &parts).is_some());
-        let busy: Vec<_> =
-            self.running.iter().filter_map(|running| place_of(&running.inputs, &parts)).collect();
-        if let Some((place, merge)) = frozen.state.next_merge(&parts, &busy) {
+        self.running.retain(|running| position_of(&running.inputs, &parts).is_some());
+        let busy: Vec<_> = self
+            .running
+            .iter()
+            .filter_map(|running| position_of(&running.inputs, &parts))
+            .collect();
+        if let Some((position, merge)) = frozen.state.next_merge(&parts, &busy) {
             let mut are_apart =
-                busy.iter().map(|it| it.end <= place.start || place.end <= it.start);
+                busy.iter().map(|it| it.end <= position.start || position.end <= it.start);
             self.running.retain(|_| are_apart.next() == Some(true));
-            let inputs = parts[place].to_vec();
+            let inputs = parts[position].to_vec();
             match stage.begin_merged(inputs.last().expect("a merge has a part")) {
                 Ok(writer) => {
                     self.running.extend(writer.map(|writer| Running { inputs, merge, writer }));
@@ -130,7 +133,7 @@ impl Merges {
 }
 
 /// The position of `inputs` in `parts`, if they occur there consecutively.
-fn place_of(inputs: &[Part], parts: &[Part]) -> Option<Range<usize>> {
+fn position_of(inputs: &[Part], parts: &[Part]) -> Option<Range<usize>> {
     let are_inputs = |run: &[Part]| run.iter().zip(inputs).all(|(part, input)| part.is(input));
     let first = parts.windows(inputs.len()).position(are_inputs)?;
     Some(first..first + inputs.len())

@@ -107,7 +107,7 @@ impl State {
         written: WriteReport,
         now: Instant,
     ) -> Option<Snapshot> {
-        self.counters.log_writes.record(self.rules.writes_for(now));
+        self.counters.log_writes.record(self.rules.current_write_duration(now));
         self.counters.snapshots += u64::from(written.snapshot.is_some());
         let replaced = self.rules.on_written(through, written, now);
         stages::mark(Stage::Synced, self.rules.mutations().durable_index(), now);
@@ -366,7 +366,7 @@ impl Shared {
     pub(crate) fn counters(&self) -> Counters {
         let state = self.state.lock();
         let mut counters = state.counters.clone();
-        counters.writing_for = state.rules.writes_for(oarlock_sync::now());
+        counters.writing_for = state.rules.current_write_duration(oarlock_sync::now());
         counters
     }
 

@@ -59,7 +59,7 @@ impl Pace {
 
     /// Pauses after a burst, unless the snapshot is urgent; `written` counts the bytes so far.
     /// Returns whether the snapshot is still wanted.
-    pub(super) fn go_on(&mut self, shared: &Shared, written: u64) -> bool {
+    pub(super) fn throttle(&mut self, shared: &Shared, written: u64) -> bool {
         let worked = Shared::now().saturating_duration_since(self.resumed_at);
         let found = shared.step(|rules, _| {
             let due = rules.on_snapshot_progress(permille(written, self.total));

@@ -69,7 +69,7 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState, merges
     let mut has_yielded = false;
     let written = frozen.write_staged(stage, merges, &mut |written| {
         has_yielded = pace.holds_up_writers(shared, written) && frozen.state.try_yield();
-        !has_yielded && pace.go_on(shared, written)
+        !has_yielded && pace.throttle(shared, written)
     });
 
     // The state may be as large as the snapshot, and must not be dropped under the lock.
@@ -145,7 +145,9 @@ impl FrozenState {
             (None, Ok(())) if !memory::can_map(out.writer.len_bytes()) => {
                 Err(SnapshotError::StateMachine(memory::NO_ROOM_TO_MAP.to_owned()))
             }
-            (None, Ok(())) => out.writer.finish().map(Some).map_err(SnapshotError::of_finish),
+            (None, Ok(())) => {
+                out.writer.finish().map(Some).map_err(SnapshotError::from_finish_error)
+            }
         }
     }
 }

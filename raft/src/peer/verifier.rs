@@ -22,7 +22,7 @@ use crate::digest::{Digest, StateView};
 use crate::error;
 use crate::message::{COMPARISON, DIGEST};
 use crate::peer_header::PeerHeader;
-use crate::rules::{Due, VerifierChore};
+use crate::rules::{Due, VerifierTask};
 use crate::types::PeerId;
 
 /// The thread works for this long at a time.
@@ -42,7 +42,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 static EXAMINING: ProcessLocal<AtomicU32> = ProcessLocal::new(AtomicU32::default);
 
 enum Work {
-    Chore(VerifierChore),
+    Task(VerifierTask),
     Examine(TakenView),
 }
 
@@ -56,29 +56,29 @@ pub(crate) struct Verifier<'a> {
 impl Verifier<'_> {
     /// The thread's body.
     pub(crate) fn run(&self) {
-        let due = |state: &mut State, now| match state.rules.verifier_chore_due(now) {
-            Due::Now(chore) => Due::Now(Work::Chore(chore)),
+        let due = |state: &mut State, now| match state.rules.verifier_task_due(now) {
+            Due::Now(task) => Due::Now(Work::Task(task)),
             later => {
-                state.view.take().map_or(later.map(Work::Chore), |it| Due::Now(Work::Examine(it)))
+                state.view.take().map_or(later.map(Work::Task), |it| Due::Now(Work::Examine(it)))
             }
         };
         while let Ok(work) = self.shared.wait(&self.shared.verifier, due) {
             match work {
-                Work::Chore(chore) => self.perform(chore),
+                Work::Task(task) => self.perform(task),
                 Work::Examine(TakenView { round, view }) => self.examine(round, view),
             }
         }
     }
 
-    fn perform(&self, chore: VerifierChore) {
-        match chore {
-            VerifierChore::Ask(round, members) => {
+    fn perform(&self, task: VerifierTask) {
+        match task {
+            VerifierTask::Ask(round, members) => {
                 for member in members {
                     self.ask(member, round);
                 }
             }
-            VerifierChore::Announce(comparison) => self.announce(&comparison),
-            VerifierChore::Record { is_diverged } => self.record(is_diverged),
+            VerifierTask::Announce(comparison) => self.announce(&comparison),
+            VerifierTask::Record { is_diverged } => self.record(is_diverged),
         }
     }
 
@@ -131,11 +131,11 @@ impl Verifier<'_> {
     fn examine(&self, round: Round, view: Box<dyn StateView>) {
         let mut pace = Pace::begin(self, round);
         // `digest` is the embedding program's code, and changes no state here.
-        let mut goes_on = |bytes| pace.go_on(bytes, DIGEST_SHARE);
+        let mut goes_on = |bytes| pace.throttle(bytes, DIGEST_SHARE);
         let digest = || codec::of_state(|| Digest::paced(view, &mut goes_on));
         let digested = catch_unwind(AssertUnwindSafe(digest));
 
-        let mut goes_on = |bytes| pace.go_on(bytes, SCRUB_SHARE);
+        let mut goes_on = |bytes| pace.throttle(bytes, SCRUB_SHARE);
         let scrubbed = self.scrubber.as_ref().map(|scrubber| scrubber.scrub(&mut goes_on));
         if !pace.is_wanted {
             return;
@@ -196,7 +196,7 @@ impl<'a> Pace<'a> {
 
     /// Counts `bytes`, and pauses at the end of a burst, so that the work takes `1 / share` of the
     /// time. Returns whether the result is still wanted.
-    fn go_on(&mut self, bytes: u64, share: u32) -> bool {
+    fn throttle(&mut self, bytes: u64, share: u32) -> bool {
         self.bytes += bytes;
         let now = Shared::now();
         let worked = now.saturating_duration_since(self.resumed_at);
@@ -217,14 +217,14 @@ impl<'a> Pace<'a> {
         loop {
             let found = shared.take(&shared.verifier, |rules, now| {
                 rules.on_examined(round, Outcome::Working { bytes }.into());
-                match rules.verifier_chore_due(now) {
-                    Due::Now(chore) => Due::Now(Some(chore)),
+                match rules.verifier_task_due(now) {
+                    Due::Now(task) => Due::Now(Some(task)),
                     _ if now >= end || !rules.is_examining(round) => Due::Now(None),
                     later => later.map(Some).or_at(Some(end)),
                 }
             });
             match found {
-                Ok(Some(chore)) => verifier.perform(chore),
+                Ok(Some(task)) => verifier.perform(task),
                 Ok(None) => return shared.look(|rules, _| rules.is_examining(round)),
                 Err(_) => return false,
             }

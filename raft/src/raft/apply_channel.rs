@@ -33,7 +33,7 @@ pub enum ApplyMsg {
 
 /// How long the applier waits for the channel's reader alone, before it also watches the stop
 /// signal.
-const READER_PATIENCE: Duration = Duration::from_millis(20);
+const PLAIN_SEND_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The labs' apply channel, which may be unbuffered, and whose reader may call into the peer.
 pub(crate) struct ChannelSink {
@@ -47,7 +47,7 @@ impl ChannelSink {
     /// A plain send comes first because it is much cheaper than `select!`. With `select!`, the
     /// reader has to spin until this thread runs again, which is slow on a busy machine.
     fn deliver(&self, message: ApplyMsg) -> Result<(), ServiceGone> {
-        match self.apply_ch.send_timeout(message, READER_PATIENCE) {
+        match self.apply_ch.send_timeout(message, PLAIN_SEND_TIMEOUT) {
             Ok(()) => Ok(()),
             Err(SendTimeoutError::Disconnected(_)) => Err(ServiceGone),
             Err(SendTimeoutError::Timeout(message)) => select! {

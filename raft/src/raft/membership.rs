@@ -58,8 +58,8 @@ impl Raft {
                     None
                 }
                 Err(error) => {
-                    let patience = 4 * rules.election_timeout_max();
-                    let until = *unreachable_until.get_or_insert(now + patience);
+                    let grace_period = 4 * rules.election_timeout_max();
+                    let until = *unreachable_until.get_or_insert(now + grace_period);
                     let is_silence = matches!(error, ChangeError::Unreachable { .. });
                     (!is_silence || now >= until.min(deadline)).then_some(Err(error))
                 }
@@ -67,7 +67,7 @@ impl Raft {
         });
         let outcome = outcome.or_else(|stopped| {
             // A peer that this change removes stops as soon as that is committed.
-            let left = self.shared().look(|rules, _| rules.left_by(change));
+            let left = self.shared().look(|rules, _| rules.configuration_after_own_removal(change));
             left.map(|configuration| Some(Ok(ChangeState::Done(configuration)))).ok_or(stopped)
         })?;
         outcome.unwrap_or_else(|| Ok(reached.expect("the step ran at least once")))

@@ -105,7 +105,7 @@ impl<M: StateMachine> MachineSink<M> {
         match work {
             ApplyWork::Entries(entries) => {
                 let (applied, cost) = self.apply(entries, shared)?;
-                self.hurry_if_awaited(shared);
+                self.cancel_delays_if_watched(shared);
                 self.snapshot_if_due(applied, cost, None, shared);
                 return Ok(Taken::UpTo(applied));
             }
@@ -203,7 +203,7 @@ impl<M: StateMachine> MachineSink<M> {
 
     /// Cancels the batching delays of commit notifications and of a follower's applier, if clients
     /// are waiting for changes of the state.
-    fn hurry_if_awaited(&mut self, shared: &Shared) {
+    fn cancel_delays_if_watched(&mut self, shared: &Shared) {
         if self.served.machine.take_news() {
             drop(shared.step(Rules::announce_commit));
         }
@@ -295,7 +295,7 @@ impl<M: StateMachine> MachineSink<M> {
             }
             let why = why.or(rules.costly_reason()).or(watches_log.then_some(log_is_long));
             let begun = why.and_then(|why| Some((rules.begin_snapshot(applied, why, now)?, why)));
-            (begun, rules.allowance(), rules.end_transfers_beyond(free_bytes, now))
+            (begun, rules.allowance(), rules.abort_oversized_transfers(free_bytes, now))
         });
 
         // If the peer has stopped, the applier finds out when it next asks for work.
@@ -336,7 +336,7 @@ impl<M: StateMachine> MachineSink<M> {
                 // Removing a file or freeing the log is too slow to do under the lock.
                 drop(garbage);
             }
-            Err(error) => report_failed_snapshot(shared, &SnapshotError::of_finish(error)),
+            Err(error) => report_failed_snapshot(shared, &SnapshotError::from_finish_error(error)),
         }
     }
 }

@@ -88,7 +88,8 @@ impl Rules {
         }
 
         let paused_until = self.applied.paused_until.filter(|_| self.is_applier_paused(now));
-        let paused_until = paused_until.max(self.unsaved.rests_until.filter(|&until| now < until));
+        let paused_until =
+            paused_until.max(self.unsaved.throttled_until.filter(|&until| now < until));
         let is_waiting = paused_until.is_some() || self.is_applier_out_of_memory();
         if applied < self.last_applicable() && !is_waiting {
             self.applied.paused_until = Some(now + PAUSE);
@@ -135,7 +136,7 @@ impl Rules {
     fn committed_after(&mut self, applied: Index) -> Vec<Entry> {
         let count_max = usize::try_from(self.last_applicable() - applied).unwrap_or(usize::MAX);
         let mut entries = self.log.slice(applied + 1, count_max.min(ENTRIES_MAX), BYTES_MAX);
-        self.cut_at_round(&mut entries);
+        self.end_batch_at_round(&mut entries);
         if mistake!(AppliesOutOfOrder) && entries.len() > 1 {
             entries.swap(0, 1);
         }

@@ -53,7 +53,7 @@ impl Rules {
             if self.applied.is_serving_reads {
                 self.apply_lag.own.reset();
             }
-            self.hand_over_if_far_behind(now);
+            self.transfer_if_far_behind(now);
             if self.apply_lag.own.is_behind() {
                 self.survey_voters(now);
             }
@@ -63,7 +63,7 @@ impl Rules {
         self.apply_lag.own.next_sample_at().filter(|_| !is_idle)
     }
 
-    fn hand_over_if_far_behind(&mut self, now: Instant) {
+    fn transfer_if_far_behind(&mut self, now: Instant) {
         let Some(target) = self.apply_lag.own.missed_target(now) else { return };
         self.apply_lag.own.reset();
 

@@ -71,7 +71,7 @@ impl Rules {
             }
             self.expire_leadership_transfer(now);
             let next_sample_at = self.sample_applier(now);
-            let survey_until = self.hand_over_if_quarantined(now);
+            let survey_until = self.transfer_if_quarantined(now);
             self.expire_commit_hold(now);
             let due = Due::At(self.election_timer.deadline).or_at(self.transfer_until());
             return due.or_at(self.commits_held_until).or_at(next_sample_at).or_at(survey_until);
@@ -105,7 +105,7 @@ impl Rules {
         let configuration = self.configuration();
         configuration.is_learner(self.me)
             || (configuration.is_voter(self.me)
-                && (!self.storage_allows_campaign() || self.abstains()))
+                && (!self.storage_allows_campaign() || self.quarantine_forbids_campaign()))
     }
 
     /// Whether this peer may campaign: it is a voter, or was one before a change that is not known
@@ -116,7 +116,7 @@ impl Rules {
     pub(super) fn may_campaign(&self) -> bool {
         self.configurations.is_voter_since(self.commit_index, self.me)
             && self.storage_allows_campaign()
-            && !self.abstains()
+            && !self.quarantine_forbids_campaign()
     }
 
     /// Counts this peer's own vote, now that it is on disk.
@@ -168,7 +168,7 @@ impl Rules {
         );
 
         // A removed candidate may not know of its removal, because no member contacts it any more.
-        let candidate_retired = self.is_retired_for_good(args.candidate_id);
+        let candidate_retired = self.is_removal_committed(args.candidate_id);
         let reply =
             RequestVoteReply { term: self.current_term, vote_granted: granted, candidate_retired };
         self.mutations.after_hard_state(reply)
@@ -282,7 +282,7 @@ impl Rules {
     pub(super) fn become_candidate(&mut self, is_transfer: bool, now: Instant) {
         self.set_term_and_vote(self.current_term + 1, Some(self.me));
         self.role = Role::Candidate { votes: BTreeSet::new(), is_transfer };
-        self.election_timer.starts_until = None;
+        self.election_timer.start_up_until = None;
         self.draw_election_timeout(now);
         self.election_timer.round_to_send = true;
         self.wake.election = true;

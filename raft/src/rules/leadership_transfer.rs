@@ -28,7 +28,7 @@ use crate::mutation::AfterDurable;
 use crate::types::{PeerId, Term};
 
 /// How soon a lost `TimeoutNow` is sent again.
-const ASK_AGAIN: Duration = Duration::from_millis(10);
+const TIMEOUT_NOW_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 impl Rules {
     /// Begins a leadership transfer that times out at `until`, and returns the successor.
@@ -148,7 +148,7 @@ impl Rules {
             Some(reply) if reply.term > self.current_term => self.advance_to_term(reply.term, now),
             None if term == self.current_term => {
                 if let Some(transfer) = &mut self.transfer {
-                    transfer.ask_at = Some(now + ASK_AGAIN);
+                    transfer.ask_at = Some(now + TIMEOUT_NOW_RETRY_DELAY);
                     self.wake.entries_to_send = true;
                 }
             }
@@ -219,7 +219,7 @@ impl Rules {
     /// enough to notice before two timeouts have passed.
     pub(super) fn is_own_disk_stalled(&self, now: Instant) -> bool {
         let limit = self.election_timeout_max() * 3 / 2;
-        let stalls = self.group_commit.writes_for(now) >= limit;
+        let stalls = self.group_commit.current_write_duration(now) >= limit;
         // If a committed entry is not on this disk, the other peers form a majority that has it.
         stalls && self.commit_index > self.mutations.durable_index()
     }

@@ -46,11 +46,11 @@ impl Rules {
 
     /// Whether this peer's removal is committed, according to its own log or to a voter's reply.
     pub(crate) fn is_removed(&self) -> bool {
-        self.must_stop == Some(MustStop::Removed) || self.is_retired_for_good(self.me)
+        self.must_stop == Some(MustStop::Removed) || self.is_removal_committed(self.me)
     }
 
     /// Whether the configuration in force lists `peer` as retired, and is committed.
-    pub(super) fn is_retired_for_good(&self, peer: PeerId) -> bool {
+    pub(super) fn is_removal_committed(&self, peer: PeerId) -> bool {
         self.configuration().is_retired(peer) && self.is_configuration_committed()
     }
 
@@ -81,7 +81,7 @@ impl Rules {
         now: Instant,
     ) -> Result<ChangeState, ChangeError> {
         if !self.is_leader() {
-            let left = self.left_by(change).map(ChangeState::Done);
+            let left = self.configuration_after_own_removal(change).map(ChangeState::Done);
             return left.ok_or(ChangeError::NotLeader { leader: self.leader() });
         }
 
@@ -133,7 +133,7 @@ impl Rules {
 
         // All learners have caught up: change the voters.
         let voters = change.voters_after(&configuration);
-        self.check_keeps_right_state(&voters)?;
+        self.check_keeps_healthy_majority(&voters)?;
         if !self.are_reachable(&voters, now)? {
             return Ok(ChangeState::Committing(configuration));
         }
@@ -181,7 +181,7 @@ impl Rules {
     }
 
     /// The configuration after `change`, if the change removed this peer and that is committed.
-    pub(crate) fn left_by(&self, change: &Change) -> Option<Configuration> {
+    pub(crate) fn configuration_after_own_removal(&self, change: &Change) -> Option<Configuration> {
         if !change.remove.contains(&self.me) || !self.is_removed() {
             return None;
         }

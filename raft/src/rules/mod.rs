@@ -80,7 +80,7 @@ pub(crate) use state::snapshot_transfer::SentChunk;
 pub(crate) use state::snapshots::SnapshotReason;
 pub use state::stall::Stall;
 pub(crate) use state::unsaved::{Allowance, Bounds, Cost, WORK_MAX, permille};
-pub(crate) use verification::VerifierChore;
+pub(crate) use verification::VerifierTask;
 
 use self::state::applied::Applied;
 use self::state::apply_lag::ApplyLag;
@@ -274,8 +274,8 @@ impl Rules {
     }
 
     /// How long the log write in progress has taken so far.
-    pub(crate) fn writes_for(&self, now: Instant) -> Duration {
-        self.group_commit.writes_for(now)
+    pub(crate) fn current_write_duration(&self, now: Instant) -> Duration {
+        self.group_commit.current_write_duration(now)
     }
 
     pub(crate) fn last_applied(&self) -> Index {

@@ -119,7 +119,7 @@ impl Rules {
         now: Instant,
     ) -> bool {
         self.learn_from_header(from, header, now);
-        if self.bootstrap().is_apart_from(header.bootstrap) {
+        if self.bootstrap().is_separate_cluster_from(header.bootstrap) {
             self.identity.foreign_peer = Some((from, header.voters));
             self.wake.members = true;
             return false;

@@ -51,8 +51,8 @@ impl Rules {
     }
 
     /// Whether the quarantine keeps this peer from campaigning.
-    pub(super) fn abstains(&self) -> bool {
-        self.is_quarantined() && !self.verification.quarantine.is_log_wanted
+    pub(super) fn quarantine_forbids_campaign(&self) -> bool {
+        self.is_quarantined() && !self.verification.quarantine.has_needed_log
     }
 
     /// Examines a vote request that this peer did not ignore in favour of a live leader. If a
@@ -60,8 +60,8 @@ impl Rules {
     pub(super) fn note_candidate(&mut self, args: &RequestVoteArgs, now: Instant) {
         let lacks_entries = args.last_log < self.log.last();
         let is_voter = self.configuration().is_voter(args.candidate_id);
-        if self.abstains() && lacks_entries && is_voter && !self.is_leader() {
-            self.verification.quarantine.is_log_wanted = true;
+        if self.quarantine_forbids_campaign() && lacks_entries && is_voter && !self.is_leader() {
+            self.verification.quarantine.has_needed_log = true;
             // Give a healthy voter with an equally recent log the chance to win first.
             self.postpone_election(now);
         }
@@ -69,14 +69,14 @@ impl Rules {
 
     /// Makes a quarantined leader transfer its leadership. If it first has to wait for the voters'
     /// applied indexes, returns the end of that wait.
-    pub(super) fn hand_over_if_quarantined(&mut self, now: Instant) -> Option<Instant> {
+    pub(super) fn transfer_if_quarantined(&mut self, now: Instant) -> Option<Instant> {
         // Without a no-op, a leader that refuses all commands never commits an entry of its term.
         let awaits_no_op = self.options.no_op_on_election && !self.has_committed_in_term();
         if !self.is_quarantined() || awaits_no_op {
             return None;
         }
 
-        self.verification.quarantine.is_log_wanted = false;
+        self.verification.quarantine.has_needed_log = false;
         if let Some(survey_until) = self.survey_voters(now) {
             return Some(survey_until);
         }
@@ -120,21 +120,22 @@ impl Rules {
     /// Refuses a change to these `voters` if it removes a voter whose state was checked and has not
     /// diverged, and leaves the non-diverged voters without a majority. Later comparisons could
     /// then no longer outvote the wrong state.
-    pub(super) fn check_keeps_right_state(
+    pub(super) fn check_keeps_healthy_majority(
         &self,
         voters: &BTreeSet<PeerId>,
     ) -> Result<(), ChangeError> {
         let Some(latest) = &self.verification.known.latest else { return Ok(()) };
-        let drops_sound_voter = latest.replicas.iter().any(|it| {
+        let drops_healthy_voter = latest.replicas.iter().any(|it| {
             let is_dropped = self.configuration().is_voter(it.id) && !voters.contains(&it.id);
             is_dropped
                 && matches!(it.outcome, Outcome::Digest(_))
                 && it.verdict != Verdict::Diverged
         });
-        let sound = voters.iter().filter(|it| latest.verdict_of(**it) != Verdict::Diverged).count();
-        if drops_sound_voter && 2 * sound <= voters.len() {
+        let healthy =
+            voters.iter().filter(|it| latest.verdict_of(**it) != Verdict::Diverged).count();
+        if drops_healthy_voter && 2 * healthy <= voters.len() {
             // A diverged voter is reported as unreachable, like one that has lost its data.
-            return Err(ChangeError::Unreachable { voters: voters.len(), reachable: sound });
+            return Err(ChangeError::Unreachable { voters: voters.len(), reachable: healthy });
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::types::PeerId;
 
 /// A bootstrap waits this much longer for a voter that is listening but does not reply. That node
 /// may still be starting, with the data directory of another cluster.
-const LISTENER_PATIENCE: Duration = Duration::from_secs(10);
+const LISTENING_VOTER_WAIT: Duration = Duration::from_secs(10);
 
 impl Rules {
     /// Records the outcome of this peer's latest attempt to connect to `peer`.
@@ -68,8 +68,8 @@ impl Rules {
     /// Whether this leader still delays the next step of the bootstrap for `voter`, which has not replied.
     pub(super) fn waits_for_initial_voter(&self, voter: PeerId, now: Instant) -> bool {
         let may_be_starting = self.awaits_bootstrap() && self.identity.listening.contains(&voter);
-        let patience = if may_be_starting { LISTENER_PATIENCE } else { Duration::ZERO };
-        self.identity.bootstrap_wait_until.is_some_and(|until| now < until + patience)
+        let extra_wait = if may_be_starting { LISTENING_VOTER_WAIT } else { Duration::ZERO };
+        self.identity.bootstrap_wait_until.is_some_and(|until| now < until + extra_wait)
     }
 
     /// The health issue of a peer that does not bootstrap because voters have refused it.
@@ -87,7 +87,7 @@ impl Rules {
         let configuration = self.configuration();
         let is_foreign = |(peer, reception): &(&PeerId, &Reception)| match reception {
             Reception::OtherCluster => configuration.is_member(**peer),
-            Reception::OtherSecret => configuration.has_never_met(**peer),
+            Reception::OtherSecret => configuration.lacks_recorded_storage_id(**peer),
             _ => false,
         };
         self.identity.refusals.iter().filter(is_foreign).map(|(peer, _)| *peer).collect()

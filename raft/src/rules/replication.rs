@@ -312,7 +312,7 @@ impl Rules {
         }
         self.become_follower(Some(leader), now);
         self.election_timer.heard_from_leader = Some(now);
-        self.verification.quarantine.is_log_wanted = false;
+        self.verification.quarantine.has_needed_log = false;
         self.postpone_election(now);
     }
 
@@ -491,7 +491,7 @@ impl Rules {
             base: self.log_after(0).base(),
             last_index: self.log.last().index,
             taken_index: self.group_commit.taken_index,
-            gathers: self.group_commit.gathers(),
+            is_batching: self.group_commit.is_batching(),
             held_until: self.group_commit.held_until(),
             commit_index: self.commit_index,
             is_instant: self.group_commit.is_instant,
@@ -500,7 +500,7 @@ impl Rules {
             round_after: self.reads.round_after(now),
             heartbeat_interval: self.options.heartbeat_interval,
             commit_news_delay: self.options.commit_news_delay.min(self.options.heartbeat_interval),
-            patience: self.election_timeout_min(),
+            reply_timeout: self.election_timeout_min(),
             in_flight_max: self.options.in_flight_max,
             in_flight_bytes_max: self.options.in_flight_bytes_max,
             sent_without_room: self.sent_without_room(),

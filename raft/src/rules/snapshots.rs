@@ -45,8 +45,8 @@ use crate::mistake;
 use crate::mutation::{AfterDurable, WriteStep};
 use crate::types::{Index, Part, PeerId};
 
-/// The upper limit of a snapshot transfer's `patience` factor.
-const PATIENCE_MAX: u32 = 16;
+/// The upper limit of a snapshot transfer's `timeout_factor`.
+const TIMEOUT_FACTOR_MAX: u32 = 16;
 
 /// A leader lets its log grow to this many times the limit while a follower still needs entries
 /// from it.
@@ -235,7 +235,11 @@ impl Rules {
     /// A transfer keeps the old files from being deleted, and a leader whose disk filled up could
     /// not even accept commands that delete data. Returns the old snapshots, for the caller to drop
     /// outside the lock.
-    pub(crate) fn end_transfers_beyond(&mut self, free_bytes: u64, now: Instant) -> Vec<Snapshot> {
+    pub(crate) fn abort_oversized_transfers(
+        &mut self,
+        free_bytes: u64,
+        now: Instant,
+    ) -> Vec<Snapshot> {
         let mut ended = Vec::new();
         let (Role::Leader { progress }, Some(current)) = (&mut self.role, &self.snapshots.current)
         else {
@@ -262,7 +266,7 @@ impl Rules {
         };
         crate::trace!(self, "SNAP", "→ S{peer} begins {}", snapshot.meta.last_included);
         self.progress_of(peer).begin_transfer(snapshot);
-        self.note_copy(peer);
+        self.record_snapshot_copy(peer);
         Due::Now(self.chunk_to(peer, view.now))
     }
 
@@ -277,7 +281,7 @@ impl Rules {
         transfer.first_sent_at.get_or_insert(now);
         // If the chunk is sent again after a timeout, wait twice as long for its reply.
         if transfer.sent_at.replace(now).is_some() {
-            transfer.patience = (transfer.patience * 2).min(PATIENCE_MAX);
+            transfer.timeout_factor = (transfer.timeout_factor * 2).min(TIMEOUT_FACTOR_MAX);
         }
 
         let last_included = transfer.snapshot.meta.last_included.index;
@@ -362,7 +366,7 @@ impl Rules {
     pub(crate) fn snapshot_yielded(&mut self) {
         self.snapshots.own.end();
         self.unsaved.not_saved();
-        self.unsaved.free_disk_by(2);
+        self.unsaved.request_early_snapshots(2);
         self.wake.committed = true;
     }
 

@@ -49,7 +49,7 @@ impl Rules {
     /// the state has become much smaller. It takes two to free the space, since storage also keeps
     /// the previous snapshot and its log.
     pub(crate) fn on_shrunk(&mut self) {
-        self.unsaved.free_disk_by(2);
+        self.unsaved.request_early_snapshots(2);
         self.wake.committed = true;
     }
 

@@ -40,7 +40,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A short task for the verifier thread, which it also runs during the pauses of a digest.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum VerifierChore {
+pub(crate) enum VerifierTask {
     /// Ask these members for their results.
     Ask(Round, Vec<PeerId>),
     /// Tell all other members this result.
@@ -52,9 +52,9 @@ pub(crate) enum VerifierChore {
 /// At the leader.
 impl Rules {
     /// The verifier thread's next short task.
-    pub(crate) fn verifier_chore_due(&mut self, now: Instant) -> Due<VerifierChore> {
+    pub(crate) fn verifier_task_due(&mut self, now: Instant) -> Due<VerifierTask> {
         if std::mem::take(&mut self.verification.quarantine.must_record) {
-            return Due::Now(VerifierChore::Record { is_diverged: self.is_diverged() });
+            return Due::Now(VerifierTask::Record { is_diverged: self.is_diverged() });
         }
 
         let led_term = self.is_leader().then_some(self.current_term);
@@ -112,7 +112,7 @@ impl Rules {
         true
     }
 
-    fn collection_due(&mut self, now: Instant) -> Due<VerifierChore> {
+    fn collection_due(&mut self, now: Instant) -> Due<VerifierTask> {
         if let Some(collection) = self.verification.collection.take_if(|it| it.is_complete()) {
             let began_at = collection.began_at;
             let comparison = collection.into_comparison();
@@ -120,8 +120,8 @@ impl Rules {
 
             // Pause for half of the round's duration, so that long rounds do not run back to back.
             self.verification.schedule.since = Some(began_at);
-            self.verification.schedule.rests_until = Some(now + (now - began_at) / 2);
-            return Due::Now(VerifierChore::Announce(comparison));
+            self.verification.schedule.not_before = Some(now + (now - began_at) / 2);
+            return Due::Now(VerifierTask::Announce(comparison));
         }
 
         let Some(collection) = &mut self.verification.collection else { return Due::WhenWoken };
@@ -136,7 +136,7 @@ impl Rules {
             let own = self.handle_digest(round);
             self.on_digest_reply(self.me, round.id, Some(own), now);
         }
-        Due::Now(VerifierChore::Ask(round, members))
+        Due::Now(VerifierTask::Ask(round, members))
     }
 
     /// Handles a member's reply to the leader's poll in `round`; `None` means that the call failed.
@@ -177,7 +177,7 @@ impl Rules {
 
     /// Records that this leader is sending its snapshot to `peer`. If the leader's state is
     /// disputed, a new round begins, which tells all members that `peer` is only a copy.
-    pub(super) fn note_copy(&mut self, peer: PeerId) {
+    pub(super) fn record_snapshot_copy(&mut self, peer: PeerId) {
         let Some(latest) = &mut self.verification.known.latest else { return };
         let is_in_dispute = latest.verdict_of(self.me) == Verdict::Disputed
             || (!latest.copies.is_empty() && latest.verdict_of(self.me) != Verdict::Agrees);
@@ -266,7 +266,7 @@ impl Rules {
     }
 
     /// Shortens the applier's next batch, so that it ends at the index at which a view is due.
-    pub(super) fn cut_at_round(&mut self, entries: &mut Vec<Entry>) {
+    pub(super) fn end_batch_at_round(&mut self, entries: &mut Vec<Entry>) {
         if !self.verification.is_on {
             return;
         }

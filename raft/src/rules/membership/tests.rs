@@ -143,7 +143,7 @@ fn the_new_configuration_follows_once_a_majority_of_both_has_the_joint_one() {
     assert!(rules.configuration().is_joint(), "two of four are no majority of the old ones");
     acknowledge(&mut rules, 4, now);
     assert_eq!(rules.configuration().to_string(), "{1,2}");
-    assert!(!rules.is_retired_for_good(PeerId(4)), "it is not committed yet");
+    assert!(!rules.is_removal_committed(PeerId(4)), "it is not committed yet");
     let members: Vec<_> = rules.other_members().into_keys().collect();
     assert_eq!(members, [PeerId(2)], "members that left are not spoken to");
 }

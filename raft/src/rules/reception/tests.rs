@@ -56,7 +56,7 @@ fn a_bootstrap_waits_longer_for_a_voter_that_listens_but_not_for_ever() {
 
     rules.on_reception(OLD, Reception::Pending, now);
     assert!(rules.waits_for_initial_voter(OLD, usual_end));
-    assert!(!rules.waits_for_initial_voter(OLD, usual_end + LISTENER_PATIENCE));
+    assert!(!rules.waits_for_initial_voter(OLD, usual_end + LISTENING_VOTER_WAIT));
 
     rules.on_reception(OLD, Reception::Absent, now);
     assert!(!rules.waits_for_initial_voter(OLD, usual_end));

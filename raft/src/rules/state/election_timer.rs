@@ -35,7 +35,7 @@ pub(crate) struct ElectionTimer {
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
     /// The end of the start-up phase; `None` once the peer has heard from a leader or a candidate.
-    pub(crate) starts_until: Option<Instant>,
+    pub(crate) start_up_until: Option<Instant>,
     /// When this peer last heard from the leader of the current term.
     pub(crate) heard_from_leader: Option<Instant>,
     /// The election thread has a round of vote requests to send.
@@ -45,12 +45,12 @@ pub(crate) struct ElectionTimer {
 impl ElectionTimer {
     /// The timer of a peer that starts now.
     pub(crate) fn start(me: PeerId, options: &Options, now: Instant) -> Self {
-        let starts_for = *options.election_timeout.end() * START_UP_TIMEOUTS;
+        let start_up_duration = *options.election_timeout.end() * START_UP_TIMEOUTS;
         let mut timer = Self {
             random: generator(options.seed, me),
             timeout: Duration::ZERO,
             deadline: now,
-            starts_until: options.quick_first_election.then(|| now + starts_for),
+            start_up_until: options.quick_first_election.then(|| now + start_up_duration),
             heard_from_leader: None,
             round_to_send: false,
         };
@@ -62,7 +62,7 @@ impl ElectionTimer {
     pub(crate) fn draw(&mut self, options: &Options, has_room: bool, now: Instant) {
         let mut shortest = *options.election_timeout.start();
         let mut longest = *options.election_timeout.end();
-        if self.starts_until.is_some_and(|until| now < until) && !mistake!(SameTimeouts) {
+        if self.start_up_until.is_some_and(|until| now < until) && !mistake!(SameTimeouts) {
             shortest = options.heartbeat_interval.max(shortest / 5);
             longest = shortest.max(longest * 3 / 10);
         }
@@ -78,7 +78,7 @@ impl ElectionTimer {
 
     /// Restarts the timeout. The short start-up timeout is replaced by a normal one.
     pub(crate) fn postpone(&mut self, options: &Options, has_room: bool, now: Instant) {
-        if self.starts_until.take().is_some() {
+        if self.start_up_until.take().is_some() {
             return self.draw(options, has_room, now);
         }
         self.deadline = now + self.timeout;

@@ -10,7 +10,8 @@
 //! - As many callers have arrived as shared the last sync.
 //! - No caller has arrived for the duration of two writes (1 ms at most).
 //! - The first caller has waited for the duration of eight writes (4 ms at most).
-//! - So many entries are queued that the cost of the sync per entry is negligible ([`ENOUGH`]).
+//! - So many entries are queued that the cost of the sync per entry is negligible
+//!   ([`FULL_BATCH_ENTRIES`]).
 //!
 //! A single caller never waits, unless `Options::linger` is set.
 
@@ -27,14 +28,14 @@ const QUIET_MIN: Duration = Duration::from_micros(50);
 /// The moving average of write durations gives the latest write a weight of one in this many.
 const WRITES_REMEMBERED: u32 = 8;
 /// An entry waits for others for at most the duration of this many writes.
-const GATHER_WRITES: u32 = 8;
+const BATCH_WAIT_WRITES: u32 = 8;
 /// The upper limit of that wait.
-const GATHER_MAX: Duration = Duration::from_millis(4);
+const BATCH_WAIT_MAX: Duration = Duration::from_millis(4);
 
-/// A batch with this many entries waits for no more, provided that it has [`ENOUGH_EACH`] entries
-/// per caller on average.
-const ENOUGH: Index = 200;
-const ENOUGH_EACH: Index = 16;
+/// A batch with this many entries waits for no more, provided that it has
+/// [`FULL_BATCH_ENTRIES_PER_CALLER`] entries per caller on average.
+const FULL_BATCH_ENTRIES: Index = 200;
+const FULL_BATCH_ENTRIES_PER_CALLER: Index = 16;
 
 /// The average write duration is considered stale this long after the last write.
 const RECENT: Duration = Duration::from_secs(30);
@@ -87,14 +88,14 @@ impl GroupCommit {
     /// They are woken for the first caller and for the last expected one. If the log writer is
     /// overdue, they are woken for every caller, so that followers still get the entries.
     pub(crate) fn arrived(&mut self, entries: Index, now: Instant) -> bool {
-        let were_enough = self.are_enough();
+        let was_full = self.is_batch_full();
         self.entries += entries;
         self.last_arrival = now;
         self.callers += 1;
         let is_first = self.since.is_none();
         let since = *self.since.get_or_insert(now);
-        let is_last = self.callers == self.expected || (self.are_enough() && !were_enough);
-        is_first || is_last || now >= since + GATHER_MAX
+        let is_last = self.callers == self.expected || (self.is_batch_full() && !was_full);
+        is_first || is_last || now >= since + BATCH_WAIT_MAX
     }
 
     /// Until when the waiting entries are held for more; `None` if they should be written now.
@@ -102,7 +103,7 @@ impl GroupCommit {
         let since = self.since?;
         let mut until = since + self.linger;
         if self.expects_others() {
-            let longest = (self.write_takes * GATHER_WRITES).min(GATHER_MAX);
+            let longest = (self.write_takes * BATCH_WAIT_WRITES).min(BATCH_WAIT_MAX);
             until = until.max((self.last_arrival + self.quiet()).min(since + longest));
         }
         (now < until).then_some(until)
@@ -110,21 +111,22 @@ impl GroupCommit {
 
     /// Whether fewer callers have arrived than shared the last sync, and the batch is still small.
     fn expects_others(&self) -> bool {
-        self.callers < self.expected && !self.are_enough()
+        self.callers < self.expected && !self.is_batch_full()
     }
 
-    fn are_enough(&self) -> bool {
-        self.entries >= ENOUGH.max(ENOUGH_EACH * Index::from(self.callers))
+    fn is_batch_full(&self) -> bool {
+        self.entries
+            >= FULL_BATCH_ENTRIES.max(FULL_BATCH_ENTRIES_PER_CALLER * Index::from(self.callers))
     }
 
     /// Until when entries that the log writer has not taken may be held back from followers. This
     /// is well after the log writer normally takes them, so that one batch goes out as one message.
     pub(crate) fn held_until(&self) -> Option<Instant> {
-        self.since.map(|since| since + self.linger + GATHER_MAX * 2)
+        self.since.map(|since| since + self.linger + BATCH_WAIT_MAX * 2)
     }
 
     /// Whether the waiting entries are held for more.
-    pub(crate) fn gathers(&self) -> bool {
+    pub(crate) fn is_batching(&self) -> bool {
         self.expects_others() || !self.linger.is_zero()
     }
 
@@ -156,7 +158,7 @@ impl GroupCommit {
     }
 
     /// How long the running write has taken so far.
-    pub(crate) fn writes_for(&self, now: Instant) -> Duration {
+    pub(crate) fn current_write_duration(&self, now: Instant) -> Duration {
         self.writing_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 

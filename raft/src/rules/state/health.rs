@@ -47,7 +47,7 @@ pub enum HealthIssue {
 }
 
 /// The advice for a split brain. Only the operator can tell which cluster has the data to keep.
-const CURE_OF_TWO_CLUSTERS: &str = "Find out which of the two has the data to keep, and remove none of its nodes. Copy \
+const SPLIT_BRAIN_ADVICE: &str = "Find out which of the two has the data to keep, and remove none of its nodes. Copy \
      what the other has stored, if anything, since the two are not merged. Stop its nodes, set their directories aside, \
      start them with --join, and add them as members. If they were members before, remove their former ids";
 
@@ -93,7 +93,7 @@ impl HealthIssue {
             ),
             Self::FoundedApart { from, voters } => format!(
                 "node {me} is of a cluster of the nodes {}, and node {from} of another one, of the nodes {}, with a log \
-                 of its own. They ignore each other. {CURE_OF_TWO_CLUSTERS}",
+                 of its own. They ignore each other. {SPLIT_BRAIN_ADVICE}",
                 list(&Vec::from_iter(configuration.members())),
                 list(voters)
             ),
@@ -106,7 +106,7 @@ impl HealthIssue {
             ),
             Self::OtherCluster { nodes } => format!(
                 "node {me} is of another cluster than {}, or has another secret, although one list of members names both. \
-                 While both run, their clients may see different data. {CURE_OF_TWO_CLUSTERS}",
+                 While both run, their clients may see different data. {SPLIT_BRAIN_ADVICE}",
                 named(nodes)
             ),
             Self::Diverged => format!(

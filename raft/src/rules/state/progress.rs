@@ -54,7 +54,7 @@ pub(crate) struct LeaderView {
     /// The last entry that the log writer has taken.
     pub(crate) taken_index: Index,
     /// Whether group commit is waiting for more commands before it writes the later entries.
-    pub(crate) gathers: bool,
+    pub(crate) is_batching: bool,
     /// Until when entries that the log writer has not taken may be held back from followers.
     pub(crate) held_until: Option<Instant>,
     /// Whether the persister is non-blocking. There is then no sync during which entries would
@@ -69,7 +69,7 @@ pub(crate) struct LeaderView {
     pub(crate) heartbeat_interval: Duration,
     pub(crate) commit_news_delay: Duration,
     /// A message that is not answered for this long counts as lost.
-    pub(crate) patience: Duration,
+    pub(crate) reply_timeout: Duration,
     pub(crate) in_flight_max: usize,
     pub(crate) in_flight_bytes_max: usize,
     /// A follower whose disk is full is sent entries only if its `next_index` is at least this.
@@ -221,7 +221,7 @@ impl Progress {
 
     /// What to send now, or when to ask again.
     pub(crate) fn next_message(&mut self, view: &LeaderView) -> Due<NextMessage> {
-        if self.unanswered_since.is_some_and(|since| view.now >= since + view.patience) {
+        if self.unanswered_since.is_some_and(|since| view.now >= since + view.reply_timeout) {
             self.probe_from(self.match_index + 1, view.now);
         }
 
@@ -257,21 +257,21 @@ impl Progress {
     /// With a non-blocking persister, entries are written at once. They are then delayed while
     /// messages are unacknowledged, or while the applier is replying to callers, who are likely to
     /// submit their next commands.
-    fn gathers_until(&self, view: &LeaderView) -> Option<Instant> {
+    fn batching_until(&self, view: &LeaderView) -> Option<Instant> {
         if view.is_instant && self.next_index <= view.taken_index {
             let is_busy = self.in_flight > 0 || view.applied_index < view.commit_index;
             let waits = is_busy && view.last_index < self.next_index + INSTANT_HELD_MAX;
             return Some(self.last_sent + INSTANT_HOLD_MAX)
                 .filter(|&until| waits && view.now < until);
         }
-        let waits = self.next_index > view.taken_index && (view.gathers || self.in_flight > 0);
+        let waits = self.next_index > view.taken_index && (view.is_batching || self.in_flight > 0);
         view.held_until.filter(|&until| waits && view.now < until)
     }
 
     /// Whether the follower needs a message before the next heartbeat.
     pub(crate) fn has_news(&self, view: &LeaderView) -> bool {
         let pending = self.next_index <= view.last_index;
-        let held = pending && self.gathers_until(view).is_some();
+        let held = pending && self.batching_until(view).is_some();
         let entries = pending && !held && !self.is_window_full(view) && !self.is_held_back(view);
         let commit = self.has_commit_news(view) && self.in_flight == 0 && !held;
         let round = self.wants_round(view) && view.now >= view.round_after;
@@ -283,7 +283,7 @@ impl Progress {
         matches!(self.mode, ReplicationMode::Replicate)
             && self.next_index > view.base.index
             && view.now >= self.send_after
-            && self.unanswered_since.is_none_or(|since| view.now < since + view.patience)
+            && self.unanswered_since.is_none_or(|since| view.now < since + view.reply_timeout)
             && self.has_news(view)
     }
 
@@ -314,16 +314,16 @@ impl Progress {
             return Due::Now(NextMessage::Heartbeat { prev_index: self.next_index - 1 });
         }
 
-        let news = self.has_news(view);
+        let is_message_due = self.has_news(view);
         let heartbeat_at = self.last_sent + view.heartbeat_interval;
-        if (news && view.now >= self.send_after) || view.now >= heartbeat_at {
+        if (is_message_due && view.now >= self.send_after) || view.now >= heartbeat_at {
             return Due::Now(NextMessage::Append { probe: false });
         }
 
         // Nothing is due now: sleep until the earliest of all deadlines.
-        let lost_at = self.unanswered_since.map(|since| since + view.patience);
-        let retry_at = news.then_some(self.send_after);
-        let batch_at = self.gathers_until(view).filter(|_| self.next_index <= view.last_index);
+        let lost_at = self.unanswered_since.map(|since| since + view.reply_timeout);
+        let retry_at = is_message_due.then_some(self.send_after);
+        let batch_at = self.batching_until(view).filter(|_| self.next_index <= view.last_index);
 
         // The entries in flight may be committed by then. A later commit wakes the thread itself.
         let news_at = Some(self.news_after)
@@ -493,8 +493,9 @@ impl Progress {
         let (next_message, ready_at) = match &self.mode {
             ReplicationMode::Snapshot(transfer) => {
                 // A chunk is large, so it gets twice the timeout of other messages.
-                let lost_at =
-                    transfer.sent_at.map(|sent| sent + view.patience * 2 * transfer.patience);
+                let lost_at = transfer
+                    .sent_at
+                    .map(|sent| sent + view.reply_timeout * 2 * transfer.timeout_factor);
                 let stuck_since = transfer.first_sent_at.filter(|_| self.room == Some(false));
                 let is_resumable =
                     view.now < stuck_since.unwrap_or(self.last_contact) + TRANSFER_RESUMABLE_FOR;
@@ -559,7 +560,7 @@ impl Progress {
             offset: 0,
             sent_at: None,
             first_sent_at: None,
-            patience: 1,
+            timeout_factor: 1,
         });
         self.forget_in_flight();
     }

@@ -20,7 +20,7 @@ pub(crate) struct SnapshotTransfer {
     pub(crate) first_sent_at: Option<Instant>,
     /// The factor on the usual timeout for a reply. It doubles with each resend, because resending
     /// over a slow link only adds to the delay.
-    pub(crate) patience: u32,
+    pub(crate) timeout_factor: u32,
 }
 
 /// The leader's record of a chunk, kept to interpret the reply.

@@ -23,13 +23,13 @@ use std::time::{Duration, Instant};
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(3);
 
 /// The additional work that is allowed while that snapshot is written.
-const WORK_BESIDE_SNAPSHOT: Duration = Duration::from_millis(1500);
+const WORK_DURING_SNAPSHOT: Duration = Duration::from_millis(1500);
 
 /// An applier that has exceeded its work allowance pauses for this many times the work of its last
 /// batch.
-const REST_PER_WORK: u32 = 3;
+const THROTTLE_PER_WORK: u32 = 3;
 /// The longest such pause. It also delays reads that wait for unapplied entries.
-const REST_MAX: Duration = Duration::from_millis(50);
+const THROTTLE_MAX: Duration = Duration::from_millis(50);
 
 /// The limits on a peer's unsaved and unapplied entries.
 #[derive(Clone, Copy, Debug)]
@@ -114,7 +114,7 @@ pub(crate) struct Unsaved {
     /// space.
     freeing_snapshots: u32,
     /// The applier takes no entries before this moment.
-    pub(crate) rests_until: Option<Instant>,
+    pub(crate) throttled_until: Option<Instant>,
 }
 
 impl Unsaved {
@@ -124,9 +124,10 @@ impl Unsaved {
         self.state_bytes = state_bytes;
 
         let is_ahead =
-            |saving: Saving| self.recent.work > WORK_BESIDE_SNAPSHOT * saving.allowed() / 1000;
-        let must_rest = self.bounds.is_incremental && self.saving.is_some_and(is_ahead);
-        self.rests_until = must_rest.then(|| now + (cost.work * REST_PER_WORK).min(REST_MAX));
+            |saving: Saving| self.recent.work > WORK_DURING_SNAPSHOT * saving.allowed() / 1000;
+        let must_throttle = self.bounds.is_incremental && self.saving.is_some_and(is_ahead);
+        self.throttled_until =
+            must_throttle.then(|| now + (cost.work * THROTTLE_PER_WORK).min(THROTTLE_MAX));
     }
 
     /// All memory that snapshots would free.
@@ -137,7 +138,7 @@ impl Unsaved {
 
     /// Requests this many `snapshots`, each to begin as soon as there is an applied entry for it to
     /// cover.
-    pub(crate) fn free_disk_by(&mut self, snapshots: u32) {
+    pub(crate) fn request_early_snapshots(&mut self, snapshots: u32) {
         self.freeing_snapshots = self.freeing_snapshots.max(snapshots);
     }
 
@@ -170,14 +171,14 @@ impl Unsaved {
     /// The most memory that may be used at this moment.
     fn bytes_allowed(&self) -> u64 {
         let Some(saving) = self.saving else { return self.bounds.unsaved_bytes_max };
-        let room = self.room_beside(saving) / 1000 * u64::from(saving.allowed());
+        let room = self.headroom_during(saving) / 1000 * u64::from(saving.allowed());
         saving.bytes.saturating_add(room).min(self.bounds.unsaved_bytes_max)
     }
 
     /// The memory for entries that are applied while `saving` is written. It is at most half of the
     /// limit, because those entries stay in memory during the next snapshot, which needs headroom
     /// of its own.
-    fn room_beside(&self, saving: Saving) -> u64 {
+    fn headroom_during(&self, saving: Saving) -> u64 {
         let bytes_max = self.bounds.unsaved_bytes_max;
         bytes_max.saturating_sub(saving.bytes).min(bytes_max / 2)
     }
@@ -185,7 +186,7 @@ impl Unsaved {
     /// The memory at which the applier begins to spill entries: well before it would have to wait.
     fn spills_at(&self) -> u64 {
         match self.saving {
-            Some(saving) => saving.bytes.saturating_add(self.room_beside(saving) / 8),
+            Some(saving) => saving.bytes.saturating_add(self.headroom_during(saving) / 8),
             None => self.bounds.unsaved_bytes_max / 3,
         }
     }
@@ -221,7 +222,7 @@ impl Unsaved {
         let micros = |time: Duration| time.as_micros() as u64;
         let work = if self.bounds.is_incremental { micros(self.recent.work) } else { 0 };
         let by_disk = permille(recent_bytes, self.bounds.disk_bytes_max / 2);
-        by_memory.max(by_disk).max(permille(work, micros(WORK_BESIDE_SNAPSHOT) * 2 / 3))
+        by_memory.max(by_disk).max(permille(work, micros(WORK_DURING_SNAPSHOT) * 2 / 3))
     }
 
     /// Records that a snapshot of everything so far has begun.
@@ -243,7 +244,7 @@ impl Unsaved {
     pub(crate) fn saved(&mut self) {
         let Some(saving) = self.saving.take() else { return };
         self.state_bytes = self.state_bytes.saturating_sub(saving.bytes - saving.cost.log_bytes);
-        self.rests_until = None;
+        self.throttled_until = None;
     }
 
     /// Records that the snapshot has failed, so that the next one must cover its entries too.

@@ -37,7 +37,7 @@ pub(crate) struct Schedule {
     /// The time from which the interval counts.
     pub(crate) since: Option<Instant>,
     /// No periodic round begins before this time, however short the interval is.
-    pub(crate) rests_until: Option<Instant>,
+    pub(crate) not_before: Option<Instant>,
     /// Whether a caller waits for a round that has not begun yet.
     pub(crate) is_asked: bool,
     /// The number of the last round that this peer has begun.
@@ -48,7 +48,7 @@ impl Schedule {
     /// When the next round is to begin without a request.
     pub(crate) fn next_at(&self) -> Option<Instant> {
         let after_interval = self.since?.checked_add(self.interval?)?;
-        Some(self.rests_until.map_or(after_interval, |rested| rested.max(after_interval)))
+        Some(self.not_before.map_or(after_interval, |not_before| not_before.max(after_interval)))
     }
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Quarantine {
     pub(crate) must_record: bool,
     /// Whether this peer may campaign despite its quarantine, because it has seen a candidate whose
     /// log is behind its own, and has not heard from a leader since.
-    pub(crate) is_log_wanted: bool,
+    pub(crate) has_needed_log: bool,
     /// The voters that have declined to succeed this peer, and until when they are not asked again.
     pub(crate) declined_until: BTreeMap<PeerId, Instant>,
 }
@@ -74,12 +74,12 @@ pub(crate) struct Collection {
     /// When the members are asked next.
     pub(crate) ask_at: Instant,
     configuration: Configuration,
-    members: BTreeMap<PeerId, Examinee>,
+    members: BTreeMap<PeerId, MemberProgress>,
 }
 
 /// One member in a [`Collection`].
 #[derive(Debug)]
-struct Examinee {
+struct MemberProgress {
     examination: Examination,
     /// Since when its calls have failed, if the last one has.
     silent_since: Option<Instant>,
@@ -104,14 +104,15 @@ impl Collection {
         configuration: Configuration,
         now: Instant,
     ) -> Self {
-        let examinee = || Examinee {
+        let initial_progress = || MemberProgress {
             examination: Outcome::Behind.into(),
             silent_since: None,
             advanced_at: now,
             bytes: 0,
             stage: Stage::ToBeAsked,
         };
-        let members = configuration.members().into_iter().map(|id| (id, examinee())).collect();
+        let members =
+            configuration.members().into_iter().map(|id| (id, initial_progress())).collect();
         Self { round, has_entry, began_at: now, ask_at: now, configuration, members }
     }
 

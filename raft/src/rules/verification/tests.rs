@@ -60,10 +60,10 @@ impl Leader {
     }
 
     /// Advances the time until the verifier has a task.
-    fn next_chore(&mut self) -> VerifierChore {
+    fn next_chore(&mut self) -> VerifierTask {
         loop {
-            match self.rules.verifier_chore_due(self.now) {
-                Due::Now(chore) => return chore,
+            match self.rules.verifier_task_due(self.now) {
+                Due::Now(task) => return task,
                 Due::At(at) => self.now = at,
                 Due::WhenWoken => panic!("nothing is due"),
             }
@@ -77,15 +77,15 @@ impl Leader {
     ) -> Comparison {
         loop {
             match self.next_chore() {
-                VerifierChore::Ask(round, peers) => {
+                VerifierTask::Ask(round, peers) => {
                     for peer in peers {
                         let examination = reply(self, peer);
                         self.replicate();
                         self.rules.on_digest_reply(peer, round.id, examination, self.now);
                     }
                 }
-                VerifierChore::Announce(comparison) => return comparison,
-                VerifierChore::Record { .. } => {}
+                VerifierTask::Announce(comparison) => return comparison,
+                VerifierTask::Record { .. } => {}
             }
         }
     }
@@ -171,7 +171,7 @@ fn a_member_that_stands_still_is_given_up_although_some_calls_to_it_fail() {
 fn a_request_is_answered_only_by_a_round_that_begins_after_it() {
     let mut leader = Leader::new();
     leader.round(|_, _| Some(digest_of(0)));
-    let VerifierChore::Ask(background, _) = leader.next_chore() else { panic!() };
+    let VerifierTask::Ask(background, _) = leader.next_chore() else { panic!() };
 
     let VerifyState::Running { ticket, .. } = leader.rules.pursue_verification(None) else {
         panic!()
@@ -189,7 +189,7 @@ fn a_request_is_answered_only_by_a_round_that_begins_after_it() {
 fn a_diverged_leader_serves_nothing_and_transfers_its_leadership() {
     let mut leader = Leader::new();
     leader.round(|_, _| Some(digest_of(1)));
-    assert_eq!(leader.next_chore(), VerifierChore::Record { is_diverged: true });
+    assert_eq!(leader.next_chore(), VerifierTask::Record { is_diverged: true });
     leader.replicate();
 
     let Leader { mut rules, now, .. } = leader;
@@ -287,13 +287,13 @@ fn a_copy_of_a_disputed_leader_does_not_decide_the_dispute() {
     let mut leader = Leader::new();
     assert_eq!(verdict_after(&mut leader, [Some(1), None]), Verdict::Disputed);
 
-    leader.rules.note_copy(PeerId(2));
+    leader.rules.record_snapshot_copy(PeerId(2));
     assert_eq!(verdict_after(&mut leader, [None, Some(0)]), Verdict::Unknown);
     assert_eq!(verdict_after(&mut leader, [Some(1), Some(0)]), Verdict::Disputed);
 
     // Once all members agree, one that receives a snapshot still counts towards the majority.
     assert_eq!(verdict_after(&mut leader, [Some(0), Some(0)]), Verdict::Agrees);
-    leader.rules.note_copy(PeerId(2));
+    leader.rules.record_snapshot_copy(PeerId(2));
     assert_eq!(verdict_after(&mut leader, [Some(1), Some(0)]), Verdict::Diverged);
 }
 

@@ -36,7 +36,7 @@ fn a_peer_that_has_just_started_waits_for_a_heartbeat_or_two() {
 #[test]
 fn time_outs_are_drawn_from_the_whole_range() {
     let (mut timer, options, now) = timer();
-    timer.starts_until = None;
+    timer.start_up_until = None;
     let shortest = *options.election_timeout.start();
     let longest = *options.election_timeout.end();
     let near = longest.saturating_sub(shortest) / 10;

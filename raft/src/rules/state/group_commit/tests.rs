@@ -50,11 +50,11 @@ fn the_first_caller_waits_for_as_many_as_shared_the_last_sync() {
     let at = |micros: u64| start + Duration::from_micros(micros);
     assert!(gather.arrived(1, at(1000)), "the log writer is told");
     assert!(!gather.arrived(1, at(1300)), "it looks again by itself");
-    assert!(gather.gathers());
+    assert!(gather.is_batching());
     assert_eq!(gather.until(at(1300)), Some(at(1300) + quiet));
     assert!(gather.arrived(1, at(1600)), "that was the last: the log writer is told");
     assert_eq!(gather.until(at(1600)), None);
-    assert!(!gather.gathers());
+    assert!(!gather.is_batching());
 }
 
 #[test]
@@ -72,29 +72,29 @@ fn an_absent_caller_is_waited_for_once_and_briefly() {
     let (mut gather, start) = three_came(Duration::from_secs(1));
     (0..50).for_each(|_| _ = gather.arrived(1, start));
     gather.taken(53);
-    assert!(gather.arrived(1, start + GATHER_MAX), "the log writer does not come");
+    assert!(gather.arrived(1, start + BATCH_WAIT_MAX), "the log writer does not come");
     gather.taken(54);
     (0..50).for_each(|_| _ = gather.arrived(1, start));
     gather.taken(104);
     let later = |nth| start + QUIET_MAX * 6 / 10 * nth;
     (0..7).for_each(|nth| _ = gather.arrived(1, later(nth)));
-    assert_eq!(gather.until(later(6)), Some(start + GATHER_MAX), "not for ever");
-    assert_eq!(gather.until(start + GATHER_MAX), None);
+    assert_eq!(gather.until(later(6)), Some(start + BATCH_WAIT_MAX), "not for ever");
+    assert_eq!(gather.until(start + BATCH_WAIT_MAX), None);
 }
 
 #[test]
 fn a_large_batch_is_written_at_once() {
     let (mut gather, start) = three_came(Duration::from_millis(1));
-    gather.arrived(ENOUGH - 1, start);
-    assert!(gather.until(start).is_some() && gather.gathers());
+    gather.arrived(FULL_BATCH_ENTRIES - 1, start);
+    assert!(gather.until(start).is_some() && gather.is_batching());
     assert!(gather.arrived(1, start), "the log writer is told");
-    assert!(gather.until(start).is_none() && !gather.gathers());
-    gather.taken(3 + ENOUGH);
+    assert!(gather.until(start).is_none() && !gather.is_batching());
+    gather.taken(3 + FULL_BATCH_ENTRIES);
     gather.arrived(1, start);
     assert!(gather.until(start).is_some(), "these are not many");
-    (0..ENOUGH * 2).for_each(|_| _ = gather.arrived(1, start));
-    gather.taken(3 + ENOUGH * 3);
-    (0..ENOUGH).for_each(|_| _ = gather.arrived(1, start));
+    (0..FULL_BATCH_ENTRIES * 2).for_each(|_| _ = gather.arrived(1, start));
+    gather.taken(3 + FULL_BATCH_ENTRIES * 3);
+    (0..FULL_BATCH_ENTRIES).for_each(|_| _ = gather.arrived(1, start));
     assert!(gather.until(start).is_some(), "callers with one each share their sync");
 }
 

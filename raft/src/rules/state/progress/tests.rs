@@ -9,7 +9,7 @@ fn leader_view(now: Instant) -> LeaderView {
         base: EntryId::default(),
         last_index: 100,
         taken_index: 100,
-        gathers: false,
+        is_batching: false,
         held_until: None,
         commit_index: 0,
         is_instant: false,
@@ -18,7 +18,7 @@ fn leader_view(now: Instant) -> LeaderView {
         round_after: now,
         heartbeat_interval: Duration::from_millis(50),
         commit_news_delay: Duration::from_millis(5),
-        patience: Duration::from_millis(250),
+        reply_timeout: Duration::from_millis(250),
         in_flight_max: 3,
         in_flight_bytes_max: 1000,
         sent_without_room: 0,
@@ -189,12 +189,12 @@ fn entries_that_are_being_transferred_are_not_sent_again() {
     follower.on_match(&probe, 0, at.now);
     fill(&mut follower, 4000, &at);
 
-    let later = leader_view(at.now + 2 * at.patience);
+    let later = leader_view(at.now + 2 * at.reply_timeout);
     follower.on_transfer(later.now);
     _ = follower.next_message(&later);
     assert!(matches!(follower.mode, ReplicationMode::Replicate));
     assert_eq!(follower.last_contact, later.now);
 
-    _ = follower.next_message(&leader_view(later.now + at.patience));
+    _ = follower.next_message(&leader_view(later.now + at.reply_timeout));
     assert!(matches!(follower.mode, ReplicationMode::Probe), "the transfer has stopped");
 }
