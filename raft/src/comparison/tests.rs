@@ -34,7 +34,7 @@ fn verdicts(voters: u64, outcomes: &str) -> String {
 }
 
 #[test]
-fn only_a_majority_of_the_voters_says_which_state_is_right() {
+fn only_a_majority_of_the_voters_decides_which_state_is_correct() {
     for (voters, outcomes, expected) in [
         (1, "a", "="),
         (3, "aaa", "==="),

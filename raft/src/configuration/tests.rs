@@ -21,14 +21,14 @@ fn a_majority_is_more_than_half() {
 }
 
 #[test]
-fn a_majority_has_reached_the_middle_value() {
+fn the_majority_value_is_the_median() {
     assert_eq!(of(0..3).majority_value(|p| [7, 9, 3][p.0 as usize]), 7);
     assert_eq!(of(0..4).majority_value(|p| [7, 9, 3, 1][p.0 as usize]), 3);
     assert_eq!(of(0..1).majority_value(|_| 5), 5);
 }
 
 #[test]
-fn a_change_under_way_needs_both_majorities() {
+fn a_joint_configuration_needs_both_majorities() {
     let joint = Configuration { outgoing: of(3..6).voters, ..of(0..3) };
     assert!(!joint.has_majority(|p| p.0 < 3));
     assert!(joint.has_majority(|p| p.0 % 3 < 2));
@@ -51,14 +51,14 @@ fn a_learner_becomes_a_voter_in_two_steps_and_the_replaced_voter_retires() {
 }
 
 #[test]
-fn a_learner_that_leaves_was_no_voter_and_needs_no_second_step() {
+fn removing_a_learner_needs_no_joint_configuration() {
     let learning = of(1..4).with_learner(PeerId(4), "d".to_owned());
     let left = learning.joint(set(&[1, 2, 3]), &set(&[4]));
     assert_eq!(left, of(1..4));
 }
 
 #[test]
-fn a_configuration_decodes_to_itself() {
+fn a_configuration_survives_encoding_and_decoding() {
     let one = of(1..4).with_learner(PeerId(4), "host:1".to_owned());
     for configuration in [one.joint(set(&[1, 4]), &set(&[])), one, of(0..0)] {
         assert_eq!(Configuration::decode(&configuration.encode()).unwrap(), configuration);
@@ -98,7 +98,7 @@ fn begun(
 }
 
 #[test]
-fn one_node_goes_on_alone_and_no_former_member_comes_back() {
+fn a_new_cluster_has_one_voter_and_retires_all_former_members() {
     let of = |ids: &[u64]| Configuration::of_voters(ids.iter().copied().map(PeerId)).encode();
     let meta = |configuration| SnapshotMeta { last_included: EntryId::new(7, 2), configuration };
     let snapshot = meta(of(&[1, 2, 3]));

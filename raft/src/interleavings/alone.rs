@@ -252,17 +252,17 @@ fn callers_are_answered_by_notifications_alone() {
 }
 
 #[test]
-fn commands_that_come_together_are_answered() {
+fn commands_submitted_together_all_get_results() {
     explore(SCHEDULES, || together(Disk::slow));
 }
 
 #[test]
-fn a_kill_tells_every_caller_once() {
+fn a_kill_completes_every_caller_exactly_once() {
     explore(SCHEDULES, || killed(Disk::slow));
 }
 
 #[test]
-fn a_lent_disk_serves_callers_and_is_closed_by_a_kill_or_a_failure() {
+fn an_instant_persister_serves_callers_and_is_closed_by_a_kill_or_a_failure() {
     explore(SCHEDULES / 4, || callers(|platter| Disk::slow(platter).instant()));
     explore(SCHEDULES / 4, || snapshot(|platter| Disk::slow(platter).instant(), false));
     explore(SCHEDULES / 4, || killed(|platter| Disk::slow(platter).instant()));
@@ -270,7 +270,7 @@ fn a_lent_disk_serves_callers_and_is_closed_by_a_kill_or_a_failure() {
 }
 
 #[test]
-fn a_broken_disk_tells_every_caller_once() {
+fn a_disk_failure_completes_every_caller_exactly_once() {
     // The first three writes fail in turn: term and vote, the no-op, and the first commands.
     for nth in 1..=3 {
         explore(SCHEDULES / 3, move || {
@@ -294,7 +294,7 @@ fn a_caller_that_waits_for_the_disk_sees_the_kill() {
 }
 
 #[test]
-fn a_snapshot_is_on_disk_when_it_is_said_to_be() {
+fn a_snapshot_is_durable_when_the_call_returns() {
     explore(SCHEDULES, || snapshot(Disk::slow, false));
 }
 
@@ -304,6 +304,6 @@ fn two_kills_both_wait_for_the_threads() {
 }
 
 #[test]
-fn a_caller_that_waits_for_a_change_of_members_sees_the_kill() {
+fn a_caller_that_waits_for_a_membership_change_sees_the_kill() {
     explore(SCHEDULES, change_and_kill);
 }

@@ -260,12 +260,12 @@ fn a_paused_applier_wakes_by_itself() {
 }
 
 #[test]
-fn answers_wait_for_the_disk_and_for_nothing_else() {
+fn replies_wait_only_for_the_disk() {
     explore(SCHEDULES, || requests(Disk::slow, false));
 }
 
 #[test]
-fn a_kill_drops_answers_that_wait() {
+fn a_kill_drops_replies_that_wait_for_the_disk() {
     explore(SCHEDULES, || requests(Disk::slow, true));
 }
 

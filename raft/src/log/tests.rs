@@ -28,7 +28,7 @@ fn a_gap_is_refused() {
 
 #[test]
 #[should_panic(expected = "append 2@1 after 1@2")]
-fn a_falling_term_is_refused() {
+fn a_decreasing_term_is_refused() {
     log(&[2]).append(entry(2, 1));
 }
 
@@ -75,7 +75,7 @@ fn bytes_are_counted_over_a_range_after_the_base() {
 }
 
 #[test]
-fn conflict_hints_name_runs_of_a_term() {
+fn conflict_hints_find_the_first_and_last_index_of_a_term() {
     let log = log(&[1, 1, 4, 4, 4, 5]);
     assert_eq!(log.first_index_of_term_at(5), 3);
     assert_eq!(log.first_index_of_term_at(2), 1);

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_ends_by_its_release_or_its_time_and_then_commits_what_has_a_majority() {
+    fn commits_resume_when_a_hold_is_released_or_expires() {
         for is_released in [true, false] {
             let (mut rules, now) = leader_of(3);
             let until = now + Duration::from_millis(1);

@@ -87,7 +87,7 @@ impl StateMachine for Spoilt {
 }
 
 #[virtual_time::test]
-fn a_peer_whose_state_is_damaged_stops_instead_of_writing_it_down() {
+fn a_peer_whose_state_is_damaged_stops_instead_of_writing_a_snapshot() {
     let options = ReplicatedOptions { snapshot_log_bytes: Some(2000), ..Default::default() };
     let cluster = crate::Cluster::of(PeerId(1), Peers::new());
     let disk = MemoryPersister::new();

@@ -59,7 +59,7 @@ fn refused(cluster: &Cluster) -> u64 {
 /// Neither follower can store a write, although the dead one never reported a full disk. The leader
 /// must also be able to begin its next term.
 #[virtual_time::test]
-fn with_one_peer_gone_and_another_full_writes_are_refused_and_reads_go_on() {
+fn with_one_peer_down_and_another_full_writes_are_refused_and_reads_continue() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
     cluster.settle();

@@ -191,7 +191,7 @@ fn a_change_that_would_leave_no_majority_is_refused() {
 }
 
 #[virtual_time::test]
-fn a_replaced_member_needs_no_more_than_its_successor_and_the_others() {
+fn a_member_can_be_replaced_while_it_is_down() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
     let broken = cluster.leader();

@@ -280,7 +280,7 @@ fn commands_from_many_threads_are_each_applied_once_everywhere() {
 }
 
 #[virtual_time::test]
-fn a_new_leader_has_everything_that_was_answered() {
+fn a_new_leader_has_all_acknowledged_writes() {
     let mut cluster = Cluster::new(3, None);
     for round in 1..=5 {
         assert_eq!(cluster.add(1), round);
@@ -292,7 +292,7 @@ fn a_new_leader_has_everything_that_was_answered() {
 }
 
 #[virtual_time::test]
-fn all_peers_killed_at_once_come_back_with_everything_that_was_answered() {
+fn all_peers_killed_at_once_restart_with_all_acknowledged_writes() {
     let mut cluster = Cluster::new(3, Some(2000));
     for round in 1..=3 {
         assert_eq!((0..100).map(|_| cluster.add(1)).max(), Some(round * 100));
@@ -308,7 +308,7 @@ fn all_peers_killed_at_once_come_back_with_everything_that_was_answered() {
 }
 
 #[virtual_time::test]
-fn a_peer_that_slept_through_the_log_gets_a_snapshot() {
+fn a_peer_that_missed_compacted_entries_gets_a_snapshot() {
     let mut cluster = Cluster::new(3, Some(2000));
     cluster.add(1);
     let leader = cluster.leader();

@@ -53,7 +53,7 @@ fn append_entries() -> impl Strategy<Value = AppendEntriesArgs> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_message_or_an_error(
+    fn decoding_arbitrary_bytes_gives_a_message_or_an_error(
         bytes in proptest::collection::vec(any::<u8>(), 0..120),
     ) {
         check_all(&bytes);
@@ -62,7 +62,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_message_is_a_message_or_an_error(
+    fn decoding_a_corrupted_message_gives_a_message_or_an_error(
         args in append_entries(),
         at in any::<prop::sample::Index>(),
         number in any::<u64>(),

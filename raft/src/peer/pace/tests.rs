@@ -67,7 +67,7 @@ fn a_late_writer_does_not_pause() {
 }
 
 #[test]
-fn a_writer_does_not_pause_while_the_applier_runs_out_of_room() {
+fn a_writer_does_not_pause_while_the_applier_uses_up_its_allowance() {
     assert_eq!(pace(LIMIT).pause_after(WORK, TOTAL / 2, LIMIT, 700, true), Duration::ZERO);
 }
 

@@ -36,7 +36,7 @@ fn steady_cluster() -> (Cluster, PeerId) {
 }
 
 #[virtual_time::test]
-fn a_follower_reads_what_the_leader_answered_before() {
+fn a_follower_read_sees_earlier_acknowledged_writes() {
     let (cluster, leader) = steady_cluster();
     let (_, follower) = cluster.peers.iter().find(|(id, _)| **id != leader).unwrap();
     let read = || {
@@ -66,7 +66,7 @@ fn a_follower_reads_what_the_leader_answered_before() {
 }
 
 #[virtual_time::test]
-fn a_short_read_runs_on_its_own_thread_and_is_never_answered_by_a_leader_that_is_cut_off() {
+fn a_short_read_runs_on_the_calling_thread_and_is_never_served_by_a_partitioned_leader() {
     let (cluster, leader) = steady_cluster();
     let caller = std::thread::current().id();
     let read = || {

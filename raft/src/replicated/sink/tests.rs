@@ -25,7 +25,7 @@ fn a_snapshot_is_taken_early_once_most_of_a_large_state_is_deleted() {
 }
 
 #[test]
-fn no_two_of_nine_neighbours_write_snapshots_equally_often() {
+fn nine_consecutive_peer_ids_get_different_log_limits() {
     for (first, least) in [(0, 1), (1, 1), (700, 1), (1, 1000)] {
         let worth_bytes = if least == 1 { 5000 } else { 10 };
         let limit = |me| log_limit(least, worth_bytes, 1000, PeerId(me));

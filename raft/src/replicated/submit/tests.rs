@@ -59,7 +59,7 @@ impl StateMachine for Texts {
 }
 
 #[virtual_time::test]
-fn commands_around_one_that_is_too_large_keep_their_places() {
+fn an_oversized_command_does_not_affect_the_others_in_its_batch() {
     let me = PeerId(1);
     let cluster = crate::Cluster {
         initial: Configuration::of_voters([me]),
@@ -94,7 +94,7 @@ fn commands_around_one_that_is_too_large_keep_their_places() {
 }
 
 #[virtual_time::test]
-fn as_many_commands_are_taken_as_there_is_room_for() {
+fn commands_are_accepted_up_to_the_limit_of_unapplied_bytes() {
     let options = |_| Options { unapplied_bytes_max: 200, ..Options::default() };
     let cluster = Cluster::with_options(1, None, options);
     cluster.add(0);

@@ -63,7 +63,7 @@ fn sleeps(rules: &mut Rules, applied: Index, now: Instant) -> Option<Instant> {
 }
 
 #[test]
-fn a_followers_applier_lets_entries_gather() {
+fn a_followers_applier_pauses_to_batch_entries() {
     let (mut rules, now) = follower();
     assert!(come(&mut rules, 1, now));
     takes(&mut rules, 0, 1, now);

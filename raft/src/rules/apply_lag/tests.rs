@@ -103,18 +103,18 @@ fn a_transfer_goes_to_the_voter_that_has_applied_most() {
 }
 
 #[test]
-fn a_leader_that_must_go_takes_a_lagging_voter_if_all_lag() {
+fn a_transfer_goes_to_a_lagging_voter_if_all_voters_lag() {
     assert_eq!(Leader::caught_up().transfer(None, [Some(6), Some(5)]), Some(PeerId(1)));
 }
 
 #[test]
-fn a_voter_that_does_not_answer_surveys_is_not_taken_for_lagging() {
+fn a_voter_that_does_not_reply_to_surveys_is_not_considered_lagging() {
     assert_eq!(Leader::caught_up().transfer(None, [None, Some(5)]), Some(PeerId(1)));
     assert_eq!(Leader::caught_up().transfer(Some(PeerId(1)), [None; 2]), Some(PeerId(1)));
 }
 
 #[test]
-fn a_voter_keeps_up_only_once_it_has_said_so_or_cannot_say() {
+fn a_voter_counts_as_keeping_up_only_after_its_reply_or_a_failed_call() {
     let mut leader = Leader::caught_up();
     let mut keep_up = |answers| {
         leader.run(100, |_| (ENTRIES, [None; 2]));
@@ -145,14 +145,14 @@ fn a_leader_stays_if_the_followers_are_one_entry_ahead_in_the_same_long_work() {
 }
 
 #[test]
-fn a_quarantined_leader_hands_over_to_the_voter_that_has_applied_most() {
+fn a_quarantined_leader_transfers_to_the_voter_that_has_applied_most() {
     let mut leader = Leader::caught_up();
     leader.rules.set_diverged(true, leader.now);
     assert_eq!(leader.run(50, |_| (ENTRIES, [Some(ENTRIES), Some(5)])), Some(PeerId(1)));
 }
 
 #[test]
-fn a_leader_that_is_far_behind_hands_over_in_half_a_second() {
+fn a_leader_that_is_far_behind_transfers_leadership_in_half_a_second() {
     let mut leader = Leader::new();
     assert_eq!(leader.run(520, |millis| (millis, [Some(ENTRIES), Some(5)])), Some(PeerId(1)));
 }
@@ -198,7 +198,7 @@ fn a_leader_stays_while_it_serves_a_long_read() {
 }
 
 #[test]
-fn a_leader_that_is_milliseconds_behind_under_load_asks_nothing() {
+fn a_leader_that_is_milliseconds_behind_under_load_sends_no_survey() {
     let mut leader = Leader::caught_up();
     for _ in 0..300 {
         leader.commit(10);
@@ -210,7 +210,7 @@ fn a_leader_that_is_milliseconds_behind_under_load_asks_nothing() {
 }
 
 #[test]
-fn a_leader_that_does_not_watch_the_lags_asks_nothing() {
+fn a_leader_that_does_not_monitor_apply_lag_sends_no_survey() {
     let mut leader = Leader::new();
     leader.rules.apply_lag.is_on = false;
     assert_eq!(leader.run(2000, |_| (5, [Some(ENTRIES); 2])), None);

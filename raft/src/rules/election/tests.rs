@@ -75,7 +75,7 @@ fn pre_vote_of_other() -> RequestVoteArgs {
 }
 
 #[test]
-fn a_leader_that_hangs_up_is_waited_for_a_heartbeat_or_two() {
+fn a_follower_campaigns_a_heartbeat_or_two_after_its_leader_disconnects() {
     let (mut rules, now) = follower_of_s1();
     let interval = rules.options.heartbeat_interval;
     rules.on_hang_up(PeerId(1), now);
@@ -87,7 +87,7 @@ fn a_leader_that_hangs_up_is_waited_for_a_heartbeat_or_two() {
 }
 
 #[test]
-fn a_leader_that_is_back_in_time_is_followed_as_before() {
+fn a_leader_that_reconnects_in_time_causes_no_election() {
     let (mut rules, now) = follower_of_s1();
     rules.on_hang_up(PeerId(1), now);
     let back = now + rules.options.heartbeat_interval;
@@ -97,7 +97,7 @@ fn a_leader_that_is_back_in_time_is_followed_as_before() {
 }
 
 #[test]
-fn a_peer_that_does_not_lead_may_hang_up() {
+fn a_disconnect_of_a_non_leader_does_not_shorten_the_election_timeout() {
     let (mut rules, now) = follower_of_s1();
     let deadline = rules.election_timer.deadline;
     rules.on_hang_up(PeerId(2), now);
@@ -106,7 +106,7 @@ fn a_peer_that_does_not_lead_may_hang_up() {
 }
 
 #[test]
-fn a_transfer_from_the_leader_postpones_the_election_for_a_limited_time() {
+fn a_large_message_from_the_leader_postpones_the_election_for_a_limited_time() {
     let (mut rules, began) = follower_of_s1();
     let limit = rules.election_timeout_max() * TRANSFER_TIMEOUTS_MAX;
     let mut now = began;
@@ -119,7 +119,7 @@ fn a_transfer_from_the_leader_postpones_the_election_for_a_limited_time() {
 }
 
 #[test]
-fn a_transfer_from_a_peer_that_does_not_lead_postpones_no_election() {
+fn a_large_message_from_a_non_leader_does_not_postpone_the_election() {
     let (mut rules, now) = follower_of_s1();
     let deadline = rules.election_timer.deadline;
     rules.on_transfer_from(PeerId(2), now + rules.options.heartbeat_interval);

@@ -116,7 +116,7 @@ fn a_lone_leader_confirms_reads_without_messages() {
 }
 
 #[test]
-fn reads_fail_with_the_leadership() {
+fn pending_reads_fail_when_the_leader_steps_down() {
     let (mut rules, now) = leader_of(3);
     let read = rules.begin_read(now).expect("it leads");
     rules.follow(2, OTHER, now);
@@ -129,7 +129,7 @@ fn reads_fail_with_the_leadership() {
 }
 
 #[test]
-fn a_result_that_was_read_first_needs_the_read_index_and_a_later_round_of_the_same_term() {
+fn a_short_read_needs_the_read_index_and_a_later_round_of_the_same_term() {
     let (mut rules, now) = leader_of(3);
     assert!(rules.begin_confirmation(9, now).is_none(), "nothing of this term is committed");
     commit(&mut rules, now);

@@ -61,7 +61,7 @@ fn a_failed_incremental_snapshot_is_retried_as_a_full_one() {
 }
 
 #[test]
-fn a_follower_that_answers_gets_the_log_before_it_is_cut_off() {
+fn compaction_is_postponed_while_a_responsive_follower_needs_the_log() {
     let (mut rules, _) = started(3);
     let now = elect(&mut rules, 3);
     write(&mut rules, now);

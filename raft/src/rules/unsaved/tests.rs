@@ -68,7 +68,7 @@ fn memory_or_work_starts_a_snapshot_however_short_the_log() {
 }
 
 #[test]
-fn the_applier_uses_memory_in_step_with_the_snapshot() {
+fn the_applier_gets_memory_in_proportion_to_the_snapshots_progress() {
     let (mut rules, now) = alone();
     report(&mut rules, 60_000, Duration::ZERO, now);
     begin(&mut rules, now);
@@ -86,7 +86,7 @@ fn the_applier_uses_memory_in_step_with_the_snapshot() {
 }
 
 #[test]
-fn work_ahead_of_the_snapshot_only_slows_the_applier() {
+fn too_much_work_during_a_snapshot_throttles_the_applier_without_blocking_it() {
     let (mut rules, now) = alone();
     report(&mut rules, 0, WORK_MAX * 2, now);
     begin(&mut rules, now);
@@ -185,7 +185,7 @@ fn a_leader_offers_refused_entries_again_after_a_pause() {
 }
 
 #[test]
-fn a_follower_that_was_away_gets_the_entries_behind_early_snapshots_while_they_fit() {
+fn entries_compacted_by_early_snapshots_are_retained_for_a_follower_while_they_fit() {
     let (present, away) = (PeerId(1), PeerId(2));
     for (snapshots, is_kept) in [(2, true), (3, false)] {
         let (mut rules, mut now) = leader_of(3);
@@ -218,7 +218,7 @@ fn a_follower_that_was_away_gets_the_entries_behind_early_snapshots_while_they_f
 }
 
 #[test]
-fn a_tight_disk_starts_a_snapshot_and_holds_the_applier_until_that_has_gone_on() {
+fn low_disk_space_starts_a_snapshot_and_blocks_the_applier_until_it_progresses() {
     let (mut rules, now) = alone();
     let bounds = Bounds { disk_bytes_max: 10_000, ..BOUNDS };
     let nothing = Cost { log_bytes: 0, work: Duration::ZERO };

@@ -132,7 +132,7 @@ fn a_round_without_a_mark_begins_again_if_a_command_overtakes_it() {
 }
 
 #[test]
-fn a_member_that_is_silent_or_stands_still_is_given_up_and_one_that_advances_is_not() {
+fn a_silent_or_stalled_member_times_out_but_one_that_makes_progress_does_not() {
     for stuck in [None, Some(Outcome::Behind), Some(Outcome::Working { bytes: 7 })] {
         let mut leader = Leader::new();
         let mut bytes = 0;
@@ -150,7 +150,7 @@ fn a_member_that_is_silent_or_stands_still_is_given_up_and_one_that_advances_is_
 }
 
 #[test]
-fn a_member_that_stands_still_is_given_up_although_some_calls_to_it_fail() {
+fn a_stalled_member_times_out_even_if_calls_to_it_fail_intermittently() {
     for stuck in [Outcome::Behind, Outcome::Working { bytes: 7 }] {
         let mut leader = Leader::new();
         let mut calls = 0_u32;
@@ -298,7 +298,7 @@ fn a_copy_of_a_disputed_leader_does_not_decide_the_dispute() {
 }
 
 #[test]
-fn damage_sends_no_voter_into_quarantine_if_all_others_are_there() {
+fn a_damaged_voter_is_not_quarantined_if_all_other_voters_are() {
     let Leader { mut rules, now, .. } = Leader::new();
     rules.begin_verifying(true, now);
     let round = Round { id: RoundId { term: 1, number: 1 }, index: 1, is_asked: false };
@@ -312,7 +312,7 @@ fn damage_sends_no_voter_into_quarantine_if_all_others_are_there() {
 }
 
 #[test]
-fn a_sound_voter_cannot_leave_if_it_is_needed_to_outvote_a_diverged_one() {
+fn a_healthy_voter_cannot_leave_if_it_is_needed_to_outvote_a_diverged_one() {
     let mut leader = Leader::new();
     leader.round(|_, peer| Some(digest_of((peer == PeerId(1)).into())));
     leader.replicate();

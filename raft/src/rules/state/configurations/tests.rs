@@ -19,7 +19,7 @@ fn two_in_log() -> Configurations {
 }
 
 #[test]
-fn the_latest_in_the_log_is_in_force_until_it_is_truncated() {
+fn the_latest_configuration_in_the_log_is_in_force_until_it_is_truncated() {
     let mut configurations = two_in_log();
     assert_eq!((configurations.latest(), configurations.latest_index()), (&of(3), 5));
     assert!(!configurations.truncated_from(6), "it is still there");
@@ -30,7 +30,7 @@ fn the_latest_in_the_log_is_in_force_until_it_is_truncated() {
 }
 
 #[test]
-fn a_snapshot_gets_the_one_at_its_last_entry_not_the_latest() {
+fn a_snapshot_gets_the_configuration_at_its_last_entry_not_the_latest() {
     let mut configurations = two_in_log();
     let voters = |index| configurations.at(index).voters().len();
     assert_eq!([1, 2, 4, 5, 6].map(voters), [1, 2, 2, 3, 3]);

@@ -46,14 +46,14 @@ fn time_outs_are_drawn_from_the_whole_range() {
 }
 
 #[test]
-fn a_peer_without_room_campaigns_after_those_that_have_some() {
+fn a_peer_with_a_full_disk_campaigns_later_than_the_others() {
     let (mut timer, options, now) = timer();
     timer.draw(&options, false, now);
     assert!(timer.deadline >= now + *options.election_timeout.end() * 2);
 }
 
 #[test]
-fn a_leader_that_hung_up_is_not_waited_for_until_its_next_heartbeat() {
+fn the_wait_after_a_leader_disconnects_is_short_even_with_rare_heartbeats() {
     let (mut timer, _, now) = timer();
     timer.deadline = now + Duration::from_secs(5);
     assert!(timer.on_hang_up(Duration::from_secs(1), now));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_lone_command_goes_at_once() {
+fn a_single_command_is_written_at_once() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
     let start = Instant::now();
     let mut gather = GroupCommit::new(Duration::ZERO, start);
@@ -106,7 +106,7 @@ fn no_caller_waits_if_writes_take_no_time() {
 }
 
 #[test]
-fn where_commands_linger_a_lone_one_waits_too() {
+fn with_linger_set_a_single_command_waits_too() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
     let start = Instant::now();
     let linger = Duration::from_millis(1);
