@@ -35,7 +35,7 @@ pub(crate) fn features_for(mistake: It) -> Features {
         It::SharesTurnWithPipeline => "locks",
         It::TrustsGateways => "permissions,gateways",
         It::TakesNewsOfOldInterest => "new-channels,only-gateways",
-        It::WaitsForSilentNode => "counters,only-gateways,cut-link",
+        It::WaitsForSilentNode => "probes,only-gateways,pause",
     };
     names.parse().expect("these are names of features")
 }

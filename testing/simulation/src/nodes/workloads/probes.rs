@@ -1,4 +1,7 @@
-//! Asks each node whether clients should come to it, while watching how far its log is committed.
+//! Probes that monitor the nodes and gateways.
+//!
+//! Each node is asked whether clients should come to it, while the probe watches how far its log is committed. At
+//! gateways, the probe measures the pause that the failure of one node or link causes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -10,12 +13,20 @@ use oarlock_kernel::{Host, elapsed};
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
+use crate::nodes::availability::must_hide;
 use crate::nodes::client::{Client, Outcome};
 use crate::nodes::operator::Operator;
+use crate::nodes::plan::{is_gateway, is_restricted_gateway};
 use crate::nodes::world::{World, name_of};
 
 /// A node that has stood behind another for this long must know it, whether it hears its leader or not.
 const STALL_MAX: Duration = secs(3);
+
+/// The longest pause at a gateway: 1 s to detect a silent node, 2 s for an election, and 1 s for the retries. Faults
+/// last for up to 9 s, so a gateway that merely waits for the node to return exceeds this.
+const PAUSE_MAX: Duration = secs(4);
+
+const PROBE_INTERVAL: Duration = millis(400);
 
 /// A node that stands at `index` while another has committed more.
 #[derive(Clone, Copy)]
@@ -30,14 +41,39 @@ pub(super) fn run(world: &'static World) {
         for &node in &world.plan.nodes {
             scope.spawn(move || probe(world, node, highest));
         }
+        for &front in &world.plan.fronts {
+            if is_gateway(front) && !is_restricted_gateway(front) {
+                scope.spawn(move || measure_pauses(world, front));
+            }
+        }
     });
+}
+
+/// The gateway forwards `LASTSAVE` to one node, without a time-out and without hedging. So only its failure detector
+/// can end the wait for a node that hangs.
+fn measure_pauses(world: &'static World, gateway: Host) {
+    let mut client = Client::new(world, gateway);
+    while world.has_faults() {
+        thread::sleep(PROBE_INTERVAL);
+        let began = elapsed();
+        client.ask("LASTSAVE");
+        let ended = elapsed();
+
+        if must_hide(world, gateway, began..ended) {
+            let is_short = ended <= began + PAUSE_MAX;
+            let excuse = world.slowdown(began..ended);
+            world.require_unless(excuse, Invariant::GatewaysHideFaults, is_short, || {
+                format!("a client of {} has waited from {began:?} to {ended:?}", name_of(gateway))
+            });
+        }
+    }
 }
 
 fn probe(world: &'static World, node: Host, highest: &AtomicU64) {
     let operator = Operator::at(node);
     let mut stall: Option<Stall> = None;
     while world.has_faults() {
-        thread::sleep(millis(400));
+        thread::sleep(PROBE_INTERVAL);
         world.record_request();
         let is_known = stall.is_some_and(|stall| elapsed() >= stall.since + STALL_MAX);
         let invitation = if is_known { invitation_of(world, node, &operator) } else { None };
