@@ -11,6 +11,7 @@ use oarlock_sync::threads::ThreadSupervisor;
 
 use crate::service::client::LocalClient;
 use crate::service::request::{Action, ServiceRequest};
+use crate::service::step::Step;
 
 impl Store for LocalClient {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
@@ -18,7 +19,7 @@ impl Store for LocalClient {
     }
 
     fn thread_supervisor(&self) -> Option<ThreadSupervisor> {
-        Some(LocalClient::thread_supervisor(self).clone())
+        Some(self.node.replicated.raft().thread_supervisor().clone())
     }
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
@@ -45,15 +46,15 @@ impl Store for LocalClient {
     }
 
     fn is_in_step(&self) -> bool {
-        LocalClient::is_in_step(self)
+        self.node.step.get() != Step::Stalled
     }
 
     fn is_current(&self) -> bool {
-        LocalClient::is_current(self)
+        self.node.step.get().is_current()
     }
 
     fn last_pause_end(&self, now: Instant) -> Option<Instant> {
-        LocalClient::last_pause_end(self, now)
+        self.node.pauses.last_end(now)
     }
 
     fn settings(&self) -> Settings {
@@ -61,7 +62,7 @@ impl Store for LocalClient {
     }
 
     fn slow_log_threshold(&self) -> Option<Duration> {
-        LocalClient::slow_log_threshold(self)
+        self.node.limits.settings.slow_log_threshold()
     }
 
     fn settings_changes(&self) -> u64 {
@@ -69,11 +70,11 @@ impl Store for LocalClient {
     }
 
     fn size_limits(&self) -> SizeLimits {
-        LocalClient::size_limits(self)
+        self.node.limits.size_limits()
     }
 
     fn is_working_long(&self) -> bool {
-        LocalClient::is_working_long(self)
+        self.node.workload.long_work.are_recent()
     }
 
     fn back_pressure_until(&self, _: u16, writer: (u64, Waker)) -> Option<Instant> {
@@ -101,7 +102,7 @@ impl Store for LocalClient {
     }
 
     fn listeners(&self) -> Option<Arc<Listeners>> {
-        Some(LocalClient::listeners(self))
+        Some(Arc::clone(&self.node.listeners))
     }
 
     fn catch_up(&self, done: CaughtUp) {

@@ -10,10 +10,8 @@ use oarlock_front_end::ExecuteError;
 use oarlock_front_end::NodeStatus;
 #[expect(deprecated, reason = "`LocalClient::line` returns it")]
 use oarlock_front_end::RequestLine;
-use oarlock_front_end::listeners::Listeners;
-use oarlock_keyspace::{Answers, Batch, Level, Op, Settings, SizeLimits};
+use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 use oarlock_rpc::promise;
-use oarlock_sync::threads::ThreadSupervisor;
 
 use crate::machine::KeyCounts;
 use crate::service::group::{GroupClient, LocalMember};
@@ -21,12 +19,11 @@ use crate::service::level::report::LevelReport;
 use crate::service::node::Node;
 use crate::service::relay::HasRead;
 use crate::service::request::{RequestOutcome, ServiceRequest};
-use crate::service::step::Step;
 use crate::service::watcher;
 
 /// Executes operations on behalf of this process. Any number of threads may do so at once.
 pub struct LocalClient {
-    pub(super) node: Arc<Node>,
+    pub(crate) node: Arc<Node>,
     group: Arc<GroupClient>,
 }
 
@@ -137,45 +134,15 @@ impl LocalClient {
         self.group.context().known_level()
     }
 
-    /// See [`Store::is_in_step`](crate::resp::Store::is_in_step).
-    pub(crate) fn is_in_step(&self) -> bool {
-        self.node.step.get() != Step::Stalled
-    }
-
-    /// See [`Store::is_current`](crate::resp::Store::is_current).
-    pub(crate) fn is_current(&self) -> bool {
-        self.node.step.get().is_current()
-    }
-
-    /// See [`Store::last_pause_end`](crate::resp::Store::last_pause_end).
-    pub(crate) fn last_pause_end(&self, now: Instant) -> Option<Instant> {
-        self.node.pauses.last_end(now)
-    }
-
     /// The settings as far as this node has applied them.
     pub fn settings(&self) -> Settings {
         self.node.limits.settings.get()
-    }
-
-    /// See [`Store::size_limits`](crate::resp::Store::size_limits).
-    pub(crate) fn size_limits(&self) -> SizeLimits {
-        self.node.limits.size_limits()
-    }
-
-    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
-    pub(crate) fn is_working_long(&self) -> bool {
-        self.node.workload.long_work.are_recent()
     }
 
     /// See [`Store::back_pressure_until`](crate::resp::Store::back_pressure_until).
     #[doc(hidden)]
     pub fn back_pressure_until(&self, writer: Option<(u64, Waker)>) -> Option<Instant> {
         self.node.limits.capacity.state.back_pressure.holds_until(writer)
-    }
-
-    /// One of the settings, without a lock.
-    pub(crate) fn slow_log_threshold(&self) -> Option<Duration> {
-        self.node.limits.settings.slow_log_threshold()
     }
 
     /// See [`Store::settings_changes`](crate::resp::Store::settings_changes).
@@ -202,16 +169,6 @@ impl LocalClient {
         } else {
             self.group.requester.attempts.ask_read_index(done);
         }
-    }
-
-    /// The clients of this node that wait for changes.
-    pub(crate) fn listeners(&self) -> Arc<Listeners> {
-        Arc::clone(&self.node.listeners)
-    }
-
-    /// The supervisor of this node's threads.
-    pub(crate) fn thread_supervisor(&self) -> &ThreadSupervisor {
-        self.node.replicated.raft().thread_supervisor()
     }
 
     /// Fails all pending requests, and rejects further ones. A second call does nothing.

@@ -15,6 +15,7 @@ use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use self::walls::{Estimate, Evidence, Sample, Walls};
+use crate::service::timing::FAILOVER_MAX;
 
 /// The shortest and the longest time from one stamp to the next tick, while any key has a deadline.
 const TICK_MICROS_MIN: i64 = 5_000;
@@ -96,10 +97,8 @@ impl NodeClock {
     /// Whether the state has no stamp of the term in which this node `leads_in`, and its Unix time lies further behind
     /// this node's, or the majority's, than an election takes.
     pub(crate) fn is_from_before_outage(&self, leads_in: Option<Term>, now: Now) -> bool {
-        const LAG_MAX: Duration = Duration::from_secs(2);
-
         let clock = self.timing.clock;
-        let lag_ends_at = micros(Duration::from_micros(clock.unix_micros()) + LAG_MAX);
+        let lag_ends_at = micros(Duration::from_micros(clock.unix_micros()) + FAILOVER_MAX);
         leads_in.is_none_or(|term| clock.term < term)
             && micros(now.wall).max(self.estimate_wall(now).reached) > lag_ends_at
     }

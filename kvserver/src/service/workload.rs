@@ -15,6 +15,8 @@ use oarlock_rpc::codec::Wire;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::service::timing::FAILOVER_MAX;
+
 /// The method that asks a member for its `Workload`.
 pub const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
 
@@ -23,9 +25,6 @@ pub(super) const STALL_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// After a long command its answer is encoded, and the requests behind it are served.
 const WIND_DOWN: Duration = Duration::from_secs(1);
-
-/// A leader's word that it is working holds for this long, and so through an election.
-const LEADERS_WORD: Duration = Duration::from_secs(2);
 
 /// For this long, entries may also wait for the snapshot of what a long command has written.
 const AFTERMATH: Duration = Duration::from_secs(60);
@@ -64,10 +63,11 @@ impl LongWork {
         *self.of_leader.lock() = Some(Instant::now());
     }
 
-    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long).
+    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long). A leader's report stays valid through an
+    /// election, during which no leader could renew it.
     pub(crate) fn are_recent(&self) -> bool {
         self.is_own_within(WIND_DOWN)
-            || self.of_leader.lock().is_some_and(|at| at.elapsed() < LEADERS_WORD)
+            || self.of_leader.lock().is_some_and(|at| at.elapsed() < FAILOVER_MAX)
     }
 
     fn is_own_within(&self, time: Duration) -> bool {

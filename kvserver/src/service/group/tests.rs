@@ -62,7 +62,7 @@ impl Scene {
 
         let (tell, heard) = channel();
         let sender = tell.clone();
-        let feed = first.listeners().feeds.open(0, move |broadcast| {
+        let feed = first.node.listeners.feeds.open(0, move |broadcast| {
             let text = match broadcast {
                 Broadcast::Messages(it) => String::from_utf8_lossy(&it[0].payload).into_owned(),
                 Broadcast::Gap(_) => "gap".to_owned(),
