@@ -9,7 +9,8 @@
 //! - [`resp`] is the front end for Redis clients, with its [`Listeners`]. It is the crate `oarlock-front-end`.
 //! - [`command`] lets a Rust program send Redis commands through either client, and wait for a list.
 //!
-//! **Boundary:** `oarlock-raft` does the consensus, and nothing here looks at its messages or its log.
+//! **Boundary:** `oarlock-raft` does the consensus. This crate never looks at Raft's messages, and reads log entries
+//! only through that crate's interface.
 //!
 //! Names that this documentation hides are for Oarlock's other crates, and not for users.
 

@@ -100,7 +100,7 @@ pub struct KvExtras {
     /// While the node leads, it lets the replicas compare their states once in this time: see
     /// [`Replicated::verify_every`]. Default: only on request.
     pub verify_every: Option<Duration>,
-    /// What the node's machine has room for: see [`KvServer::set_capacity`]. Default: unknown.
+    /// The node's memory and disk space: see [`KvServer::set_capacity`]. Default: unknown.
     pub capacity: Option<Capacity>,
     /// The state that makes the store one of several groups.
     #[doc(hidden)]
@@ -115,7 +115,8 @@ pub struct KvExtras {
     /// Gets the entries that the node applies.
     #[doc(hidden)]
     pub log_tap: Option<Arc<dyn LogTap>>,
-    /// Why the node may not bootstrap, with the cure. Its status and its errors say so while it waits for a cluster.
+    /// Why the node may not bootstrap, and how to fix that. Its status and its errors show this while it waits for a
+    /// cluster.
     #[doc(hidden)]
     pub objection_to_bootstrap: Option<String>,
 }
@@ -375,9 +376,9 @@ impl KvServer {
         self.inner.node.status()
     }
 
-    /// Tells the node what its machine has room for now. Once all members know that, the store's
-    /// [`SizeLimits`](crate::SizeLimits) follow the smallest memory. The data grows only as far as the disks of a
-    /// majority allow.
+    /// Reports the node's current memory and disk space. Once all members have done so, the store's
+    /// [`SizeLimits`](crate::SizeLimits) follow the member with the least memory. The data grows only as far as the
+    /// disks of a majority allow.
     pub fn set_capacity(&self, capacity: Capacity) {
         *self.inner.node.limits.capacity.host.capacity.lock() = Some(capacity);
     }

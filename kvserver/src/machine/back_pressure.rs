@@ -1,4 +1,4 @@
-//! Tells the front end when writes must wait for eviction. This is no part of the state.
+//! Tells the front end when writes must wait for key eviction. This is not part of the replicated state.
 //!
 //! Growth above `maxmemory` is a *debt*, which eviction pays off. Writes wait while the debt is high. The excess that
 //! a lowered limit leaves is no debt, so writers do not wait for all of that excess to go.
@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 const DEBT_DIVISOR: u64 = 16;
 const DEBT_BYTES_MIN: u64 = 1 << 20;
 
-/// Growth counts this many times, so that the data approaches a lowered limit even beside the fastest writers.
+/// Growth counts this many times, so that the data approaches a lowered limit even under the heaviest write load.
 const GROWTH_FACTOR: u64 = 2;
 
-/// Writes go on when eviction has freed nothing for this long. So they get their usual error without a leader.
+/// Writes resume when eviction has freed nothing for this long. Without a leader they then get the usual error instead
+/// of waiting forever.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The back-pressure of one replica.

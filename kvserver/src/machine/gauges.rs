@@ -48,11 +48,11 @@ impl PublishedLevel {
     }
 }
 
-/// What a leader must know of this peer's state in order to keep it up.
+/// The facts about this replica's state from which a leader decides on maintenance entries.
 #[derive(Debug, Default)]
 pub(crate) struct PublishedMaintenance {
     state_bytes: AtomicU64,
-    /// What this peer's snapshot takes beyond that.
+    /// The size of the dead records in this replica's snapshot.
     pub(crate) waste_bytes: AtomicU64,
     /// One more than the limit, or 0 without one.
     disk_limit: AtomicU64,

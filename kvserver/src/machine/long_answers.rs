@@ -1,8 +1,8 @@
-//! Keeps the answers for which their sessions have no room, until their clients have them.
+//! Caches the results that are too large for the session table, until their clients acknowledge them.
 //!
-//! If the leader dies before it has answered, a client sends its request again to the next leader. That peer has
-//! executed the request too, and so can give the answers. They are no part of the state: a peer that lacks them says
-//! that they are forgotten.
+//! If the leader fails before it has replied, the client retries at the next leader. That replica has executed the
+//! request too, so it can return the cached result. The cache is not part of the replicated state: a replica that lacks
+//! a result replies that it is forgotten.
 
 use std::collections::VecDeque;
 

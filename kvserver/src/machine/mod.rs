@@ -1,5 +1,14 @@
-//! The replicated state machine: the keyspace, and the sessions that make each request take effect once.
-//! Its state depends on the log alone.
+//! The replicated state machine: the keyspace, and the session table that makes each request take effect once.
+//!
+//! Its state depends on the log alone. For each request it advances the replicated clock to the entry's timestamp, if
+//! there is one, and looks the request id up in the session table. A duplicate gets the stored result; a new request is
+//! executed. A fast attempt that exceeds its budget stores no result, so the leader can log the request again in a
+//! slow-command slot.
+//!
+//! The node that admitted a request may have had a stale ACL. So if the state has a newer ACL than the request names,
+//! the permissions are checked again before execution.
+//!
+//! The keyspace is a log-structured merge tree, so freezing the state for a snapshot copies no records.
 
 mod back_pressure;
 mod frozen;

@@ -1,17 +1,18 @@
-//! The hook by which a node archives the logs of its groups.
+//! The hook through which a node archives the logs of its groups, for point-in-time recovery.
 
 use std::fmt::Debug;
 
 use oarlock_raft::Entry;
 
-/// Gets the committed entries of a node's replicas. The appliers make the calls, so these must not wait.
+/// Receives the committed entries of a node's replicas. The appliers make the calls, so the methods must not block.
 ///
-/// A leader with a tap stamps every write, and ticks while it is idle. So the log tells the time of each write, and
-/// up to which time it is complete.
+/// A leader with this hook timestamps every write, and appends clock ticks while it is idle. So the log shows when each
+/// write happened, and up to which time it is complete.
 pub trait LogTap: Debug + Send + Sync {
-    /// Takes the next `entries` of `group`. After a start some come again, and a received snapshot skips some.
+    /// Receives the next `entries` of `group`. Some entries are repeated after a restart, and a snapshot from the
+    /// leader skips some.
     fn take(&self, group: u64, entries: &[Entry]);
 
-    /// A snapshot begins, after which a start would not give the entries so far again.
+    /// Called when a snapshot begins. After that snapshot, a restart will not replay the entries so far.
     fn hurry(&self);
 }

@@ -1,7 +1,8 @@
-//! The whole store at one moment, as the verifier reads it for a digest.
+//! A point-in-time view of the whole store, from which Raft's verifier computes the digest that replicas compare.
 //!
-//! The digest covers what a snapshot holds: the head, with the level, the sessions, the clock, the
-//! watches, the settings, the users and the shard state; and every record.
+//! The digest covers what a snapshot holds: every record, and the head with the feature level, the sessions, the clock,
+//! the watches, the settings, the users and the shard state. Replicas of different builds compare their digests, so the
+//! digest of a state at a released level must never change. `kvserver/tests/replay` pins it.
 
 use std::io;
 
@@ -17,7 +18,7 @@ pub(super) struct KvView {
 
 impl StateView for KvView {
     fn digest(self: Box<Self>, digester: &mut Digester<'_>) -> io::Result<()> {
-        // What holds memory is read first, and without a pause.
+        // The head and the memtables pin memory, so they are read first, and without pacing.
         let Self { head, tree } = *self;
         head.write(digester)?;
         drop(head);

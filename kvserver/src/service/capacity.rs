@@ -1,11 +1,13 @@
-//! Keeps the store's limits in step with its members' machines.
+//! Adapts the store's limits to the memory and the disks of its members.
 //!
-//! A leader asks the members for their [`Capacity`] in its heartbeat, and writes two numbers into the log when they change:
+//! A leader asks the members for their [`Capacity`] with the node heartbeat. Execution must be deterministic, so the
+//! limits come from the log, where the leader records two numbers whenever they change:
 //!
-//! - The memory of the smallest member, which the [size limits](oarlock_keyspace::SizeLimits) follow. It falls as soon
-//!   as one member has less, and rises only when all have answered. The first group keeps it among its settings.
-//! - The *disk limit*: the size of the state for which a majority has room. Each group has its own, and none while
-//!   it is far from that size.
+//! - The memory of the smallest member, from which the [size limits](oarlock_keyspace::SizeLimits) are derived. It
+//!   falls as soon as one member reports less. It rises only when all members have replied, except in a new cluster.
+//!   The first group stores it with its settings.
+//! - The *disk limit*: the largest state that the disks of a majority can hold. Each group has its own. None is
+//!   recorded while the state is far below it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -26,29 +28,30 @@ use crate::machine::PublishedMaintenance;
 /// The method that asks a member for its [`Capacity`].
 pub const KV_CAPACITY: Method = Method::urgent("Kv.Capacity");
 
-/// The time between two rounds of questions while the group is in use or has a disk limit, and otherwise.
+/// The polling interval while the group is being written to or has a disk limit, and the interval otherwise.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(5);
 
-/// No clients add this much between two rounds.
+/// More than clients can write between two rounds. With more free space than this, no disk limit is needed.
 const FAR_BYTES: u64 = 1 << 30;
 
 /// A change of the disk limit by less than this fraction is not worth an entry.
 const TOLERANCE_DIVISOR: u64 = 32;
 
-/// A capacity allows for dead records of this fraction of it. Further ones take the place of data.
+/// A capacity includes an allowance of this fraction for dead records. Dead records beyond it reduce the space for
+/// data.
 const WASTE_DIVISOR: u64 = 5;
 
-/// The reserve of level 3 takes this fraction of a capacity.
+/// At feature level 3, this fraction of a capacity is set aside for the reserve above the disk limit.
 const WIDE_RESERVE_DIVISOR: u64 = 4;
 
-/// What a node's machine has room for.
+/// The memory and the disk space of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Capacity {
     /// The memory of the node's process.
     pub memory_bytes: u64,
-    /// The size of the state for which its disk has room, beside the log and the next merge.
+    /// The largest state that its disk can hold, in addition to the log and the next compaction.
     pub state_bytes: u64,
 }
 
@@ -91,7 +94,7 @@ impl Host {
     }
 }
 
-/// What a leader's state says now.
+/// The values that are currently recorded in the leader's state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recorded {
     /// `None` in a group that takes its settings from the first.
@@ -173,14 +176,15 @@ impl CapacityKeeper {
         Arc::new(Self { host, state, answers: Arc::default() })
     }
 
-    /// What the node's other replicas leave for this one; `None` if the node does not know its capacity.
+    /// The node's capacity minus the space that its other replicas use; `None` if the node does not know its capacity.
     pub(crate) fn own(&self) -> Option<Capacity> {
         let (all_bytes, whole) = self.host.usage()?;
         let taken_bytes = all_bytes.saturating_sub(self.state.state_bytes());
         Some(Capacity { state_bytes: whole.state_bytes.saturating_sub(taken_bytes), ..whole })
     }
 
-    /// The entries that the answers to the leader `me` of `term` call for. Those of silent members do not count.
+    /// The entries that the leader `me` of `term` should append, given the members' replies. Unreachable members are
+    /// ignored.
     pub(super) fn due_entries(
         &self,
         (term, me): (Term, PeerId),
@@ -235,7 +239,7 @@ fn new_disk_limit(
         return disk_limit.map(|_| Maintenance::DiskLimit(None));
     }
 
-    // A member that has not answered is of no help to a majority.
+    // A member that has not replied does not count towards the majority.
     let limit = members.majority_value(|member| answers.get(&member).map(|it| it.state_bytes))?;
     let room = limit.saturating_sub(state_bytes);
     match disk_limit {

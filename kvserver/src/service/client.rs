@@ -34,7 +34,7 @@ impl LocalClient {
         Ok(Self { node, group })
     }
 
-    /// This client without what the local peer knows.
+    /// The underlying client of the group, which has no access to the local replica's state.
     #[doc(hidden)]
     pub fn group(&self) -> &Arc<GroupClient> {
         &self.group
@@ -51,7 +51,7 @@ impl LocalClient {
     pub(crate) fn leader_watcher(&self) -> impl FnOnce() + Send + use<> {
         let node = Arc::clone(&self.node);
         let attempts = Arc::clone(&self.group.requester.attempts);
-        // The news of a further group are read by a client that outlasts this peer.
+        // The change feed of any other group is read by a client that outlives this replica.
         let relay = node.is_first_group.then(|| Arc::clone(&self.group.relay));
         move || watcher::run(&node, &attempts.requests, relay.as_ref())
     }
@@ -162,7 +162,8 @@ impl LocalClient {
         }));
     }
 
-    /// Calls `done` once the listeners have the news of all answered writes, which this peer may not have applied.
+    /// Calls `done` once the listeners have the events of all acknowledged writes. The local replica may not have
+    /// applied those writes yet.
     pub(crate) fn read_news(&self, done: HasRead) {
         if self.node.is_first_group {
             self.group.relay.catch_up_with(&self.group.requester, done);

@@ -1,8 +1,8 @@
-//! The one clock on which requests time out.
+//! The clock on which request deadlines are measured.
 //!
-//! A time-out shall tell that the store does not answer. So the clock stands while the leader works on a long command,
-//! while a long request or reply is being transferred, and while this node cannot listen: because its process is paused,
-//! or because it encodes a long request.
+//! A time-out should mean that the store is unavailable, not that it is busy. So the clock stops while the leader works
+//! on a slow command, and while a large request or reply is being transferred. It also skips most of the time in which
+//! this process could not have received a reply, because it was paused or was encoding a large request.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 pub(super) struct DeadlineClock {
     time: Duration,
     read_at: Instant,
-    /// The clock is read more often than this while any request waits, unless this node is held up.
+    /// The most that the clock advances between two readings. The retry thread reads it more often than this while any
+    /// request is pending, so a longer gap means that this process was held up.
     step_max: Duration,
     stands_until: Instant,
 }
@@ -21,7 +22,8 @@ impl DeadlineClock {
         Self { time: Duration::ZERO, read_at: now, step_max, stands_until: now }
     }
 
-    /// The clock's time, for a thread whose look does not show that the node listens.
+    /// The clock's time, without counting as a reading. A call from another thread does not prove that the retry thread
+    /// is running.
     pub(super) fn peek(&self, now: Instant) -> Duration {
         let has_run = now.saturating_duration_since(self.read_at.max(self.stands_until));
         self.time + has_run.min(self.step_max)
@@ -34,7 +36,7 @@ impl DeadlineClock {
         self.time
     }
 
-    /// Lets the clock stand for at least this `duration`.
+    /// Stops the clock for at least this `duration`.
     pub(super) fn stop_for(&mut self, duration: Duration, now: Instant) {
         self.read(now);
         self.stands_until = self.stands_until.max(now + duration);

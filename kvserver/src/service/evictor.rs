@@ -1,4 +1,8 @@
-//! Lets a leader choose the keys to evict, and append its choice to the log. One choice is under way at a time.
+//! Evicts keys while the data exceeds `maxmemory`.
+//!
+//! Reads bypass the log, so only the leader knows which keys are in use. It therefore chooses the keys from statistics
+//! in its own memory, and appends the choice as a log entry that all replicas apply. One choice is in progress at a
+//! time.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -62,7 +66,7 @@ impl Evictor {
             evictor.replicated.submit_encoded_with(codec::encode(&entry), move |result| {
                 let Some(evictor) = attempt.evictor.upgrade() else { return };
                 drop(attempt);
-                // Otherwise the next request or the leader watcher goes on.
+                // If nothing was freed, the next request or the leader watcher tries again.
                 if result.is_ok() && evictor.data_bytes() != bytes_before {
                     evictor.evict_if_due();
                 }

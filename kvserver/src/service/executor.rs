@@ -1,5 +1,10 @@
 //! Executes the requests that the leader's [queue](super::queue) lets run: serves a read from the state machine, and
 //! appends a write to the log. Nothing here waits.
+//!
+//! A read bypasses the log. Raft confirms with one round of messages that this peer still leads, and the applier then
+//! serves the read. A single short read costs less than waking the applier, so the calling thread serves it if the
+//! applier is idle. That shortcut applies only with one group, and while the data takes at most half of the memory, so
+//! that the read is unlikely to wait for the disk.
 
 use std::convert::identity;
 use std::sync::Arc;
@@ -68,7 +73,8 @@ impl Executor {
         if leader == Some(self.me) { Ok(term) } else { Err(KvReply::NotLeader { leader }) }
     }
 
-    /// Leaves nothing in `request` that a member of this `level` could not read, or else gives the reply that refuses it.
+    /// Removes from `request` the metadata that a member at feature `level` could not decode. If the request cannot run
+    /// at that level, returns the reply that rejects it.
     pub(super) fn fit_to_level(
         &self,
         request: &mut Arc<ServiceRequest>,
@@ -77,11 +83,12 @@ impl Executor {
         if !request.is_read() && !request.fits(level) {
             Arc::make_mut(request).cut_down_for(level);
         }
-        // This group is about to follow the first one to that level. The request comes again.
+        // This group is about to follow the first group to that level, so the sender's retry will succeed.
         if level < Batch::LEVEL_OF_LINKS && request.batch.as_ref().is_some_and(Batch::has_links) {
             return Err(KvReply::Superseded);
         }
-        // Settlements travel alone, and without them a delivery returns.
+        // A front end sends such settlements in a request of their own, so rejecting it affects no command. The popped
+        // elements return to their keys when their leases expire.
         if request.ops().iter().any(|op| op.is_settlement_above(level)) {
             let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
             return Err(KvReply::Answers(answers.into()));
@@ -148,8 +155,9 @@ impl Executor {
         self.replicated.submit_encoded_with(codec::encode(entry), move |_| done());
     }
 
-    /// Comes before a tick or a write with this `stamp` is appended. A term's first stamp would otherwise count the
-    /// time of a stall against the locks, if the earlier leader has not noted it.
+    /// Called before a tick or a write with this `stamp` is appended. If a stall began under the previous leader,
+    /// appends a `Stall` entry first. Otherwise the term's first timestamp would count the stall against the clients'
+    /// locks.
     pub(super) fn note_inherited_stall(&self, stamp: Stamp) {
         if self.stamped_in.load(Ordering::Acquire) >= stamp.term {
             return;
@@ -200,13 +208,14 @@ impl Executor {
     }
 }
 
-/// Whether absolute deadlines may have passed in an outage of which the state does not know yet.
+/// Whether keys with absolute deadlines may have expired during an outage that the replicated clock does not reflect
+/// yet.
 fn may_have_overdue_keys(machine: &KvMachine, timekeeper: &Timekeeper) -> bool {
     machine.keyspace().has_absolute_deadlines() && timekeeper.awaits_first_tick()
 }
 
-/// The reply with the answers of `read`, unless that has seen an overdue key. A pause of expiry is for
-/// writes, and is about to end. So the read comes again.
+/// The reply with the answers of `read`, or `None` if it has seen a key that exists only because expiry is paused after
+/// a slow command. That pause is meant for writes and is about to end, so the sender retries the read.
 fn unless_overdue(
     workload: &WorkloadWatch,
     read: impl FnOnce() -> Option<Answers>,

@@ -20,7 +20,8 @@ use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
 use crate::service::workload::KV_WORKLOAD;
 
-/// A node of 0.3.0 asks the leader of the first group for its turns. If that call fails, it gives them out itself.
+/// A node of 0.3.0 asks the first group's leader for slow-command slots, and grants them itself if the call fails. The
+/// call is failed here, because an unknown method would be logged as a warning.
 const KV_ASK_TURN: &str = "Kv.AskTurn";
 
 /// The server side of the key-value service.
@@ -91,7 +92,8 @@ impl Service for KvService {
 impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
     fn serve(&self, call: KvCall, reply: ReplySlot) {
-        // The call may have lain in its socket while this process was paused. A sender that still waits repeats it.
+        // The call may have waited in its socket while this process was paused. A sender that is still waiting retries
+        // it.
         if self.node.pauses.has_just_woken() {
             return answer(reply, KvReply::Superseded);
         }
@@ -131,8 +133,8 @@ impl KvService {
     }
 }
 
-/// Takes the leader's reply to a request that was cut down. If the leader's level is higher, this node
-/// notes that, and the clerk is told to send its request again.
+/// Wraps the reply slot of a request that was forwarded without some of its metadata. If the leader reports a higher
+/// feature level, this node records it, and tells the clerk to resend the request.
 fn learning_level(known_level: Arc<KnownLevel>, clerk: ReplySlot) -> ReplySlot {
     const LEVEL_REPLY_BYTES_MAX: usize = 64;
 

@@ -23,7 +23,8 @@ use crate::service::messages::{AnyLength, Request};
 use crate::service::request::{Action, ServiceRequest};
 use crate::service::timing::TICK;
 
-/// A write in doubt is in the log 3 s after its error, or never. With this, a read sees it after 5 s.
+/// A write normally reaches the log within 3 s after its client's error, or never. With this delay added, a read that
+/// begins 5 s after the error sees the write if it ever takes effect.
 const OVERDUE_AFTER: Duration = Duration::from_millis(1500);
 
 /// A set of keys, without their databases. `None` stands for all keys.
@@ -37,10 +38,10 @@ pub(crate) struct WritesInDoubt {
     overdue: Mutex<Overdue>,
 }
 
-/// What the last look at the log has found.
+/// The cached result of the last scan of the log.
 #[derive(Default)]
 struct Overdue {
-    /// Until this time reads use this result, because a look takes Raft's lock and copies every overdue entry.
+    /// Reads use the cached result until this time, because a scan takes Raft's lock and copies every overdue entry.
     valid_until: Option<Instant>,
     first: Option<EntryId>,
     count: usize,

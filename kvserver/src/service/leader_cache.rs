@@ -1,7 +1,8 @@
-//! Where the leader of a group is.
+//! Finds the leader of a group.
 //!
-//! A sound member on this node knows that from Raft. Without one, the node goes by what other nodes
-//! report and by the hints in their replies, and else tries the replicas in turn.
+//! If this node has a healthy replica of the group, that replica knows the leader from Raft. Otherwise, and always at a
+//! gateway, the cache uses the nodes' periodic reports ([`LeaderHint`]) and the redirections in `NotLeader` replies.
+//! Without either, it tries the replicas in round-robin order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use parking_lot::Mutex;
 
 use crate::service::node::{EndTo, Node, Route};
 
-/// One cut link leaves at least one of two other nodes in touch with both its ends.
+/// Hedges go through at most this many other nodes. If a single link is cut, at least one of two other nodes still
+/// reaches both of its endpoints.
 const DETOURS_MAX: usize = 2;
 
 /// A term, and its leader as far as this peer knows.
@@ -33,9 +35,9 @@ pub(super) enum Followers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Soundness {
-    /// The member votes and will stay, so it hears of every leader.
+    /// The member is a voter and is not being removed, so it learns of every new leader.
     Sound,
-    /// The member is catching up, is out of step, is leaving, or has lost its data.
+    /// The member is catching up, has stalled, is being removed, or has lost its data.
     Doubtful,
 }
 
@@ -54,7 +56,7 @@ pub struct LeaderHint {
     pub is_cut_off: bool,
 }
 
-/// No method blocks.
+/// One sender's knowledge of a group's leader. No method blocks.
 pub(super) struct LeaderCache {
     /// The number by which errors name the group, unless the cache belongs to one member.
     group: Option<u64>,
@@ -81,7 +83,7 @@ impl LeaderCache {
         Self { group: Some(group), end_to, followers, state: Mutex::default() }
     }
 
-    /// A cache that always goes by `member`.
+    /// A cache that always takes the leader from `member`.
     pub(super) fn of_member(member: Arc<Node>) -> Self {
         let state = State { member: Some((member, Soundness::Sound)), ..State::default() };
         Self {
@@ -129,8 +131,8 @@ impl LeaderCache {
         self.state.lock().leader_hint.is_cut_off
     }
 
-    /// The way to `replica`, unless a call would be lost. The caller of a lost call cannot know that it
-    /// was not executed.
+    /// The route to `replica`, or `None` if it is not connected. A call would then be lost, and the sender would have
+    /// to treat the write as possibly executed.
     fn route_to(&self, state: &State, replica: PeerId) -> Option<Route> {
         match &state.member {
             Some((node, _)) if node.me == replica => Some(Route::Here(Arc::clone(node))),
@@ -138,7 +140,7 @@ impl LeaderCache {
         }
     }
 
-    /// The leader, and the way to it.
+    /// The presumed leader, and the route to it.
     pub(super) fn route(&self) -> (Leader, Route) {
         if let Some(member) = self.sound_member() {
             let (term, leader) = member.replicated.leader();
@@ -157,15 +159,15 @@ impl LeaderCache {
         ((term, leader), route.unwrap_or(Route::Nowhere))
     }
 
-    /// The leader and its term, by this node's member or else by the other nodes' word.
+    /// The leader and its term, according to this node's replica or else to the other nodes' reports.
     pub(super) fn known_leader(&self) -> Option<(Term, PeerId)> {
         let Some(member) = self.sound_member() else { return self.state.lock().leader_hint.leader };
         let (term, leader) = member.replicated.leader();
         Some((term, leader?))
     }
 
-    /// Learns that the attempt at `asked` has not reached a leader, and that its reply has named
-    /// `hint`. Returns whether the next attempt is likely to succeed at once.
+    /// Records that an attempt at `asked` has not reached a leader, and that its reply has named `hint`. Returns
+    /// whether an immediate retry is likely to succeed.
     pub(super) fn on_miss(&self, (_, asked): Leader, hint: Option<PeerId>) -> bool {
         if self.sound_member().is_some() {
             return false;
@@ -180,7 +182,7 @@ impl LeaderCache {
         hint.is_some()
     }
 
-    /// This node's member of the group, unless it may be unaware of what the group does.
+    /// This node's replica of the group, if it can be relied on to know the leader.
     pub(super) fn sound_member(&self) -> Option<Arc<Node>> {
         let member = self.state.lock().member.clone();
         member.filter(|(_, soundness)| *soundness == Soundness::Sound).map(|(node, _)| node)
@@ -236,7 +238,7 @@ impl LeaderCache {
         let status = member.status();
         let silent_after = SILENT_AFTER.min(timeout / 2);
 
-        // A leader drops replies while too many are unsent, so a lost reply says little about it.
+        // A leader drops replies while too many are queued, so a lost reply does not mean that it has failed.
         let is_connected = matches!(self.route(), (_, Route::Peer(end)) if end.is_connected());
         let is_in_touch = is_connected && member.replicated.raft().hears_leader();
         let in_touch = if is_in_touch { status.leader } else { asked.map(PeerId::node) };

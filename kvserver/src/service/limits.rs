@@ -1,4 +1,4 @@
-//! The limits by which a node takes requests, and the entries by which a leader keeps them up.
+//! The size limits for requests at one replica, and the log entries with which a leader keeps them up to date.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ const ENCODING_FACTOR: usize = 2;
 pub(crate) struct LimitKeeper {
     pub(crate) settings: Arc<PublishedSettings>,
     pub(crate) capacity: Arc<CapacityKeeper>,
-    /// Brings the other members' capacities.
+    /// Carries the requests for the other members' capacities.
     pub(crate) heartbeat: Arc<Heartbeat>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
     /// Only the first group records the members' memory.
@@ -27,7 +27,7 @@ pub(crate) struct LimitKeeper {
 }
 
 impl LimitKeeper {
-    /// The entries by which this leader would bring the limits in step with the members' capacities.
+    /// The entries that this leader should append so that the limits match the members' capacities.
     pub(super) fn due_entries(
         &self,
         me: PeerId,
@@ -46,8 +46,8 @@ impl LimitKeeper {
         self.capacity.due_entries((term, me), &members, &self.heartbeat, recorded)
     }
 
-    /// The limits by which this node takes commands. Until it knows the members' memory it goes by its own, so that
-    /// it refuses nothing just after its start. The store checks again.
+    /// The size limits that this node applies to commands. Until the members' memory is recorded, it uses its own, so
+    /// that it does not reject valid commands just after its start. The state machine checks the limits again.
     pub(crate) fn size_limits(&self) -> SizeLimits {
         let settings = self.settings.get();
         let is_unknown =
@@ -58,7 +58,7 @@ impl LimitKeeper {
         }
     }
 
-    /// Whether this peer takes a request of `len` bytes, which are too many for one entry.
+    /// Whether this peer accepts a request of `len` bytes, which is too large for one log entry.
     pub(super) fn takes_request_of(&self, len: usize) -> bool {
         let limit = self.size_limits().request_bytes;
         limit > REQUEST_BYTES_MAX && len <= ENCODING_FACTOR * limit

@@ -1,6 +1,8 @@
-//! The entries that a leader appends for its store, beside requests and ticks.
+//! The log entries that a leader appends on its own initiative, apart from clock ticks and raises of the feature level.
 //!
-//! Their first byte tells them from requests, so no client can send one.
+//! They pause key expiry and extend the leases of blocking pops during a slow command, carry a request above 8 MiB in
+//! pieces, record the limits that follow from the members' memory and disks, and evict keys. Their first byte differs
+//! from that of a request, so no client can forge one. They exist from feature level 3 on.
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::eviction::Choice;
@@ -18,16 +20,16 @@ pub enum Maintenance<B = Bytes> {
     MemberMemory(u64),
     /// The disks have room for a state of this many bytes, or for far more than there is.
     DiskLimit(Option<u64>),
-    /// At this time the leader was still busy with one command, so no delivery could be confirmed and no lock renewed.
-    /// The deliveries get more time, and expiry pauses.
+    /// At this time the leader was still busy with one command, so clients could neither acknowledge popped elements
+    /// nor renew locks. The leases of those elements are extended, and key expiry pauses.
     Stall(Stamp),
-    /// The writes that have waited for that command lie before this entry, so keys expire again.
+    /// The writes that waited for that command precede this entry, so key expiry resumes.
     Resume,
     /// A piece of a request that is too long for one entry. The last piece executes the request.
     Piece { upload: u64, nth: u32, is_last: bool, bytes: B },
-    /// The request whose pieces the state has will get no last one.
+    /// Discards the pieces of a request that will never be completed.
     DropPieces,
-    /// The data exceeds `maxmemory`, and the leader has chosen these keys to go.
+    /// The data exceeds `maxmemory`, and the leader has chosen these keys for eviction.
     Evict(Choice),
 }
 

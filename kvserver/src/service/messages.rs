@@ -1,8 +1,8 @@
 //! The requests and replies of the key-value service as they are logged and sent, and their conversion
 //! to and from the forms in memory, [`ServiceRequest`] and [`RequestOutcome`].
 //!
-//! A [`Request`] is encoded in the same way in the log, from a clerk to a server, and from a follower to
-//! the leader. It is one list of operations, some of which get their meaning from their position:
+//! A [`Request`] has the same encoding in the log, from a clerk to a server, and from a follower to the leader. It is
+//! one list of operations, in which the position gives some operations a special meaning:
 //!
 //! | in memory | in the list |
 //! |---|---|
@@ -14,12 +14,17 @@
 //! | the callers | then an [`Op::Callers`] |
 //! | the stamp | last an [`Op::Stamp`], in a log entry only |
 //!
-//! A clerk can put these operations anywhere else. Such a *stray* operation stays among the operations
-//! of [`Action::Execute`], and the store answers it with [`Answer::Nil`].
+//! A clerk can put these operations at any other position. Such a *stray* operation stays among the operations of
+//! [`Action::Execute`], and the store answers it with [`Answer::Nil`]. The exception is a stray `RaiseLevel`, for which
+//! the leader rejects the whole request.
 //!
-//! Batch and callers are *notes*, which a leader of a lower level may be unable to read. So a node that
-//! forwards a request leaves out the notes above the level that it knows the store to have. That knowledge
-//! may be old. So the call names the level, and a leader of a higher one answers with its own instead.
+//! The batch layout and the callers are request metadata (*notes* in the code), which a leader at a lower feature level
+//! may be unable to decode. So a node that forwards a request leaves out the metadata that the level it knows does not
+//! support. That knowledge may be stale. The call therefore names the assumed level, and a leader at a higher level
+//! replies with its own level instead of executing the request. The node then resends it with the metadata.
+//!
+//! Encoded values do not describe themselves, so no field of these types may be added, removed or reordered. The
+//! encodings that exist only for earlier releases are in `compatibility`.
 
 mod compatibility;
 
@@ -39,7 +44,7 @@ use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall,
 /// The method that carries a [`KvCall`].
 pub const KV_REQUEST: Method = Method::urgent("Kv.Request");
 
-/// The same for a call that is longer than that of a clerk may be. Only nodes may make it.
+/// The method for a [`KvCall`] that exceeds the size limit of `Kv.Request`. Clerks do not use it.
 pub const KV_LONG_REQUEST: Method = Method::bulk("Kv.LongRequest");
 
 /// The method that asks a node for its [`crate::NodeStatus`].
@@ -135,7 +140,7 @@ impl Wire for Request {
     const MAX_BYTES: usize = REQUEST_BYTES_MAX;
 }
 
-/// Stands for a [`Request`] or a [`KvCall`] in the codec, if the caller checks the length.
+/// Selects the codec's settings for a [`Request`] or a [`KvCall`] whose size the caller checks itself.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AnyLength;
 
@@ -146,8 +151,8 @@ impl Wire for AnyLength {
 /// A request on its way to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvCall {
-    /// `Some` if a server has forwarded the call, which is then not forwarded again. If that server has
-    /// left notes out, `applied` is the level that it went by. Earlier releases ignore the content.
+    /// `Some` if a server has forwarded the call, which is then not forwarded again. If that server has left out
+    /// metadata, `applied` is the feature level that it assumed. Earlier releases ignore the content.
     pub forwarded: Option<Vouch>,
     /// The request. For a [read](Self::is_read), its client is ignored.
     pub request: Request,
@@ -160,7 +165,7 @@ impl KvCall {
         Self { forwarded: None, request }
     }
 
-    /// The level that the forwarding server went by, if it has left notes out of the request.
+    /// The feature level that the forwarding server assumed, if it has left metadata out of the request.
     pub(crate) fn cut_down_for(&self) -> Option<Level> {
         Forwarded::from(self.forwarded?).assumed_level
     }
@@ -232,13 +237,13 @@ impl Wire for KvReply {
     }
 }
 
-/// The name of the command that asks for the read index. No client can give a name with a blank.
+/// The name of the command that asks for the read index. It contains a space, so no Redis command has it.
 const READ_INDEX_COMMAND: &[u8] = b"read index";
 
 /// The first of the two answers to a request that was not routed.
 const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
 
-/// The list of operations in which `ops` travel with their `batch`.
+/// Appends `batch` to `ops`, as the wire format requires.
 pub fn with_batch<B>(mut ops: Vec<Op<B>>, batch: Option<Batch>) -> Vec<Op<B>> {
     ops.extend(batch.map(Op::Batch));
     ops
@@ -303,7 +308,7 @@ impl<B> ServiceRequest<B> {
         request
     }
 
-    /// Reads the request id, the notes and the action.
+    /// Extracts the request id, the metadata and the action.
     fn of_list(request: Request<B>) -> Self {
         let number = request.number();
         let Request { client, seq, acked_below, mut ops } = request;
@@ -346,8 +351,8 @@ impl<B> ServiceRequest<B> {
 }
 
 impl ServiceRequest {
-    /// A request without a request id. It is what a server would read from the list of `action` and
-    /// `batch`, so it has the same effect here and at another node.
+    /// A request without a request id. It is normalized as if a server had decoded it, so it has the same effect
+    /// whether it is executed locally or forwarded.
     pub fn new(action: Action, batch: Option<Batch>) -> Self {
         let action = match action {
             Action::Execute(ops) if batch.is_none() => return KvCall::reading(ops).request.into(),
@@ -369,19 +374,19 @@ impl ServiceRequest {
         Self { callers: callers.filter(|callers| !callers.is_empty()), ..self }
     }
 
-    /// Whether the request has a note that `level` does not know.
+    /// Whether the request has metadata that `level` does not support.
     pub(crate) fn has_note_above(&self, level: Level) -> bool {
         self.batch_at(level).is_some() != self.batch.is_some()
             || self.callers_at(level).is_some() != self.callers.is_some()
     }
 
-    /// Whether the log of `level` can hold the request's notes, also those that are stray operations.
+    /// Whether `level` supports all metadata of the request, including any that is among its stray operations.
     pub(crate) fn fits(&self, level: Level) -> bool {
         level >= Level::HIGHEST
             || !(self.has_note_above(level) || self.ops().iter().any(|op| is_note_above(op, level)))
     }
 
-    /// Removes the notes that `level` does not know, and such stray operations.
+    /// Removes the metadata that `level` does not support, also from the stray operations.
     pub(crate) fn cut_down_for(&mut self, level: Level) {
         self.batch.take_if(|_| level < Batch::LEVEL);
         self.callers.take_if(|_| level < Callers::LEVEL);
@@ -410,7 +415,8 @@ impl ServiceRequest {
         ))
     }
 
-    /// A value that has the encoding of a [`Request`] with the notes of `level`, and copies nothing.
+    /// A value that serializes like a [`Request`] with the metadata that `level` supports, without copying the
+    /// operations.
     fn as_request(&self, level: Level, stamp: Option<Stamp>) -> impl Serialize {
         (self.client, self.seq(), self.acked_below, List { request: self, level, stamp })
     }
@@ -449,7 +455,7 @@ impl From<ServiceRequest> for Request {
 /// Has the encoding of the list of operations in a [`Request`].
 struct List<'a> {
     request: &'a ServiceRequest,
-    /// The notes that this level does not know are left out.
+    /// Metadata that this level does not support is left out.
     level: Level,
     stamp: Option<Stamp>,
 }
@@ -492,7 +498,7 @@ impl<'a> Work<'a, Bytes> {
 }
 
 impl<'a> ShardCall<'a> {
-    /// The call as the stray operation that it is to a store without a shard state.
+    /// The call as a stray operation, which is how a store without a shard state treats it.
     pub(crate) fn to_stray_op(self) -> Op<&'a [u8]> {
         Op::Sharded { writes: false, call: self.command }
     }

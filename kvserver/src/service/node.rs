@@ -1,5 +1,10 @@
-//! Makes one attempt to execute a request: at this peer if it leads, or else at the leader. Nothing
-//! here blocks or retries.
+//! The local replica as the service sees it, and the two ways to make one attempt of a request.
+//!
+//! [`Node::execute_here`] hands the request to this replica's queue. [`Node::execute_there`] sends it to another node.
+//! Neither blocks or retries: retries are the job of the [sender](super::pending).
+//!
+//! A request above 128 KiB, a slow command, and a read whose reply may be large use the bulk connection, so that they
+//! do not delay heartbeats and small requests.
 
 use std::sync::{Arc, OnceLock};
 
@@ -26,24 +31,24 @@ use crate::service::status::StatusReporter;
 use crate::service::step::SharedStep;
 use crate::service::workload::{Workload, WorkloadWatch};
 
-/// A reply takes twice its length while it is decoded. So a process decodes one long reply at a time, however many
-/// leaders send it one. The reply's callback decodes it further, and so runs under this lock too.
+/// Decoding a reply needs twice its size in memory, so a process decodes only one large reply at a time. The reply's
+/// callback decodes nested data, and therefore runs under this lock too.
 static LONG_DECODING: ProcessLocal<Mutex<()>> = ProcessLocal::new(Mutex::default);
 
 /// Where a request goes.
 pub(crate) enum Route {
-    /// To this peer of the same process, which believes that it leads.
+    /// To a replica in this process that believes it is the leader.
     Here(Arc<Node>),
-    /// To the leader behind this end.
+    /// To a remote leader, over this connection.
     Peer(Arc<dyn End>),
-    /// No leader is known, or this peer has no end to it.
+    /// No leader is known, or there is no connection to it.
     Nowhere,
 }
 
-/// Finds the end of the connection to a member.
+/// Looks up the connection to a member.
 pub type EndTo = Box<dyn Fn(PeerId) -> Option<Arc<dyn End>> + Send + Sync>;
 
-/// The local peer of the replicated store, and the state that its service needs.
+/// The local replica of one group, with the parts of the service that belong to it.
 pub(crate) struct Node {
     pub(crate) me: PeerId,
     pub(crate) replicated: Replicated<KvMachine>,
@@ -81,7 +86,7 @@ impl Node {
         self.queue.submit(request, None, done);
     }
 
-    /// See [`Workload`].
+    /// This replica's reply to a sender's probe.
     pub(crate) fn workload(&self) -> Workload {
         let status = self.replicated.status();
         let is_transferring =
@@ -117,8 +122,8 @@ impl Node {
         self.level_keeper.run(was_empty, &self.replicated, || self.queue.wake(), record_limits);
     }
 
-    /// Sends `request` to the peer behind `end`, whose store is known to have `level`. `done` runs once,
-    /// with the reply or with `None` if the call or its reply was lost, and must not block.
+    /// Sends `request` to the peer behind `end`, without the metadata that feature `level` does not support. `done`
+    /// runs once, with the reply or with `None` if the call or its reply was lost, and must not block.
     pub(crate) fn execute_there(
         end: &dyn End,
         request: &ServiceRequest,

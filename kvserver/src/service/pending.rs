@@ -33,8 +33,8 @@
 //!   cannot serve, because the bytes may belong to another group on the same connection.
 //! - This process is paused. At most a quarter of the time-out is counted for that.
 //!
-//! Each report stops the clock for half the time-out (`WORD_DIVISOR`). Whatever the clock shows, a request is abandoned
-//! after its time-out plus [`Completion::PATIENCE`] (10 minutes).
+//! Each report stops the clock for half the time-out. Whatever the clock shows, a request is abandoned after its
+//! time-out plus [`Completion::PATIENCE`] (10 minutes).
 //!
 //! # Disconnection and late writes
 //!
@@ -81,14 +81,14 @@ use crate::service::messages::KvReply;
 use crate::service::request::ServiceRequest;
 use crate::service::workload::Workload;
 
-/// The most pending requests. Further requests fail with [`ExecuteError::Busy`].
+/// The maximum number of pending requests. Additional requests fail with [`ExecuteError::Busy`].
 pub(super) const REQUESTS_MAX: usize = 16 << 10;
 
 /// The time between two probes is this fraction of [`LATE_AFTER`], or of a shorter time-out.
 const PROBE_DIVISOR: u32 = 20;
 
-/// A request is hedged after this many probe intervals without an answer: one until the first probe, and one for its
-/// answer. A single interval without one is common under load.
+/// A request is hedged after this many probe intervals without a reply: one until the first probe is sent, and one for
+/// its reply. One silent interval is common under load.
 const HEDGE_AFTER_PROBES: u32 = 2;
 
 /// A request that involves other groups is hedged after this many, even if the leader answers the probes.
@@ -97,25 +97,25 @@ const HEDGE_ANYWAY_AFTER_PROBES: u32 = 5;
 /// If the retry thread is held up, at most this fraction of the time-out counts against the deadlines.
 const CLOCK_STEP_DIVISOR: u32 = 4;
 
-/// A leader's word that it is working stops the clock for this fraction of the time-out.
-const WORD_DIVISOR: u32 = 2;
+/// A leader's report that it is working stops the clock for this fraction of the time-out.
+const WORKING_REPORT_DIVISOR: u32 = 2;
 
 /// The key of a request in [`PendingRequests`]. It never leaves this process.
 pub(super) type PendingId = u64;
 
-/// What this process knows of the way to the leader when it sends a probe.
+/// The state of the route to the leader at the time of a probe.
 #[derive(Clone, Copy)]
 pub(super) struct PathStatus {
     pub(super) leader: Leader,
-    /// The transport's verdict on the link to that leader.
+    /// Whether a large message is being transferred to or from that leader.
     pub(super) is_transferring: bool,
     /// See [`LeaderHint::is_cut_off`](crate::service::leader_cache::LeaderHint::is_cut_off).
     pub(super) is_cut_off: bool,
-    /// The number of other nodes that pass requests on.
+    /// The number of other nodes that could forward a request.
     pub(super) detours: usize,
 }
 
-/// An attempt that goes through another node than the leader's.
+/// An additional attempt that goes through a node other than the leader's.
 pub(super) struct Hedge {
     pub(super) id: PendingId,
     /// The position of that node among the detours.
@@ -133,7 +133,7 @@ pub(super) enum DueRequest {
     GiveUp(Box<PendingRequest>),
 }
 
-/// All pending requests of this node's client.
+/// All pending requests of one sender.
 pub(super) struct PendingRequests {
     /// A request is abandoned after this time on the [`DeadlineClock`], or after [`Completion::PATIENCE`] more in all.
     pub(super) timeout: Duration,
@@ -155,7 +155,7 @@ struct State {
     wakes_at: Option<Instant>,
     /// The leader is not probed again before this time.
     probes_at: Option<Instant>,
-    /// The latest answer to a probe, and when it arrived.
+    /// The latest reply to a probe, and when it arrived.
     workload: Option<(Workload, Instant)>,
     clock: DeadlineClock,
     is_closed: bool,
@@ -226,7 +226,7 @@ impl PendingRequests {
         Some(step)
     }
 
-    /// Notes that a probe is sent, and returns the hedges that are due.
+    /// Called before each probe. Stops the deadline clock during a transfer, and returns the hedges that are due.
     pub(super) fn begin_probe(&self, path: PathStatus) -> Vec<Hedge> {
         let PathStatus { leader: (_, leader), is_transferring, is_cut_off, detours } = path;
         let mut state = self.state.lock();
@@ -235,7 +235,7 @@ impl PendingRequests {
         let hedge_delay = self.probe_interval * HEDGE_AFTER_PROBES;
         let workload = workload.filter(|(_, at)| now < *at + hedge_delay).map(|(it, _)| it);
 
-        // The bytes may be those of another group, so they do not excuse a leader that says it cannot serve.
+        // The bytes may belong to another group, so they do not stop the clock if the leader says that it cannot serve.
         let is_awaited = || requests.values().any(|it| it.awaited_leader() == leader);
         if is_transferring && workload != Some(Workload::NoService) && is_awaited() {
             clock.stop_for(hedge_delay, now);
@@ -246,7 +246,7 @@ impl PendingRequests {
 
         let hedge = |(&id, request): (&PendingId, &mut PendingRequest)| {
             let delay = match workload {
-                // Such a request is executed again by a hedge, so slowness alone is no reason for one.
+                // A hedge would execute such a request a second time, so slowness alone does not justify one.
                 _ if !request.is_deduplicated => is_cut_off.then_some(hedge_delay)?,
                 None => hedge_delay,
                 Some(_) if request.involves_other_groups => {
@@ -278,19 +278,20 @@ impl PendingRequests {
         }
     }
 
-    /// Handles the answer of `leader` to a probe. Returns whether it is working on a long command.
+    /// Handles the reply of `leader` to a probe. Returns whether the leader is working on a slow command.
     pub(super) fn on_workload(&self, leader: Leader, workload: Workload) -> bool {
         let mut state = self.state.lock();
         let now = Instant::now();
         let is_working = match workload {
             Workload::NoService => false,
-            // Neither the leader nor the transport knows of a long request or reply that is being decoded.
+            // The leader or this process may be decoding a large request or reply, which neither the leader's report
+            // nor the transport shows.
             Workload::Usual => state.requests.values().any(|it| it.is_slow_command_at(leader)),
             Workload::Working => true,
         };
         state.workload = Some((workload, now));
         if is_working {
-            state.clock.stop_for(self.timeout / WORD_DIVISOR, now);
+            state.clock.stop_for(self.timeout / WORKING_REPORT_DIVISOR, now);
         }
         is_working
     }

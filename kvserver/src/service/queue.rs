@@ -9,9 +9,9 @@
 //! # No request waits for longer than a second
 //!
 //! The leader cannot see whether a client is still connected, and a write that its client has abandoned must not
-//! overwrite a newer one. So within [`QUEUE_WAIT_MAX`] the leader replies [`KvReply::Superseded`], which means "not executed;
-//! send it again". The sender does so until its deadline, so the client sees no error from this limit. A peer that stops
-//! or loses its leadership rejects all waiting requests.
+//! overwrite a newer one. So within [`QUEUE_WAIT_MAX`] the leader replies [`KvReply::Superseded`], which means "not
+//! executed; send it again". The sender does so until its deadline, so the client sees no error from this limit. A peer
+//! that stops or loses its leadership rejects all waiting requests.
 //!
 //! # Writes that are sent back at once
 //!

@@ -24,17 +24,18 @@ pub struct ServiceRequest<B = Bytes> {
     pub(crate) number: u64,
     /// How much lower the number of the [predecessor](Self::predecessor) is, or 0 if there is none.
     pub(crate) predecessor_distance: u16,
-    /// The client never sends a request with a lower number again.
+    /// The client has acknowledged all requests with lower numbers, and never sends them again.
     pub(crate) acked_below: u64,
     /// What the group is asked to do.
     pub action: Action<B>,
-    /// Tells apart the clients that share the request, or marks it as a [trial](Batch::trial).
+    /// Says which operations belong to which client, or marks the request as a [fast attempt](Batch::trial).
     pub batch: Option<Batch>,
-    /// The users on whose behalf a node has admitted the operations.
+    /// The users whose permissions a node has checked for the operations, and the version of the ACL that it used.
     pub callers: Option<Callers>,
-    /// The leader's time, to which the state machine advances its clock first.
+    /// The leader's timestamp. The state machine advances its clock to it before it executes the request.
     pub(crate) stamp: Option<Stamp>,
-    /// When the front end last knew that the clients still wait. It is not sent.
+    /// When the front end last knew that the request's clients were connected. Only the sender uses it, to recognize a
+    /// late write; it is not transmitted.
     pub admitted_at: Option<Instant>,
 }
 
@@ -54,19 +55,19 @@ pub enum Action<B = Bytes> {
         /// The encoded command.
         command: B,
     },
-    /// Tell the *read index*: an entry that is no older than any write answered so far. A node that has
-    /// applied that entry has caught up. The question never enters the log.
+    /// Return the *read index*: an entry that is at least as recent as every acknowledged write. A node that has
+    /// applied that entry has caught up. This request never enters the log.
     AskReadIndex,
-    /// Raise the level of the store. Only a leader's own log entry has this action.
+    /// Raise the feature level. Only an entry that a leader creates itself has this action.
     RaiseLevel {
         /// The new level.
         level: Level,
-        /// Its first release.
+        /// The first release that supports that level.
         release: B,
     },
 }
 
-/// What has become of a request that a group has accepted.
+/// The outcome of a request that a group has accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestOutcome {
@@ -80,13 +81,14 @@ pub enum RequestOutcome {
         /// as a request id at the group that owns the keys.
         index: Index,
     },
-    /// Nothing was executed: the store has this level, and the request was cut down for a lower one.
+    /// Nothing was executed: the sender has left out metadata because it assumed a lower feature level. This is the
+    /// group's actual level.
     LevelIsHigher(Level),
-    /// This attempt of a gateway's request was not executed, because of `CLIENT PAUSE`. These answers would postpone all
-    /// its operations.
+    /// This attempt of a gateway's request was not executed, because of `CLIENT PAUSE`. The answers mark all its
+    /// operations as postponed.
     Paused(Answers),
-    /// How this node's client reports [`NotRouted`](Self::NotRouted). It returns the request, so that a
-    /// router need not copy every request while there is only one group.
+    /// The form in which the sender reports [`NotRouted`](Self::NotRouted). It returns the request to the router, which
+    /// therefore need not keep a copy of every request while there is only one group.
     HandedBack(Arc<ServiceRequest>),
 }
 
@@ -113,9 +115,9 @@ pub struct ShardCall<'a> {
 /// When the leader executes a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scheduling {
-    /// The request is short, or is a batch that postpones its long commands.
+    /// Immediately. The request is short, or is a batch, which postpones its slow commands.
     AtOnce,
-    /// At once with a small budget, and in a slow-command slot if it exceeds that.
+    /// Immediately with a small budget, and again in a slow-command slot if it exceeds that budget.
     FastAttempt,
     /// When it has a slow-command slot.
     Slot,
@@ -132,8 +134,8 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         self.work_in(self.batch.as_ref())
     }
 
-    /// Like [`work`](Self::work), for a read at a store of `level`. A read does not pass the log, for which
-    /// the leader removes a batch that its level does not know.
+    /// Like [`work`](Self::work), for a read at feature `level`. It ignores a batch layout that the level does not
+    /// support, just as the leader removes one from a write.
     pub(crate) fn work_at(&self, level: Level) -> Work<'_, B> {
         self.work_in(self.batch_at(level))
     }
@@ -148,17 +150,17 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         }
     }
 
-    /// The batch, if `level` knows batches.
+    /// The batch layout, if `level` supports that metadata.
     pub(crate) fn batch_at(&self, level: Level) -> Option<&Batch> {
         self.batch.as_ref().filter(|_| level >= Batch::LEVEL)
     }
 
-    /// The callers, if `level` knows that note.
+    /// The callers, if `level` supports that metadata.
     pub(crate) fn callers_at(&self, level: Level) -> Option<&Callers> {
         self.callers.as_ref().filter(|_| level >= Callers::LEVEL)
     }
 
-    /// Whether a node has admitted operations by older users than `keyspace` has.
+    /// Whether the permissions were checked against an older ACL than the one in `keyspace`.
     pub(crate) fn has_outdated_callers(&self, keyspace: &Keyspace) -> bool {
         self.callers.as_ref().is_some_and(|it| it.are_older_than(keyspace.settings().changes()))
     }
@@ -169,7 +171,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         (distance > 0).then(|| self.number.saturating_sub(distance))
     }
 
-    /// Whether the request is a batch that may work for long.
+    /// Whether the request is a batch that asks for the slow-command slot.
     pub(crate) fn takes_turn(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| batch.takes_turn)
     }
@@ -190,7 +192,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         only_reads && self.number == 0 && self.predecessor_distance == 0
     }
 
-    /// Whether this build is sure to execute the request as every other does.
+    /// Whether this build is certain to execute the request exactly as every other build does.
     pub(crate) fn is_supported(&self) -> bool {
         !matches!(self.action, Action::RaiseLevel { .. }) && check_supported(self.ops()).is_ok()
     }
@@ -206,7 +208,7 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         match self.batch_at(level) {
             Some(batch) if batch.takes_turn => Scheduling::Slot,
             None if level >= Batch::LEVEL && is_unbounded() => Scheduling::FastAttempt,
-            // The log of a lower level cannot hold a trial.
+            // The log of a lower level cannot represent a fast attempt.
             None if self.ops().iter().any(is_script) => Scheduling::Slot,
             _ => Scheduling::AtOnce,
         }
@@ -224,8 +226,8 @@ impl ServiceRequest {
             || self.ops().iter().any(may_have_long_answer)
     }
 
-    /// Whether the request is a front end's single read that probably takes a microsecond. A program's
-    /// callback must not run at once, because it might begin the next read, and so on without end.
+    /// Whether the request is a single fast read from a front end, which the calling thread may serve itself. Requests
+    /// from an embedding program do not qualify: their callback might start the next read, and recurse without limit.
     pub(crate) fn is_short_read(&self) -> bool {
         let is_fast = |words| DATA_COMMANDS.resolve(words).is_ok_and(|it| it.has(Flag::Fast));
         let is_short = match self.ops() {
@@ -243,7 +245,7 @@ impl ServiceRequest {
         }
     }
 
-    /// The same request as a [trial](Batch::trial).
+    /// The same request as a [fast attempt](Batch::trial).
     pub(crate) fn to_trial(&self) -> Self {
         Self { batch: Some(Batch::trial()), ..self.clone() }
     }
@@ -265,7 +267,7 @@ pub fn may_have_long_answer(op: &Op) -> bool {
         );
     };
     DATA_COMMANDS.resolve(words).is_ok_and(|command| {
-        // The probe of a pop only says whether there is something to take.
+        // A blocking pop that is sent as a read only reports whether there is an element.
         let is_probe = op.is_read() && command.writes();
         !is_probe
             && !matches!(
@@ -275,7 +277,7 @@ pub fn may_have_long_answer(op: &Op) -> bool {
     })
 }
 
-/// Whether the time of `op` can be out of proportion to its length.
+/// Whether the execution time of `op` can be out of proportion to its size.
 fn may_be_long<B>(op: &Op<B>) -> bool {
     matches!(
         op,

@@ -1,11 +1,13 @@
-//! Sends a request to the leader of a group, and retries it until it is answered or times out.
+//! The I/O side of the sender: transmits the attempts of a request, its probes and its hedges.
+//! [`pending`](super::pending) decides when each is due, and lists what a request waits for.
 //!
-//! The caller's thread sends the first attempt. The thread that receives the answers delivers them:
-//! the applier if this node leads, and otherwise the network's reader. A retry thread sends further
-//! attempts and abandons requests that time out.
+//! The caller's thread sends the first attempt. The thread that receives the reply also runs the caller's callback:
+//! usually the applier if this node leads, and otherwise the thread that reads the connection. A retry thread sends the
+//! later attempts, and fails the requests that time out.
 //!
-//! A session keeps each answer until a later request acknowledges it, and once all sessions keep 16 MiB, the store
-//! evicts whole sessions. So a large answer is acknowledged promptly, by a request without operations.
+//! A session keeps each result until a later request acknowledges it. Once the results of all sessions take 16 MiB, the
+//! store evicts whole sessions, and their writes can no longer be deduplicated. So the sender acknowledges a large
+//! result promptly, with a request that has no operations.
 
 use std::io;
 use std::sync::Arc;
@@ -46,7 +48,7 @@ pub(super) struct Attempts {
     leader_cache: Arc<LeaderCache>,
     pub(super) requests: PendingRequests,
     ids: Arc<RequestIds>,
-    /// The level of the first group, to which every other group rises by itself.
+    /// The feature level of the first group. All other groups follow it automatically.
     pub(super) level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
     /// When the latest acknowledgement is due.
@@ -97,7 +99,8 @@ impl Drop for Requester {
     }
 }
 
-/// The lost thread may be the retry thread, which otherwise fails the requests.
+/// Fails the pending requests when a required thread has died. The retry thread usually does that, but it may be the
+/// one that died.
 impl LossHandler for Attempts {
     fn on_loss(&self, _: &LostThread) {
         self.requests.close();
@@ -175,7 +178,7 @@ impl Attempts {
         asked: Leader,
         route: &Route,
     ) {
-        // A reply that never comes must not keep the peer alive, which the leader cache owns.
+        // The leader cache owns the local replica, which a reply that never arrives must not keep alive.
         let attempts = Arc::downgrade(self);
         let on_reply = move |reply| {
             if let Some(attempts) = attempts.upgrade() {
@@ -231,7 +234,7 @@ impl Attempts {
         }
     }
 
-    /// Asks the leader why it has not answered, and hedges the requests that the last probe has not accounted for.
+    /// Sends the hedges that are due, and asks the leader for its workload.
     fn probe(self: &Arc<Self>) {
         let (leader @ (term, asked), route) = self.leader_cache.route();
         let is_transferring = matches!(&route, Route::Peer(end) if end.is_transferring());
@@ -274,7 +277,8 @@ impl Attempts {
                 }
                 DueRequest::GiveUp(request) => {
                     let asked = request.awaited_leader();
-                    // The call has no time-out of its own, so the next request must not wait for the same peer.
+                    // The RPC has no time-out of its own. Count this as a miss, so that the next request tries another
+                    // replica.
                     if asked.is_some() {
                         self.leader_cache.on_miss((0, asked), None);
                     }

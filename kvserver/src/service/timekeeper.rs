@@ -1,12 +1,19 @@
-//! Runs a node's [`NodeClock`] on the system's clocks.
+//! Drives a node's [`NodeClock`] with the system's clocks.
 //!
-//! The clock thread has three jobs. While the node leads, it appends *ticks*: entries that only
-//! advance the replicated clock, so that keys expire even if no client writes. It regularly asks the
-//! other nodes for their time. And it wakes the leader's queue when a new leader has
-//! those answers, and so may stamp requests.
+//! The clock thread has three jobs:
 //!
-//! The wall clocks that count are those of the first group's voters, in every group. So a group with
-//! one replica does not depend on the clock of that node.
+//! - While the node leads, it appends *ticks*: entries that only advance the replicated clock, so that keys expire even
+//!   if no client writes.
+//! - It asks the other nodes for their time every 5 s, and whenever the leader changes. These polls do not use the node
+//!   heartbeat, because a new leader must ask at once, and each sample needs the time at which it was requested.
+//! - It wakes the leader's queue when a new leader may timestamp requests.
+//!
+//! A new leader delays its timestamps until it has heard enough of the other clocks, for about half a second at most.
+//! The very first timestamp of a group sets its Unix time, so it waits for at least one other clock, for about 2 s.
+//! After that the first group uses its own clock, and any other group rejects the request.
+//!
+//! In every group, the wall clocks that count are those of the first group's voters. So a group with a single replica
+//! does not depend on the clock of that one node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -29,12 +36,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// has failed, as ticks do while the disks are full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A new leader waits for this many polls for the clocks that it lacks. Then it goes by those that it has.
+/// A new leader waits for this many polls for the missing clocks. Then it uses those that it has heard.
 const DOUBTING_POLLS_MAX: u32 = 5;
 
-/// A state's first stamp waits for a second clock for this many polls. A further group then refuses its
-/// requests. The first group goes by its own clock: a leader that hears no majority steps down sooner,
-/// so if it still leads, its ends do not carry the question.
+/// The first timestamp of a group waits for a second clock for this many polls. After that, a group other than the
+/// first rejects its requests. The first group uses its own clock: a leader that cannot reach a majority would have
+/// stepped down by then, so its connections must be ones that do not carry `Kv.Clock`.
 const UNANSWERED_POLLS_MAX: u32 = 20;
 
 /// A node's clock, shared between the threads that stamp requests and the clock thread.
@@ -64,7 +71,7 @@ struct State {
     is_closed: bool,
 }
 
-/// How far this node has come with asking the others.
+/// The progress of polling the other nodes' clocks.
 #[derive(Default)]
 struct Polls {
     /// When the last poll began; `None` if the next is due at once.

@@ -1,8 +1,9 @@
-//! Appends a request that is too long for one entry of the log, piece by piece.
+//! Appends a request that is too large for one log entry, in pieces.
 //!
-//! One long entry would hold up the heartbeats, and so cause an election. Each piece is appended once the one before
-//! it is applied, so heartbeats and reads pass in between. The state has the pieces of one request at most,
-//! so the [queue](super::queue) lets one begin at a time. A request whose last piece is not applied has no effect.
+//! One large entry would delay Raft's heartbeats and cause an election. Each piece is appended only after the previous
+//! one has been applied, so heartbeats and reads pass in between. The state machine holds the pieces of at most one
+//! request, so the [queue](super::queue) allows one upload at a time. A request has no effect until its last piece is
+//! applied.
 
 use std::sync::Arc;
 
@@ -14,11 +15,11 @@ use super::maintenance::Maintenance;
 use super::messages::KvReply;
 use crate::machine::{ApplyResult, KvMachine};
 
-/// A heartbeat waits while a piece is copied, and each election begins the request anew. So a piece must pass
-/// quickly even at a node that gets little processor time.
+/// A heartbeat waits while a piece is copied, and every election restarts the upload. So a piece must be small enough
+/// to pass quickly even on a node that gets little CPU time.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Takes the result of the last piece, or why an earlier one has failed.
+/// Receives the result of the last piece, or the reason why an earlier one failed.
 type Done = Box<dyn FnOnce(Result<Result<ApplyResult, SubmitError>, KvReply>) + Send>;
 
 /// The long requests of one leader.

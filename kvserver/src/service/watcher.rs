@@ -1,7 +1,12 @@
-//! The leader watcher: the thread that notices a new leader and a lost leader, judges the peer's [`Step`], and tends
-//! the peer's journal.
+//! The leader watcher: one thread for each replica, which runs on every leader change and at least every 200 ms.
 //!
-//! The thread also watches the peer's workload, wakes its queue, and at a leader appends the entries of its maintenance.
+//! On a leader change it informs the timekeeper, and has all pending requests retried. In every round it also:
+//!
+//! - expires old events of the change feed, and drives the first group's feed reader;
+//! - judges whether the replica is caught up ([`Step`]);
+//! - samples the replica's [workload](super::workload);
+//! - at a leader, appends the [`Maintenance`] entries that are due, and starts key eviction;
+//! - wakes the [queue](super::queue), which times out waiting requests.
 
 mod grace;
 
@@ -22,7 +27,8 @@ use crate::service::step::{Step, StepJudge};
 use crate::service::timing::TICK;
 use crate::service::workload::STALL_ENTRY_INTERVAL;
 
-/// The body of the thread. When the peer stops, it closes client, timekeeper and queue. The first group has its `relay` here.
+/// The body of the thread. When the replica stops, it closes the sender, the timekeeper and the queue. Only the first
+/// group passes its `relay`.
 pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&Arc<Relay>>) {
     let mut watcher = Watcher {
         node,
@@ -39,7 +45,7 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&A
         seen = node.replicated.wait_for_leader_change(seen, Instant::now() + TICK);
         match seen.1 {
             Some(_) => watcher.on_leader(seen),
-            // The waiters so get the error that any command would.
+            // Blocked clients then retry, and get the same error as any other command.
             None if had_leader => node.listeners.wake_all(),
             None => {}
         }
@@ -64,7 +70,7 @@ struct Watcher<'a> {
     last_leader: Leader,
     step: StepJudge,
     grace: Grace,
-    /// Each entry but those of a stall holds a reference until it is applied.
+    /// Every maintenance entry except `Stall` holds a reference until it is applied or has failed.
     maintenance_in_flight: Arc<()>,
 }
 
@@ -137,8 +143,9 @@ impl Watcher<'_> {
         executor.evictor.evict_if_due();
     }
 
-    /// The first group has the users, and names the other groups. Without its entries this node cannot tell who may
-    /// get a message, nor in which group's journal it stands. So the subscribers must go to another node.
+    /// Updates the replica's [`Step`], and disconnects the subscribers of a node that gets no entries of the first
+    /// group. That group holds the users and the list of groups. Without it, the node cannot tell who may receive a
+    /// message, or which group's change feed carries it.
     fn judge_step(&mut self, now: Instant) {
         let step = self.step.judge(&self.node.replicated, now);
         let is_hidden = step == Step::Stalled && NodeMistake::InvitesWhileStalled.is_made();

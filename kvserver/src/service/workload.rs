@@ -1,8 +1,10 @@
-//! Whether a leader is slow to answer because of a long command.
+//! Distinguishes a leader that is working on a slow command from one that has failed.
 //!
-//! A request times out after two seconds, so that a client soon learns of a lost leader. A long command may take a
-//! minute. So a node asks the leader about its [`Workload`] while a request is late, and waits on for as long as the
-//! leader answers that it is working.
+//! A request times out after 2 s by default, so that a client soon learns that there is no leader. But a slow command
+//! may legitimately take minutes. So while a request is slow, its sender asks the leader for its [`Workload`], and
+//! stops the deadline clock for as long as the leader reports that it is working.
+//!
+//! The same observations tell the [leader watcher](super::watcher) for how long writes have been stalled.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,13 +22,15 @@ use crate::service::timing::FAILOVER_MAX;
 /// The method that asks a member for its `Workload`.
 pub const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
 
-/// While its applier stands still, a leader notes that in the log once in this time.
+/// While writes are stalled, the leader appends a `Stall` entry at this interval.
 pub(super) const STALL_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// After a long command its answer is encoded, and the requests behind it are served.
+/// The leader still counts as working for this long after a slow command, while it encodes the reply and serves the
+/// requests that have queued up.
 const WIND_DOWN: Duration = Duration::from_secs(1);
 
-/// For this long, entries may also wait for the snapshot of what a long command has written.
+/// For this long after a slow command, entries may be waiting for the snapshot of what it has written. The leader
+/// counts as working while they do.
 const AFTERMATH: Duration = Duration::from_secs(60);
 
 /// A leader that has committed none of its entries for this long is not working, but stuck.
@@ -45,12 +49,12 @@ pub(crate) enum Workload {
 
 impl Wire for Workload {}
 
-/// When a node has last met long commands. All its groups share this.
+/// When this node last saw a slow command. All its groups share this.
 #[derive(Debug, Default)]
 pub(crate) struct LongWork {
-    /// One of its own replicas was executing one, or ending its pause of expiry.
+    /// When one of its replicas was last executing a slow command, or ending the pause of key expiry after one.
     own: Mutex<Option<Instant>>,
-    /// A leader has said that it is working.
+    /// When a leader last reported that it is working.
     of_leader: Mutex<Option<Instant>>,
 }
 
@@ -81,7 +85,7 @@ pub(crate) struct WorkloadWatch {
     pub(crate) long_work: Arc<LongWork>,
     /// Each request that has claimed a slow-command slot, and has no reply yet, holds a reference.
     pub(super) claims: Arc<()>,
-    /// Whether this leader has noted a stall in the log since the last slow command ended.
+    /// Whether this leader has appended a `Stall` entry since the last slow command ended.
     pub(super) has_noted_stall: AtomicBool,
     /// No other lock is taken under this one.
     spells: Mutex<Spells>,
@@ -98,7 +102,7 @@ struct Spells {
     committing: Spell<Index>,
 }
 
-/// A value, and since when it has been the same.
+/// A value, and the time since which it has not changed.
 #[derive(Default)]
 struct Spell<T>(Option<(T, Instant)>);
 
@@ -170,7 +174,8 @@ impl WorkloadWatch {
     /// The workload of this replica, which leads and has this `status`. If its state `has_pieces`, it may be
     /// decoding the long request of an earlier leader.
     pub(super) fn of_leader(&self, status: &Status, has_pieces: bool) -> Workload {
-        // Followers take no more entries than their memory allows, while they execute the same command.
+        // A follower that is executing the same slow command accepts only as many entries as its memory allows. So a
+        // recent slow command takes precedence over a lack of commits.
         let is_stuck = self.uncommitted_for() >= STUCK_AFTER;
         let has_entries = status.last_applied < status.last_index;
         if self.long_work.is_own_within(WIND_DOWN) {

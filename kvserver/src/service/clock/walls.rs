@@ -1,11 +1,13 @@
-//! What the wall clocks of the nodes say together.
+//! Combines the wall clocks of the nodes into one estimate of Unix time.
 //!
 //! A Unix time that is ahead expires keys early, and one that is behind only keeps them longer. So the
 //! replicated Unix time is only ever set to *the latest time that a majority of the clocks has reached*.
 //! If a majority is right, that is no later than a right clock. Of two clocks it is the earlier one.
 //!
-//! While the clocks leave a doubt, the replicated Unix time runs on by itself. So one clock that is
-//! behind does not set it back either, unless it is one of only two.
+//! While the clocks are inconclusive, the replicated Unix time keeps running uncorrected. So a single slow clock does
+//! not set it back either, unless it is one of only two.
+//!
+//! The leader's estimate travels in its timestamps, so these rules can change without a new feature level.
 //!
 //! All times are in microseconds.
 

@@ -1,7 +1,8 @@
-//! A node's client of one group, whether or not the node has a member of it.
+//! The client of one group at a node or a gateway, whether or not the process has a replica of that group. It combines
+//! the leader cache, the sender and the change feed reader.
 //!
-//! The client outlasts the node's members. So a request, a waiter or a subscriber notices nothing when
-//! a replica arrives at this node or leaves it.
+//! The client outlives the node's replicas. So pending requests, blocked clients and subscribers are not affected when
+//! a replica is created on this node or removed from it.
 
 pub(crate) mod gateways;
 
@@ -97,7 +98,7 @@ impl GroupClient {
         )
     }
 
-    /// Starts a client that always goes by its `member`.
+    /// Starts a client that always takes the leader from its `member`.
     pub(super) fn of_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let context = ClientContext {
             request_timeout,
@@ -159,7 +160,7 @@ impl GroupClient {
         self.leader_cache.known_leader()
     }
 
-    /// Keeps the group's news flowing. The owner must call this several times a second.
+    /// Drives the reader of the group's change feed. The owner must call this several times per second.
     pub fn tend(&self, now: Instant) {
         self.context.pauses.last_end(Instant::now());
         self.relay.tend(now);
@@ -209,8 +210,9 @@ impl GroupClient {
         self.relay.count_subscribers();
     }
 
-    /// Tells the client that its group has left the cluster. The listeners get the group's last news, or
-    /// else are told that they have missed some. They get none after `done` was called, which must not block.
+    /// Tells the client that its group has been removed from the cluster. The listeners either get the group's last
+    /// events, or are told that they have missed some. They get no events after `done` is called. `done` must not
+    /// block.
     pub fn drain(&self, done: impl FnOnce() + Send + 'static) {
         let Some(drain) = self.relay.begin_drain() else { return done() };
         self.catch_up(Box::new(move |result| {

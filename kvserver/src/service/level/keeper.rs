@@ -1,5 +1,6 @@
-//! The level thread. While its group is below the highest level, it asks the members for their
-//! offers. At the leader it raises the level; at every node it keeps the answers for error messages.
+//! The level thread. While its group is below the highest feature level, it asks the members for their offers. At the
+//! leader it raises the level. At every node it keeps the replies, so that an error message can name the members that
+//! prevent a raise.
 //!
 //! A new store must execute its very first request at the highest level. So a leader's queue holds requests
 //! until the level thread has tried to raise the level.
@@ -37,8 +38,8 @@ type Reports = BTreeMap<PeerId, Option<LevelReport>>;
 pub(crate) enum LevelSource {
     /// The offers of its members. This node offers no more than `hold`.
     Offers { hold: Option<Level> },
-    /// The level of the cluster's first group, which all members of that group have agreed to. So a
-    /// group can be added while a node is down, and none gets ahead of a node that is about to join it.
+    /// The level of the cluster's first group, which all nodes have agreed to. A group can therefore be added while a
+    /// node is down, and no group reaches a level that a future member does not support.
     FirstGroup { level: Arc<PublishedLevel>, raft: Raft },
 }
 
@@ -269,7 +270,7 @@ impl LevelKeeper {
                 }
             }
             LevelSource::FirstGroup { level, raft } => {
-                // The level is read first: a member that joined later has been checked against it.
+                // Read the level before the members: a node that joins in between has been checked against that level.
                 let agreed = level.get();
                 let nodes = raft.configuration();
                 for member in status.configuration.members() {

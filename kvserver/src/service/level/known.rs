@@ -8,9 +8,10 @@ use oarlock_keyspace::Level;
 
 use crate::machine::PublishedLevel;
 
-/// The level of this node's own state, or a higher one that another member has told.
+/// The feature level of this node's own state, or a higher one that another member has reported.
 ///
-/// Levels never fall, so the store has at least this level, and every member can read its notes.
+/// Levels never decrease, so the store has at least this level, and every member can decode the request metadata that
+/// it allows.
 pub(crate) struct KnownLevel {
     own: Arc<PublishedLevel>,
     heard: AtomicU32,

@@ -1,13 +1,19 @@
-//! How the members of a group agree on a [`Level`](oarlock_keyspace::Level).
+//! How the members of a group agree on a feature [`Level`](oarlock_keyspace::Level) during a rolling upgrade.
 //!
-//! Each member *offers* a level: the highest that its build knows, or a lower one if the operator
-//! holds it back. The leader asks all members, and appends an entry that raises the group to the
-//! lowest offer.
+//! Each node *offers* a level: the highest that its build supports, or a lower one if the operator has set a *hold*.
+//! While the first group is below the highest level, its leader asks all voters and learners once per second. If all
+//! reply within one round, it appends an entry that raises the group to the lowest offer. Replies from earlier rounds
+//! never count, because a node may have been downgraded since. That is why these rounds do not use the node heartbeat.
+//!
+//! The other groups send no such requests. They follow the level of the first group.
+//!
+//! A node's own replica may lag. So a node rejects a command for the first group's level only if no member's latest
+//! report shows the required level either.
 //!
 //! | module | job |
 //! |---|---|
-//! | `report` | asks a member for its offer, and says in words what holds the level |
-//! | `known` | the highest level that a node has seen or heard of, by which it makes its requests |
+//! | `report` | asks a member for its offer |
+//! | `known` | the highest level that a node knows its group to have, which decides how it encodes requests |
 //! | `round` | decides whether the leader may raise the level, without clock, lock or I/O |
 //! | `keeper` | the thread that runs the rounds |
 

@@ -1,4 +1,4 @@
-//! The question for a node's version and levels.
+//! The RPC that asks a node for its version and feature levels.
 
 use std::time::Instant;
 
@@ -14,8 +14,8 @@ pub(crate) const KV_LEVEL: Method = Method::urgent("Kv.Level");
 /// A question for a node's [`LevelReport`], whose answer has not been read yet.
 #[derive(Debug)]
 pub struct LevelQuestion {
-    /// An unknown method looks like a lost call. So a method that every release knows goes first,
-    /// and tells an old node from one that is down.
+    /// A call of an unknown method looks like a lost call. So a method that every release supports is called first. Its
+    /// reply distinguishes an old node from one that is down.
     status: Call,
     level: Call,
 }

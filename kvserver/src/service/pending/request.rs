@@ -6,10 +6,10 @@
 //!
 //! # Late writes
 //!
-//! A write is *late* once [`LATE_AFTER`] has passed since its front end last knew its clients to be connected. They
-//! may have given up and written elsewhere, so the operations must not be executed any more. The request *goes back*
-//! instead: each operation is answered with [`OpError::Deferred`], and the front end sends those of connected clients
-//! again.
+//! A write is *late* once [`LATE_AFTER`] has passed since its front end last knew that its clients were connected. They
+//! may have given up and written a newer value through another node, so the operations must not be executed any more.
+//! The request *goes back* to the front end instead: each operation is answered with [`OpError::Deferred`], and the
+//! front end resends the operations of the clients that are still connected.
 //!
 //! The next attempt of a late write is therefore a *cancellation*: the request id without any operation. If an earlier
 //! attempt was executed, the session returns its answers. Otherwise the cancellation uses up the id, so that no earlier
@@ -21,10 +21,11 @@
 //!
 //! # Evicted sessions
 //!
-//! If the store has evicted the session, a write that is not in doubt simply takes an id of a new session. A write in
-//! doubt gets a session of its own, which is born at an index that was applied before the first attempt. Had an attempt
-//! been executed, the evicted session would have been used after that index, and the [table](oarlock_sessions::table)
-//! would refuse such a birth. So the new session is admitted only if the write has not been executed.
+//! If the store has evicted the session, a write that is not in doubt simply takes an id in a new session. A write in
+//! doubt gets a session of its own, whose creation index (`born`) is an index that was applied before the first
+//! attempt. If an attempt had been executed, the evicted session would have been used after that index, and the
+//! [session table](oarlock_sessions::table) would refuse to create a session with it. So the new session is admitted
+//! only if the write has not been executed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,7 +65,7 @@ pub(in crate::service) enum NextStep {
     InFlight,
     /// Send nothing for now: the window of request ids is full.
     NoRequestId,
-    /// Send nothing any more: the request is late, and [goes back](PendingRequest::go_back).
+    /// Stop sending: the request is late, and [goes back](PendingRequest::go_back) to its front end.
     GoBack,
 }
 
@@ -87,7 +88,7 @@ struct Awaited {
     sent_at: Instant,
 }
 
-/// What has been sent for a request, and what may have come of it.
+/// The attempts of a request so far, and whether one of them may have been executed.
 #[derive(Default)]
 struct History {
     attempts: u32,
@@ -274,7 +275,8 @@ impl PendingRequest {
     }
 
     fn on_answers(&mut self, attempt: Attempt, answers: Answers) -> AfterReply {
-        // A write has at least one answer, so these are a cancellation's, whichever attempt has received them.
+        // A write has at least one answer. An empty result therefore means that the cancellation was executed under
+        // this request id, even if it arrives as the reply to another attempt.
         if answers.is_empty() && self.is_late_write(Instant::now()) {
             return if self.is_deduplicated {
                 AfterReply::End(Ok(self.deferred()))
@@ -307,7 +309,7 @@ impl PendingRequest {
 
     fn on_evicted_session(&mut self, attempt: Attempt, renew_at: Index) -> AfterReply {
         let is_in_doubt = self.is_in_doubt();
-        // A request that has already left that session only needs its next attempt.
+        // If the request has already moved to another session, it only needs to be retried.
         let Some(id) = self.request_id.take_if(|id| id.client == attempt.session) else {
             return AfterReply::Retry(RETRY_PAUSE);
         };

@@ -1,8 +1,8 @@
-//! Keeps the places of clerks among this node's waiters.
+//! Blocking commands for clerks: keeps a clerk's place in this node's queue of blocked clients.
 //!
-//! The node only tells a clerk when to make an attempt, by replying to a call that it has held. One
-//! thread serves all clerks, and starts with the first of them. The place of a clerk that does not call
-//! again lapses, and its turn passes to the next waiter.
+//! The node does not execute the command. It holds the clerk's `Kv.Wait` call, and replies when the clerk should make
+//! an attempt. One thread serves all clerks, and is started when the first one calls. If a clerk stops calling, its
+//! place lapses, and the next blocked client is woken instead.
 
 pub(crate) mod messages;
 

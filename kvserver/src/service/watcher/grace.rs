@@ -1,13 +1,16 @@
-//! When a pause of expiry may end: once the writes that have waited for a stall have had their time.
+//! Decides when key expiry resumes after a stall.
+//!
+//! While a slow command blocks writes, clients cannot renew their locks, so the leader pauses key expiry. The pause
+//! must outlast the command by a *grace period*, in which the delayed renewals are executed.
 
 use std::mem;
 use std::time::{Duration, Instant};
 
-/// Expiry pauses until writes have passed freely for this long. Not all writes that have waited were at the leader:
-/// some were in a front end, or behind another command of their connection.
+/// Expiry stays paused until writes have flowed freely for this long. Not all delayed writes are at the leader when the
+/// stall ends: some are in a front end, or behind another command of their connection.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
 
-/// The pause ends this long after the last note of a stall, even if writes stay slow.
+/// The pause ends this long after the last `Stall` entry, even if writes stay slow.
 pub(super) const GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// What the watcher sees at one moment.
@@ -20,7 +23,7 @@ pub(super) struct Look {
 
 pub(super) struct Grace {
     last_look: Look,
-    /// When this peer has last noted a stall, or has taken over such a note.
+    /// When this peer last appended a `Stall` entry, or inherited one from an earlier leader.
     noted_at: Option<Instant>,
     /// Writes may have waited until this time.
     held_up_until: Instant,
@@ -33,18 +36,18 @@ impl Grace {
 
     pub(super) fn observe(&mut self, look: Look, now: Instant) {
         let earlier = mem::replace(&mut self.last_look, look);
-        // The note may be that of an earlier leader.
+        // An earlier leader may have appended the `Stall` entry.
         let has_pause_begun = look.is_paused && !earlier.is_paused;
         if has_pause_begun {
             self.note_stall(now);
         }
-        // A wait that the earlier look has seen may have ended just now.
+        // A wait that the previous observation saw may have ended only just now.
         if has_pause_begun || look.is_held_up || earlier.is_held_up {
             self.held_up_until = self.held_up_until.max(now);
         }
     }
 
-    /// The writes that have waited at the earlier leader must find the new one, and get their grace there.
+    /// Extends the grace period, because the writes that waited at the previous leader must first find the new one.
     pub(super) fn on_new_leader(&mut self, now: Instant) {
         self.held_up_until = now + GRACE;
         if self.last_look.is_paused {
