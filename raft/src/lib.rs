@@ -24,6 +24,8 @@
 //! another step. Because the rules are deterministic, the crate `oarlock-simulation` can run the
 //! same code for whole clusters in virtual time, and replay any failure from its seed.
 //!
+//! The modules form layers, listed here from the top down:
+//!
 //! | module | responsibility |
 //! |---|---|
 //! | `replicated` | Runs a [`StateMachine`]: submits commands, serves reads and decides when to take snapshots. |

@@ -15,8 +15,9 @@
 //! | reply to `TimeoutNow` | term and vote | It reports the term. |
 //! | `AppendEntries`, `InstallSnapshot`, `TimeoutNow` | nothing | The leader's term was on disk before it asked for votes, and it counts its own copy of an entry only once that is on disk. |
 //!
-//! Letting every reply wait for all mutations would be simpler, and equally safe. But a slow or
-//! full disk would then block votes and heartbeat replies, and make a live peer look dead.
+//! Letting every reply wait for all mutations would be simpler, and equally safe. But a slow disk
+//! would then delay heartbeat replies and make a live peer look dead, and a full disk would keep
+//! the peer from voting.
 
 use std::collections::VecDeque;
 

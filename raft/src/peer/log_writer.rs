@@ -16,9 +16,10 @@ use crate::writer::LogWriter;
 
 /// The thread's body: writes until the peer stops.
 ///
-/// Any storage error other than a full disk stops the peer, before a reply that depends on the
-/// failed write is sent. A retry would be unsafe: after a failed sync, the operating system may
-/// have dropped the data, and a second sync could succeed without it.
+/// The error `NoSpace` leaves the log unchanged, so that write is retried later. Any other storage
+/// error stops the peer, before a reply that depends on the failed write is sent. Retrying such a
+/// write would be unsafe: after a failed sync, the operating system may have dropped the data, and
+/// a second sync could succeed without it.
 pub(crate) fn log_writer_thread(shared: &Arc<Shared>, writer: LogWriter) {
     let is_instant = writer.is_instant();
     let mut own = Some(writer);

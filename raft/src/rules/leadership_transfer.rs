@@ -14,10 +14,10 @@
 //! A leader whose disk is full steps down once a majority has free space, and one of those voters
 //! has the leader's whole log.
 //!
-//! A leader also steps down if one of its log writes takes longer than an election timeout while a
-//! majority has entries that are not on its own disk. Heartbeats do not touch the disk, so the
-//! followers would otherwise see a healthy leader while every new entry has one copy fewer.
-//! Stepping down is always safe.
+//! A leader also steps down if one of its log writes has been running for 1.5 times the longest
+//! election timeout, while a majority has entries that are not on its own disk. Heartbeats do not
+//! touch the disk, so the followers would otherwise see a healthy leader while every new entry has
+//! one copy fewer. Stepping down is always safe.
 
 use std::time::{Duration, Instant};
 

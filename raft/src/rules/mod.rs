@@ -119,7 +119,8 @@ pub(crate) struct Rules {
     snapshots: Snapshots,
     mutations: Mutations,
 
-    // Volatile state, which a restart resets.
+    // Volatile state. A restart resets it, except for the storage id in `identity` and the
+    // divergence flag in `verification`, which are read from storage.
     /// The highest index that this peer knows to be committed. It never decreases while the peer
     /// runs, but it is not persisted: a restarted peer begins at its snapshot's index, and learns
     /// the rest from a leader.

@@ -83,7 +83,8 @@ use vote::VoteFile;
 use wal::Wal;
 
 /// A replaced snapshot is not kept as a fallback if removing it would free more than this many
-/// bytes plus twice the size of the newly written snapshot content.
+/// bytes plus twice the size of the newly written snapshot content. This applies only if the log
+/// has no entries after the new snapshot.
 const OVERSIZED_BYTES_MIN: u64 = 32 << 20;
 
 /// The settings for opening a directory.

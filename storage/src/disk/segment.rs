@@ -8,8 +8,8 @@
 //! failure can destroy the whole block that is being written, so packing batches more tightly would
 //! put the previous, acknowledged batch at risk.
 //!
-//! The log never writes batches over the old content of an obsolete segment. Recovery can still
-//! read such *recycled* segments, which Oarlock 0.1 wrote (see `format::sector_sums`).
+//! A batch is never appended over the old content of an obsolete segment. Recovery can still read
+//! such *recycled* segments, which Oarlock 0.1 wrote (see `format::sector_sums`).
 
 use super::files::{File, Files};
 use crate::format::{

@@ -9,8 +9,9 @@
 //! batch is the last one and is missing or corrupt, recovery rebuilds it from the slot, provided
 //! that it contained only the hard state. If it contained more, recovery fails.
 //!
-//! The file has two slots in separate disk blocks, which are written alternately. A torn write can
-//! therefore destroy only the older of the two stored states.
+//! The file has two slots in separate disk blocks, which are written alternately. A torn write of a
+//! new state can therefore destroy only the older of the two stored states. Recovery rewrites the
+//! newer slot in place, but only after it has made the same state durable in the log.
 
 use super::files::{File, Files};
 use crate::format::{BlockError, Generation, Identity, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};

@@ -198,7 +198,8 @@ impl Wal {
     /// A seal therefore proves that the next segment existed, which lets recovery detect that the
     /// newest segment has been lost. If the seal were written first, a crash between the two steps
     /// would look exactly like that loss. In this order, such a crash leaves an unsealed segment
-    /// followed by an empty one, and recovery writes the missing seal.
+    /// followed by an empty one, and recovery writes the missing seal. Likewise, a batch in the new
+    /// segment proves that the old segment was complete.
     fn rotate(&mut self, state: &LogState) -> Result<(), StorageError> {
         let old = &self.active;
         let blank = self.next.take().expect("room was made for the batch");

@@ -13,8 +13,9 @@ use crate::fs::{Fs, RealFs};
 use crate::{Identity, StorageError};
 
 /// Replaces `dir` with a directory that holds its readable part, for the node `new_node_id`, an id
-/// that was never used. The corrupt directory is kept next to it. Repeat an interrupted repair with
-/// the same id.
+/// that was never used.
+///
+/// The corrupt directory is kept next to it. Repeat an interrupted repair with the same id.
 ///
 /// Fails with [`StorageError::Foreign`] if a node could start from the directory as it is, or if
 /// nothing can be saved. In the second case, start a new node with an empty directory.

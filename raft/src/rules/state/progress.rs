@@ -5,7 +5,7 @@
 //!
 //! | mode | entered when | the leader sends |
 //! |---|---|---|
-//! | `Probe` | the leader is elected or the member is added; entries are lost or rejected; a snapshot transfer ends | one small message per heartbeat interval, to find where the logs match |
+//! | `Probe` | the leader is elected or the member is added; entries are lost or rejected; a snapshot transfer ends | one small message to find where the logs match, and the next after the reply or a heartbeat interval |
 //! | `Replicate` | the follower accepts a probe | new entries, without waiting for replies (pipelining) |
 //! | `Snapshot` | the follower needs entries that the leader has compacted | one chunk of the snapshot at a time |
 //!
@@ -139,6 +139,9 @@ pub(crate) struct Progress {
     /// rejection may restart probing, or each of the others would undo the progress made since. So
     /// rejections and losses from earlier epochs affect neither the window nor the mode. A
     /// successful reply from an earlier epoch still raises `match_index`.
+    ///
+    /// The exception is a learner's rejection at or below `match_index`. The learner may have lost
+    /// its data, so the leader calls [`reset`](Self::reset) whatever the epoch.
     epoch: u64,
     /// The number of unanswered messages with entries in this epoch.
     in_flight: usize,

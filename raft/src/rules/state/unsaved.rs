@@ -210,7 +210,7 @@ impl Unsaved {
     }
 
     /// How far the snapshot under way should be by now, in thousandths, so that the applier neither
-    /// spills nor rests.
+    /// has to spill nor is throttled.
     pub(crate) fn permille_due(&self) -> u32 {
         let Some(saving) = self.saving else { return 0 };
         let recent_bytes = self.bytes().saturating_sub(saving.bytes);
