@@ -11,13 +11,17 @@
 //!
 //! A number is first committed as a learner, and only then told to the one directory that it was
 //! chosen for. Only the leader's memory links the two. So a later leader tells the number to no
-//! directory: if the node has not taken it yet, that leader retires it and chooses the next. These
-//! rules never drop a learner without retiring it, so no later choice can fall on its number.
+//! directory: if the node has not taken it yet, that leader adds a second learner with the next number.
+//! These rules never drop a learner without retiring it, so no later choice can fall on its number.
+//!
+//! The later leader must not retire the first learner at once. The node may still take that number
+//! from a report of the earlier leader, and would then have to restart and join again. So the leader
+//! waits until the node has taken one of the numbers, which is final, and retires the other learner.
 //!
 //! # Why a crash leaves nothing behind
 //!
 //! Each step follows from the committed configuration and one round of answers. A learner is promoted
-//! if it answers, and retired if another directory has its address or it stays silent.
+//! if it answers, and retired if a node with another number has its address or it stays silent.
 //!
 //! # When a voter leaves
 //!
@@ -91,7 +95,9 @@ impl Situation<'_> {
         let is_abandoned = |&(&node, seat): &(&u64, &Seat)| {
             let is_overdue = seat.silence >= self.remove_after;
             let is_found = self.reports_of(node).next().is_some();
-            !seat.is_voter && !is_found && (self.is_displaced(node) || is_overdue)
+            // An empty directory at the learner's address may be about to take the learner's number.
+            let is_displaced = self.occupant_of(node).is_some_and(|it| it.standing.place.is_some());
+            !seat.is_voter && !is_found && (is_displaced || is_overdue)
         };
         self.seats.iter().find(is_abandoned).map(|(&learner, _)| Decision::Retire { learner })
     }
@@ -184,14 +190,15 @@ impl Situation<'_> {
         is_displaced || self.is_unlisted(node)
     }
 
-    /// Whether another directory answers at the address of `node`.
-    fn is_displaced(&self, node: u64) -> bool {
-        self.answers.get(peer_of(&self.seats[&node].address)).is_some_and(|report| {
-            let Some(place) = report.standing.place else {
-                return self.numbers.get(&report.standing.directory) != Some(&node);
-            };
-            place != Place { cluster: self.cluster, node }
-        })
+    /// Whether another directory answers at the address of `voter`.
+    fn is_displaced(&self, voter: u64) -> bool {
+        let place = Some(Place { cluster: self.cluster, node: voter });
+        self.occupant_of(voter).is_some_and(|report| report.standing.place != place)
+    }
+
+    /// The report of the directory that answers at the address of `node`.
+    fn occupant_of(&self, node: u64) -> Option<&Report> {
+        self.answers.get(peer_of(&self.seats[&node].address))
     }
 
     /// Whether a node that has a seat lists an address at which `directory` answers.

@@ -180,6 +180,41 @@ fn a_learner_that_an_operator_has_removed_joins_again_only_if_a_member_lists_it(
 }
 
 #[test]
+fn a_new_leader_retires_no_learner_whose_number_an_empty_node_may_still_take() {
+    let place = |node| Some(Place { cluster: 7, node });
+    // An earlier leader has added learner 2 for the directory on machine 1.
+    let decide = |learners: &[u64], numbers: &[(u64, u64)], taken: Option<Place>, silence| {
+        let [mut leader, mut joiner] = [0, 1].map(|at| report(at, &[], None));
+        leader.standing.place = place(1);
+        joiner.standing.wants = Some(7);
+        joiner.standing.place = taken;
+        let learner = |&node: &u64| (node, Seat { silence, ..seat(&address(1), false) });
+        let mut seats: BTreeMap<_, _> = learners.iter().map(learner).collect();
+        seats.insert(1, seat(&address(0), true));
+        let situation = Situation {
+            cluster: 7,
+            seats: &seats,
+            retired: &BTreeSet::new(),
+            numbers: &numbers.iter().copied().collect(),
+            answers: &answers(&[leader, joiner]),
+            level: 0,
+            have_all_groups_leaders: true,
+            remove_after: REMOVE_AFTER,
+        };
+        situation.decide()
+    };
+    let briefly = REMOVE_AFTER / 2;
+    let retire = |learner| Some(Decision::Retire { learner });
+
+    let admit = Decision::Admit { node: 3, directory: 1, address: address(1) };
+    assert_eq!(decide(&[2], &[], None, briefly), Some(admit));
+    assert_eq!(decide(&[2, 3], &[(1, 3)], None, briefly), None, "it may take either number");
+    assert_eq!(decide(&[2, 3], &[(1, 3)], place(2), briefly), retire(3));
+    assert_eq!(decide(&[2, 3], &[(1, 3)], place(3), briefly), retire(2));
+    assert_eq!(decide(&[2], &[], None, REMOVE_AFTER), retire(2), "it never takes a number");
+}
+
+#[test]
 fn of_three_restored_copies_the_one_that_starts_gives_way_whichever_asks_first() {
     let stopping = |starting: &[usize]| {
         let reports = [0, 1, 2].map(|at| {

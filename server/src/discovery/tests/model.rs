@@ -452,3 +452,22 @@ fn a_node_that_comes_back_empty_while_all_addresses_rotate_is_replaced_at_once()
         assert_eq!(world.cluster.unwrap().retired.len(), 1);
     });
 }
+
+#[test]
+fn a_node_that_joins_while_leaders_crash_keeps_the_number_that_it_takes() {
+    for_each_seed(2, |seed| {
+        let mut world = World::new(seed, EXPECT);
+        world.remove_after = Duration::MAX;
+        world.check_settles();
+
+        world.size = MACHINES;
+        for _ in 0..10 {
+            world.run(5);
+            if let Some(leader) = world.cluster.as_ref().unwrap().leader {
+                world.crash(leader);
+            }
+        }
+        world.check_settles();
+        assert_eq!(world.owners.len(), MACHINES, "a node has had to join twice");
+    });
+}
