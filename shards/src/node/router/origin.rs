@@ -101,11 +101,23 @@ fn of_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, Execute
 /// pop is the only copy of its element.
 fn of_client(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, ExecuteError> {
     if ops.iter().any(|op| op.may_have_written && op.answer.is_some()) {
-        let unknown =
-            || Answer::Reply(format!("-UNKNOWNRESULT {UNKNOWN_RESULT}\r\n").as_str().into());
-        for op in ops.iter_mut() {
-            op.answer.get_or_insert_with(unknown);
+        for op in ops.iter_mut().filter(|op| op.answer.is_none()) {
+            op.answer = Some(reply_in_partly_executed_pipeline(op.error.as_ref().unwrap_or(cause)));
         }
     }
     of_all(ops, cause)
+}
+
+/// The reply for a command that has failed with `error`, in a pipeline of which some write has been executed.
+///
+/// The code is `UNKNOWNRESULT` even if the command was refused, because some clients repeat the whole pipeline after
+/// `TRYAGAIN` or `CLUSTERDOWN`. The text names the refusal, so that an operator can tell overload from a lost reply.
+fn reply_in_partly_executed_pipeline(error: &ExecuteError) -> Answer {
+    let explanation = if error.may_have_taken_effect() {
+        String::new()
+    } else {
+        let refusal = error.to_string().replace(['\r', '\n'], " ");
+        format!(". Part of this pipeline was executed, and the rest has failed: {refusal}")
+    };
+    Answer::Reply(format!("-UNKNOWNRESULT {UNKNOWN_RESULT}{explanation}\r\n").as_str().into())
 }

@@ -23,17 +23,15 @@ const RECOVERY: Duration = secs(15);
 /// This long after a fault, the cluster can tolerate the next one.
 const AFTERMATH: Duration = secs(3);
 
-/// Words of the errors with which a node that is short of memory evicts a client, or refuses a command. The last two are
-/// the same refusal, for an ordinary command and for a slow one.
-const OVERLOAD_ERRORS: [&str; 4] = [
+/// Words of the errors with which a node that is short of memory evicts a client, or refuses a command. The last three
+/// are the same refusal: for an ordinary command, for a slow one, and for one whose pipeline was partly executed.
+const OVERLOAD_ERRORS: [&str; 5] = [
     "OOM not executed",
     "reply was dropped",
     "TRYAGAIN the node is busy",
     "TRYAGAIN this is a long",
+    "the rest has failed: the node is busy",
 ];
-
-/// What a command gets in place of its group's refusal, if another group has executed a write of the same pipeline.
-const PARTLY_EXECUTED: &str = "UNKNOWNRESULT the command may or may not take effect (term 0)";
 
 const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
 
@@ -113,8 +111,6 @@ fn excuse_for(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Op
         Failure::Error(error) if OVERLOAD_ERRORS.iter().any(|words| error.contains(words)) => {
             overload
         }
-        Failure::Error(error) if error.starts_with(PARTLY_EXECUTED) => overload
-            .filter(|_| world.plan.has(Feature::Groups) || world.plan.has(Feature::GroupChanges)),
         // A command that is refused while it is queued aborts its transaction.
         Failure::Error(error) if error.starts_with("OOM") || error.starts_with("EXECABORT") => {
             world.excuse(Excuse::Maxmemory, time)

@@ -164,11 +164,11 @@ fn a_postponed_operation_postpones_the_unsent_ones_of_its_own_client_only() {
 #[test]
 fn a_group_that_fails_takes_no_answer_from_the_commands_for_another() {
     let no_leader = ExecuteError::NoLeader { reason: "none".to_owned() };
-    let unknown = Answer::Reply(format!("-UNKNOWNRESULT {UNKNOWN_RESULT}\r\n").as_str().into());
+    let refusal = ". Part of this pipeline was executed, and the rest has failed: no leader: none";
     let answered = |answers: &[Answer]| Ok(Answers::from(answers.to_vec()));
     let length = Op::StrLen { key: MOVES.into() };
 
-    for error in [no_leader, UNKNOWN_RESULT] {
+    for (error, explanation) in [(no_leader, refusal), (UNKNOWN_RESULT, "")] {
         let clients = [
             vec![increment(STAYS)],
             vec![increment(MOVES)],
@@ -194,7 +194,8 @@ fn a_group_that_fails_takes_no_answer_from_the_commands_for_another() {
         let BatchResult::ByClient(results) = result.try_recv().unwrap() else {
             panic!("all clients share the error {error}");
         };
-        let of_pipeline = answered(&[Answer::Integer(2), unknown.clone()]);
+        let unknown = format!("-UNKNOWNRESULT {UNKNOWN_RESULT}{explanation}\r\n");
+        let of_pipeline = answered(&[Answer::Integer(2), Answer::Reply(unknown.as_str().into())]);
         assert_eq!(results[..3], [answered(&[Answer::Integer(1)]), Err(error), of_pipeline]);
         assert!(matches!(results[3], Err(ExecuteError::NoLeader { .. })), "{:?}", results[3]);
     }
