@@ -6,6 +6,8 @@ mod reduction;
 
 use std::env;
 use std::process::{self, ExitCode};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
@@ -15,6 +17,7 @@ use oarlock_simulation::{
     Counter, FailedRun, Features, Mutant, RunOptions, Subject, Violation, run_nodes_and_exit,
     run_seed, run_seeds,
 };
+use signal_hook::consts::SIGPIPE;
 
 /// Lets the simulation of whole nodes check the memory of each host.
 #[global_allocator]
@@ -107,6 +110,10 @@ struct RunArguments {
 }
 
 fn main() -> ExitCode {
+    // Rust ignores SIGPIPE, so `println!` would panic in `oarlock-sim replay 1 | head`.
+    signal_hook::flag::register_conditional_default(SIGPIPE, Arc::new(AtomicBool::new(true)))
+        .expect("SIGPIPE may have a handler");
+
     let passed = match Arguments::parse().command {
         Command::Run(arguments) => run(Subject::Cluster, &arguments),
         Command::Upgrade(arguments) => run(Subject::Upgrade, &arguments),

@@ -10,6 +10,7 @@ use std::{env, fs, panic};
 use log::{LevelFilter, Log, Metadata, Record};
 use oarlock_kernel::Host;
 use oarlock_sync::random::SplitMix64;
+use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 
 use super::coverage::Cell;
@@ -80,6 +81,10 @@ fn program() -> PathBuf {
 /// The body of the child: runs `seed` of [`Subject::Nodes`](crate::Subject::Nodes), and ends the process.
 #[doc(hidden)]
 pub fn run_nodes_and_exit(seed: u64, features: Features, mutant: Option<Mutant>, show: bool) -> ! {
+    // A campaign that is killed must not leave its seeds running. Linux sends this signal when the thread that has
+    // started this process ends, and that thread waits for this process.
+    set_parent_process_death_signal(Some(Signal::KILL)).expect("the signal is valid");
+
     if let Some(mutant) = mutant {
         mutant.switch_on_for_nodes();
     }
