@@ -1,5 +1,10 @@
-//! Backups: a node pins and sends its state, and a maker copies that into a new directory or a bucket. The maker is
-//! `oarlock backup`, or the node's own schedule.
+//! Online backups, continuous archiving of the log, and point-in-time recovery.
+//!
+//! A backup is driven by a *maker*, which is `oarlock backup` or a node's own schedule. The maker asks one replica of
+//! each group to *pin* its snapshot and its log, so that they are not deleted, and copies them piece by piece into a new
+//! directory or a bucket. To make the backup consistent across groups, it asks all leaders twice for their commit
+//! indexes, and they hold back their commits between the two calls. `cut.rs` explains why equal replies prove
+//! consistency.
 //!
 //! A backup on a disk is a data directory with node id 0, which no member can have. So it cannot be started
 //! by mistake as a member that has forgotten its later writes. `oarlock restore` makes a node of it.

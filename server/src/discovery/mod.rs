@@ -1,15 +1,27 @@
-//! Nodes that find their number and their cluster by themselves: `oarlock serve --members`.
+//! Automatic bootstrap and membership for `oarlock serve --members`: a node finds its cluster and its
+//! node id from a list of peer addresses.
+//!
+//! A node with an empty data directory asks the listed addresses for their *reports* before it opens
+//! a store. If all of them are empty, they agree on a *plan* that names their directories, write that
+//! agreement to disk, and then bootstrap Raft. If a cluster exists, its leader commits a new node id
+//! as a learner, tells that id to this one directory, and promotes the node once it has caught up. A
+//! node that has lost its directory joins in the same way, and replaces its former id.
+//!
+//! Discovery sends its own rounds of requests instead of using the node's heartbeat, because its
+//! rules count only replies to requests that were sent after a given moment.
 //!
 //! | file | job |
 //! |---|---|
-//! | `rules`, `leader` | the decisions, and why they are safe |
+//! | `rules`, `leader` | the decisions, without a clock or I/O, and the arguments for their safety |
 //! | `report` | what nodes tell each other |
-//! | `list` | the listed addresses, and this machine's among them |
+//! | `list` | the listed addresses, and which of them belongs to this machine |
 //! | `record` | what a directory has promised, on disk |
 //! | `survey` | the calls between nodes |
-//! | `newcomer` | an empty node's rounds, until it has a place |
-//! | `reconciler` | a running node's rounds |
-//! | `redirect` | Raft's connections to members that have moved |
+//! | `start` | discovery's part in the start of a node |
+//! | `newcomer` | the rounds of an empty node, until it has a node id |
+//! | `reconciler` | the rounds of a running node |
+//! | `redirect` | Raft's connections to members whose address has changed |
+//! | `notice` | limits how often a lasting condition is logged |
 
 mod leader;
 mod list;

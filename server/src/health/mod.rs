@@ -1,16 +1,28 @@
 //! The health of a cluster, as one node sees it.
 //!
+//! Once a second, each node asks the others for a report (see the module `reports`). The latest reports and the node's
+//! own current state form its *picture* of the cluster. A pure function turns the picture into *findings*, a verdict on
+//! whether a node can be stopped safely, and the node's readiness. `oarlock health`, the HTTP endpoints and the front
+//! end's `INFO`, `CLUSTER` and `SENTINEL` all use the result of that function, so they agree with each other. Reading
+//! that result never waits for another node. Neither Raft nor the execution of a command on data depends on the picture.
+//! The front end does use it to send Sentinel clients and subscribers away from a node that is cut off from a leader.
+//!
+//! To add a finding, give it a `Kind` in `finding.rs`, and a rule, a message and advice in `rules`. Test it in
+//! `rules/tests.rs`, and list it in `docs/reference/findings-and-metrics.md`. If only one part of the node can detect
+//! the fault, that part adds its findings and gauges with `Monitor::add_source`, as `certificate.rs` does.
+//!
 //! | file | job |
 //! |---|---|
-//! | `monitor` | keeps a node's picture up to date, with each round of reports |
-//! | `peers` | keeps the other nodes' latest answers |
-//! | `calls` | the calls by which a tool asks for the health, or for a turn to stop |
-//! | `trends` | remembers for how long a fault has lasted |
-//! | `picture` | what a node knows of all members of all groups |
+//! | `monitor` | updates the node's picture with each round of reports |
+//! | `peers` | keeps the other nodes' latest reports |
+//! | `calls` | the calls by which a tool asks for the health, or for a node's turn to stop |
+//! | `trends` | tracks how long a fault has lasted |
+//! | `picture` | what a node knows about all members of all groups |
 //! | `rules` | the pure function from a picture to the health |
 //! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
-//! | `stop_turn` | lets nodes that are about to be stopped take turns |
-//! | `backups`, `certificate`, `other_cluster`, `pause` | sources of findings that only the node itself can know |
+//! | `stop_turn` | makes nodes that are about to be stopped take turns |
+//! | `gateways`, `restorable` | the connected gateways, and what the backups can restore |
+//! | `backups`, `certificate`, `disk_limit`, `other_cluster`, `pause`, `set_aside` | findings that only the node itself can detect |
 
 pub mod assessment;
 pub(crate) mod backups;

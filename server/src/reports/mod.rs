@@ -1,5 +1,8 @@
-//! The round in which a node asks the other nodes for their reports. One report serves the health, the
-//! addresses for TLS and the schedule of backups.
+//! Once a second, a node asks the other nodes for their *reports*. A report contains the status of each of the node's
+//! replicas, its address for TLS clients, and the state of its backups and its archive.
+//!
+//! A new fact that nodes must tell each other needs no new method. Add a field with `#[serde(default)]` to `Sections` in
+//! `message.rs`, fill it in `reporter.rs`, and pass it on in `poller.rs`.
 //!
 //! | file | job |
 //! |---|---|
@@ -9,8 +12,9 @@
 //! | `rounds` | lets another thread request a round, and wait for its result |
 //! | `thread` | the thread `reports`, which has the timer |
 //!
-//! This is no section of the node's heartbeat, which keeps one question open and waits for no node. A round asks every
-//! node anew and waits for the slowest, because the turns to stop and to back up count only answers to later questions.
+//! Reports are not part of the node's heartbeat, which keeps one request open to each node and waits for none of them.
+//! A round sends a new request to every node and waits for the slowest. The rules that decide whose turn it is to stop
+//! or to make a backup need this, because they count only replies to requests that were sent after a given moment.
 
 pub(crate) mod message;
 mod poller;

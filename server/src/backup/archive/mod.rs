@@ -1,7 +1,12 @@
-//! The archive: the committed logs of all groups, beside the backups.
+//! Continuous archiving: the committed logs of all groups are stored next to the backups, for point-in-time recovery.
 //!
-//! In a directory, every replica archives each entry that it applies, so no change of leaders, members or groups needs a hand-over.
-//! Nodes that share the directory write files of their own, and later remove those that are there twice.
+//! Each applier passes its entries to a hook (`LogTap`), which queues them, and one thread appends them to the archive.
+//! When archiving is on, the leader timestamps every write, and logs a heartbeat entry (a *tick*) while it is idle. Each
+//! archived log therefore shows up to which time it is complete.
+//!
+//! If the archive is a directory, every replica archives each entry that it applies. So nothing has to be handed over
+//! when the leader, the members or the groups change. Nodes that share the directory write separate files, and remove
+//! the duplicates later. `bucket/uploader.rs` describes how entries are archived in a bucket.
 //!
 //! | file | job |
 //! |---|---|

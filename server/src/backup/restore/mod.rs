@@ -1,5 +1,9 @@
-//! Makes the first node of a new cluster from backups, archives and the directories of stopped nodes, as the old
-//! cluster was at any moment. These sources are only read.
+//! Point-in-time recovery: creates the first node of a new cluster, with the data that the old cluster had at a given
+//! time. The sources are backups, archives and the directories of stopped nodes, and they are never modified.
+//!
+//! `oarlock restore` scans the log of each group for the last entry before that time, and replays the log from the
+//! newest snapshot that is not beyond that entry. It then merges all groups into one (`shards/src/node/merge.rs`), and
+//! gives the result the identity of a new cluster (`server/node/src/new_cluster.rs`).
 //!
 //! | file | job |
 //! |---|---|
