@@ -16,9 +16,6 @@ use super::gate::{claim_of, explain};
 /// Gateways leave this fraction of the connections to the tools, so that `oarlock status` always answers.
 const TOOLS_DIVISOR: usize = 8;
 
-/// A gateway opens its second connection only when it needs the bulk lane, and must not be refused then.
-const CONNECTIONS_PER_GATEWAY: usize = 2;
-
 /// The id of a connection's gateway, and its service, which ends with the connection.
 type Connection = (Option<u64>, Weak<dyn Service>);
 
@@ -35,6 +32,9 @@ impl GatewayGate {
     }
 
     /// Admits `caller`, at a node that takes `connections_max` connections of gateways and tools together.
+    ///
+    /// A gateway opens its second connection only when it needs the bulk lane, and must not be refused then. So that
+    /// connection does not count against the limit.
     pub(crate) fn admit(
         &self,
         caller: &Caller,
@@ -61,8 +61,8 @@ impl GatewayGate {
         let mut connections = self.connections.lock();
         connections.retain(|(_, service)| service.strong_count() > 0);
         let ids = || connections.iter().map(|(id, _)| *id);
-        let taken = places_of(ids());
-        let needed = places_of(ids().chain([id]));
+        let taken = count_against_limit(ids());
+        let needed = count_against_limit(ids().chain([id]));
         if needed > taken && needed > connections_max - connections_max.div_ceil(TOOLS_DIVISOR) {
             return Err(Denial::new(format!(
                 "this node has {taken} connections of gateways, and takes no more; raise its ulimit -n, and its \
@@ -71,16 +71,32 @@ impl GatewayGate {
         }
         connections.push((id, Arc::downgrade(&service)));
         let bytes_max = ServiceRequest::call_bytes_max(self.groups.store().size_limits());
-        Ok(Admission::to(service).with_calls_of(bytes_max).with_meter(self.front.gateway_meter()))
+        let admission = Admission::to(service).with_calls_of(bytes_max);
+        Ok(admission.with_meter(self.front.gateway_meter()).with_second_connection_for(id))
     }
 }
 
-/// The number of connections that are open or reserved, given the gateway id of each open one.
-fn places_of(ids: impl Iterator<Item = Option<u64>>) -> usize {
+/// How many of the open connections count against the limit, given the gateway id of each.
+fn count_against_limit(ids: impl Iterator<Item = Option<u64>>) -> usize {
     let mut counts = BTreeMap::new();
     ids.for_each(|id| *counts.entry(id).or_insert(0) += 1);
-    let places = |(id, count): (Option<u64>, usize)| {
-        if id.is_some() { count.max(CONNECTIONS_PER_GATEWAY) } else { count }
+    let counted = |(id, count): (Option<u64>, usize)| {
+        let has_second_connection = id.is_some() && count > 1;
+        count - usize::from(has_second_connection)
     };
-    counts.into_iter().map(places).sum()
+    counts.into_iter().map(counted).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_counts_once_with_one_connection_and_with_two() {
+        let count = |ids: &[Option<u64>]| count_against_limit(ids.iter().copied());
+        assert_eq!(count(&[Some(1), Some(2)]), 2);
+        assert_eq!(count(&[Some(1), Some(2), Some(1), Some(2)]), 2);
+        assert_eq!(count(&[Some(1); 3]), 2);
+        assert_eq!(count(&[None; 2]), 2, "a gateway of 0.4.0 has no id");
+    }
 }

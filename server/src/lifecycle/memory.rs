@@ -18,7 +18,8 @@ const NODE_BYTES_ADVISED: u64 = 512 * MIB;
 /// RPC connections.
 const CLIENTS_FRACTION: u64 = 8;
 
-/// The stacks of the two threads of an RPC connection.
+/// The thread stacks for each RPC connection that the limit allows. A connection has a reader with 2 MiB and at times
+/// a writer with 256 KiB, so this also roughly covers the second connections of gateways, which are beyond the limit.
 const RPC_CONNECTION_BYTES: u64 = 4 * MIB;
 
 /// Fails if the process has too little memory for a node.

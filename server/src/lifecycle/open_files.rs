@@ -9,6 +9,7 @@ const RESERVED_FILES: u64 = 256;
 const RPC_CONNECTIONS_MAX: u64 = 1024;
 
 /// The files for each RPC connection: it takes two, and may briefly overlap with one that it displaces.
+/// Nothing displaces the connection of a gateway, whose second connection takes the other two.
 const FILES_PER_RPC_CONNECTION: u64 = 4;
 
 /// How many connections a node accepts.

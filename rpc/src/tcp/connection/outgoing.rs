@@ -37,6 +37,9 @@ const SPARE_LEN_MAX: usize = 1 << 20;
 /// The writer thread ends after this long without work.
 const WRITER_LINGER: Duration = Duration::from_secs(1);
 
+/// The writer thread runs no handler, so a small stack suffices. A memory `ulimit` also counts its unused part.
+const WRITER_STACK_BYTES: usize = 256 << 10;
+
 /// The sending half of one connection.
 pub(crate) struct Outgoing {
     this: Weak<Self>,
@@ -225,7 +228,7 @@ impl Outgoing {
             let _close = CloseOnPanic(&this);
             this.write_all();
         };
-        let builder = Thread::optional(&self.writer_name);
+        let builder = Thread::optional(&self.writer_name).stack_bytes(WRITER_STACK_BYTES);
         let writer = log_scope::within(None, || builder.spawn(body)).inspect_err(|error| {
             log::warn!(target: "NETW", "a connection is closed, since its thread cannot start: {error}");
         })?;

@@ -78,7 +78,7 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: Stream, remote: SocketAddr
         }
     };
 
-    if !shared.registry.complete_handshake(id, admission.is_guest) {
+    if !shared.registry.complete_handshake(id, admission.is_guest, admission.gateway_id) {
         return;
     }
 
@@ -132,7 +132,7 @@ fn shake_hands(
 fn serve_requests(
     shared: &Shared,
     Parts { socket, sealer, opener }: Parts,
-    Admission { service, is_guest, call_bytes_max, meter }: &Admission,
+    Admission { service, is_guest, call_bytes_max, meter, .. }: &Admission,
     remote: SocketAddr,
     hello: &Hello,
     watch: Option<&SilenceWatch>,

@@ -62,12 +62,14 @@ pub struct Admission {
     /// The longest arguments of a call.
     pub(crate) call_bytes_max: usize,
     pub(crate) meter: Option<MemoryMeter>,
+    /// See [`Admission::with_second_connection_for`].
+    pub(crate) gateway_id: Option<u64>,
 }
 
 impl Admission {
     /// The connection is served by `service`.
     pub fn to(service: Arc<dyn Service>) -> Self {
-        Self { service, is_guest: false, call_bytes_max: MAX_BYTES, meter: None }
+        Self { service, is_guest: false, call_bytes_max: MAX_BYTES, meter: None, gateway_id: None }
     }
 
     /// The same for a *guest*, a client that has not authenticated although it should. A guest's
@@ -89,5 +91,13 @@ impl Admission {
     #[must_use]
     pub fn with_meter(self, meter: MemoryMeter) -> Self {
         Self { meter: Some(meter), ..self }
+    }
+
+    /// Raises the server's limit of connections by one for as long as the gateway `gateway_id` is connected, so that
+    /// it can open its second connection. The gate must therefore limit the number of gateways.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_second_connection_for(self, gateway_id: Option<u64>) -> Self {
+        Self { gateway_id, ..self }
     }
 }

@@ -1,6 +1,6 @@
 //! The connections of one server, and the threads that read them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Shutdown, TcpStream};
 
 use oarlock_sync::threads::Thread;
@@ -36,6 +36,8 @@ struct Entry {
     /// A second handle to the socket, for shutting it down.
     stream: TcpStream,
     stage: Stage,
+    /// Each distinct id raises the limit of connections by one.
+    gateway_id: Option<u64>,
     reader: Thread,
 }
 
@@ -103,10 +105,16 @@ impl Registry {
 
     /// Marks a connection's handshake as complete. Returns false if the connection was closed
     /// meanwhile.
-    pub(crate) fn complete_handshake(&self, id: u64, is_guest: bool) -> bool {
+    pub(crate) fn complete_handshake(
+        &self,
+        id: u64,
+        is_guest: bool,
+        gateway_id: Option<u64>,
+    ) -> bool {
         let mut state = self.0.lock();
         let stopped = state.stopped;
         let Some(entry) = state.live.get_mut(&id) else { return false };
+        entry.gateway_id = gateway_id;
         let next = if is_guest { Stage::Guest } else { Stage::Decided };
         !stopped && std::mem::replace(&mut entry.stage, next) != Stage::Decided
     }
@@ -156,7 +164,7 @@ impl State {
             return Err(NotAdmitted::Stopped);
         }
 
-        if self.live.len() >= self.connections_max && !self.close_oldest_guest() {
+        if self.is_full() && !self.close_oldest_guest() {
             let count = self.live.len();
             let what = format!("there are {count} connections already, as many as allowed");
             return Err(NotAdmitted::Refused(what));
@@ -170,8 +178,14 @@ impl State {
         let reader = Thread::optional(thread_name)
             .spawn(move || read(id))
             .map_err(|e| NotAdmitted::Refused(format!("its thread could not be started: {e}")))?;
-        self.live.insert(id, Entry { stream, stage: Stage::Silent, reader });
+        self.live.insert(id, Entry { stream, stage: Stage::Silent, gateway_id: None, reader });
         Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        let gateway_ids = self.live.values().filter_map(|entry| entry.gateway_id);
+        let excess = self.live.len().checked_sub(self.connections_max);
+        excess.is_some_and(|excess| excess >= gateway_ids.collect::<BTreeSet<_>>().len())
     }
 
     /// Returns false if there is no guest.

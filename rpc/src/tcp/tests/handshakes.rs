@@ -192,6 +192,30 @@ fn there_is_a_limit_to_connections() {
     eventually("there is room again", || fixture.end().call(ECHO, vec![2]).wait() == Some(vec![2]));
 }
 
+#[virtual_time::test]
+fn an_admitted_gateway_opens_its_second_connection_beyond_the_limit() {
+    let mut options = ServerOptions::new(node(fresh_id()));
+    options.connections_max = 2;
+    let admit = |caller: &crate::tcp::Caller| {
+        let admission = crate::tcp::Admission::to(Arc::new(TestService::default()));
+        Ok(admission.with_second_connection_for(caller.gateway_details.map(|it| it.id)))
+    };
+    let server = Arc::new(TcpServer::with_gate(options, Arc::new(admit)));
+    let listener = crate::tcp::Listener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let serving = Arc::clone(&server);
+    let _accepting = listener.accept("test-accept", move |it| serving.serve_stream(it)).unwrap();
+
+    let connect = || patient(EndOptions::gateway(address.to_string(), u64::MAX));
+    let gateways = [connect(), connect()];
+    for method in [ECHO, BULK_ECHO] {
+        for gateway in &gateways {
+            assert_eq!(gateway.call(method, vec![1]).wait(), Some(vec![1]));
+        }
+    }
+    assert_eq!(connect().call(ECHO, vec![1]).wait(), None);
+}
+
 /// After a good handshake, sends frames with an invalid length, checksum, kind or direction.
 #[virtual_time::test]
 fn a_frame_that_makes_no_sense_closes_the_connection() {
