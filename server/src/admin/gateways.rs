@@ -49,9 +49,7 @@ impl GatewayGate {
         };
 
         let link = GatewayLink::new(Arc::clone(&self.front), claim_of(caller), caller.address);
-        let reply_bytes_max =
-            caller.gateway_details.and_then(|it| it.reply_bytes_max.try_into().ok());
-        let service = self.groups.to_gateway(link, self.cluster_id, reply_bytes_max);
+        let service = self.groups.to_gateway(link, self.cluster_id, caller.gateway_details);
         if is_guest {
             return Ok(Admission::as_guest_to(service));
         }

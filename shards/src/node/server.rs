@@ -206,14 +206,14 @@ impl ShardedNode {
         &self,
         link: Arc<GatewayLink>,
         cluster_id: u64,
-        reply_bytes_max: Option<usize>,
+        details: Option<oarlock_rpc::tcp::GatewayDetails>,
     ) -> Arc<dyn Service> {
         Arc::new(GatewayService::new(
             link,
             Arc::clone(&self.groups),
             self.store(),
             cluster_id,
-            reply_bytes_max,
+            details,
         ))
     }
 

@@ -15,13 +15,16 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 struct SlowLeader {
     is_transferring: AtomicBool,
+    cannot_serve: AtomicBool,
     open_calls: Mutex<Vec<Completion>>,
 }
 
 impl End for SlowLeader {
     fn start(&self, method: Method, _: Vec<u8>, done: Completion) {
         if method == KV_WORKLOAD {
-            done.complete(codec::encode(&Workload::Usual).ok());
+            let cannot_serve = self.cannot_serve.load(Ordering::SeqCst);
+            let workload = if cannot_serve { Workload::NoService } else { Workload::Usual };
+            done.complete(codec::encode(&workload).ok());
         } else {
             self.open_calls.lock().push(done);
         }
@@ -74,7 +77,18 @@ fn a_node_tells_a_gateway_of_a_transfer_between_itself_and_the_leader() {
     for (is_transferring, expected) in [(false, Workload::Usual), (true, Workload::Working)] {
         let (client, _leader) = start(is_transferring);
         let (sender, reply) = channel();
-        client.tell_workload(false, ReplySlot::new(move |it| _ = sender.send(it)));
+        client.tell_workload(false, false, ReplySlot::new(move |it| _ = sender.send(it)));
+        assert_eq!(reply.recv().unwrap(), codec::encode(&expected).ok());
+    }
+}
+
+#[virtual_time::test]
+fn the_deadline_of_a_throttled_gateway_stands_only_while_the_leader_can_serve() {
+    for (cannot_serve, expected) in [(false, Workload::Working), (true, Workload::NoService)] {
+        let (client, leader) = start(false);
+        leader.cannot_serve.store(cannot_serve, Ordering::SeqCst);
+        let (sender, reply) = channel();
+        client.tell_workload(false, true, ReplySlot::new(move |it| _ = sender.send(it)));
         assert_eq!(reply.recv().unwrap(), codec::encode(&expected).ok());
     }
 }

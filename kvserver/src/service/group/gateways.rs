@@ -18,7 +18,7 @@ use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
 use super::GroupClient;
 use crate::service::messages::{AnyLength, KvCall, KvReply, REQUEST_BYTES_MAX};
 use crate::service::news::Question;
-use crate::service::node::{Node, Route};
+use crate::service::node::{Node, Route, decode};
 use crate::service::request::ServiceRequest;
 use crate::service::workload::{KV_WORKLOAD, Workload};
 
@@ -126,11 +126,22 @@ impl GroupClient {
         }
     }
 
-    /// Answers `Kv.Workload` for the leader. A node that `holds_requests` on purpose counts as working. So does one
-    /// that is exchanging a long request or reply with the leader, because the gateway cannot see that link.
-    pub fn tell_workload(&self, holds_requests: bool, reply: ReplySlot) {
+    /// Answers `Kv.Workload` for the leader. A node counts as working if the gateway `is_paused` there, or if it is
+    /// exchanging a long request or reply with the leader, because the gateway cannot see that link.
+    ///
+    /// If the gateway `is_throttled`, only some of its requests wait on purpose. The node then counts as working only
+    /// while the leader can serve, so that the others still time out in an outage.
+    pub fn tell_workload(&self, is_paused: bool, is_throttled: bool, reply: ReplySlot) {
+        let reply = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
+            let is_usual = bytes.as_deref().and_then(decode) == Some(Workload::Usual);
+            if is_throttled && is_usual {
+                reply.complete(codec::encode(&Workload::Working).ok());
+            } else {
+                reply.complete(bytes);
+            }
+        });
         match self.leader_cache.route().1 {
-            _ if holds_requests => reply.complete(codec::encode(&Workload::Working).ok()),
+            _ if is_paused => reply.complete(codec::encode(&Workload::Working).ok()),
             Route::Here(node) => reply.complete(codec::encode(&node.workload()).ok()),
             Route::Peer(end) if end.is_transferring() => {
                 reply.complete(codec::encode(&Workload::Working).ok());

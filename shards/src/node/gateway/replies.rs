@@ -15,6 +15,7 @@ use crate::node::messages::ShardOutput;
 /// What decides whether the answers to one request are sent.
 pub(super) struct ReplyLimit {
     pub(super) front: Arc<FrontEnd>,
+    pub(super) gateway_id: Option<u64>,
     /// The longest reply that the gateway can take.
     pub(super) bytes_max: usize,
     pub(super) is_repeatable: bool,
@@ -36,7 +37,7 @@ impl ReplyLimit {
             encoded = codec::encode(&reply).ok()?;
         }
 
-        if self.front.admit_gateway_reply(encoded.len()) || !self.is_repeatable {
+        if self.front.admit_gateway_reply(self.gateway_id, encoded.len()) || !self.is_repeatable {
             Some(encoded)
         } else {
             codec::encode(&KvReply::Superseded).ok()

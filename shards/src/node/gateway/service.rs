@@ -6,6 +6,7 @@ use oarlock_kvserver::resp::gateway::{GatewayLink, GatewayUser};
 use oarlock_kvserver::resp::{NotAllowed, Store};
 use oarlock_kvserver::sharding::{GroupClient, ServiceRequest};
 use oarlock_kvserver::{Answer, KvReply, Level};
+use oarlock_rpc::tcp::GatewayDetails;
 use oarlock_rpc::{Denial, ReplySlot, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
 
 use super::messages::{
@@ -32,6 +33,8 @@ pub(in crate::node) struct GatewayService {
     open_calls: Arc<()>,
     /// Names this connection in the journals.
     reader: u64,
+    /// The gateway's two connections share this. A gateway of 0.4.0 has none.
+    gateway_id: Option<u64>,
     /// The longest reply that the gateway can take. A gateway of 0.4.0 does not say.
     reply_bytes_max: Option<usize>,
 }
@@ -50,10 +53,18 @@ impl GatewayService {
         groups: Arc<LocalGroups>,
         store: Arc<dyn Store>,
         cluster_id: u64,
-        reply_bytes_max: Option<usize>,
+        details: Option<GatewayDetails>,
     ) -> Self {
         let node = Arc::new(ServingNode { link, groups, store, cluster_id });
-        Self { node, open_calls: Arc::default(), reader: new_identity(), reply_bytes_max }
+        let gateway_id = details.map(|it| it.id);
+        let reply_bytes_max = details.and_then(|it| it.reply_bytes_max.try_into().ok());
+        Self {
+            node,
+            open_calls: Arc::default(),
+            reader: new_identity(),
+            gateway_id,
+            reply_bytes_max,
+        }
     }
 
     /// A slot that counts as an open call until it passes its outcome on to `reply`.
@@ -112,10 +123,8 @@ impl GatewayService {
                 self.take_request(args, group, user, &client, reply);
             }
             (Some((user, client)), CallKind::Workload) => {
-                client.tell_workload(
-                    user.is_paused() || link.front().are_gateways_backlogged(),
-                    reply,
-                );
+                let is_throttled = link.front().is_gateway_throttled(self.gateway_id);
+                client.tell_workload(user.is_paused(), is_throttled, reply);
             }
             (None, CallKind::Request) => answer(reply, &KvReply::NotLeader { leader: None }),
             (None, CallKind::Workload) => {}
@@ -142,13 +151,15 @@ impl GatewayService {
             return answer(reply, &admitted.paused_reply());
         }
         let front = Arc::clone(self.node.link.front());
-        let must_wait = front.are_gateways_backlogged() && request.may_have_long_reply();
+        let must_wait = request.may_have_long_reply()
+            && !front.admit_gateway_request(self.gateway_id, request.is_repeatable());
         if must_wait || !self.can_check(group, &admitted) {
             return answer(reply, &KvReply::Superseded);
         }
 
         let limit = ReplyLimit {
             front,
+            gateway_id: self.gateway_id,
             bytes_max: self.reply_bytes_max.unwrap_or(usize::MAX),
             is_repeatable: request.is_repeatable(),
             form: admitted.form,

@@ -2,8 +2,13 @@
 //!
 //! The transport charges each connection's buffers to the account. No eviction frees them, so the node applies
 //! back-pressure instead: it discards the long reply to a read that does not fit, and the gateway repeats that read.
-//! Until such a reply would fit, the node is *backlogged*, and executes no request whose reply may be long. It also
-//! discards every other long reply to a read, or a stream of smaller ones could keep the large one out for ever.
+//! Until such a reply would fit, the node is *backlogged*. It then discards every other long reply to a read too, or a
+//! stream of smaller ones could keep the large one out for ever. It also executes no write whose reply may be long,
+//! because that reply could not be discarded.
+//!
+//! A gateway that has met one of these rules is *throttled* until the backlog ends: the node executes none of its
+//! requests whose reply may be long, and stops its request deadlines while the leader can serve. Other gateways are
+//! not affected, so one slow gateway does not delay their short replies, and they keep their time-outs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,20 +28,38 @@ impl FrontEnd {
         Arc::new(move |old, new| account.gateways.replace(old, new))
     }
 
-    /// Whether a reply of `bytes` may be queued for a gateway. If not, the node is backlogged from now on.
+    /// Whether a request of the gateway `id` may be executed, although its reply may be long. If not, that gateway is
+    /// throttled.
     #[doc(hidden)]
-    pub fn admit_gateway_reply(&self, bytes: usize) -> bool {
+    pub fn admit_gateway_request(&self, id: Option<u64>, is_repeatable: bool) -> bool {
+        if !is_repeatable && self.are_gateways_backlogged() {
+            self.gateways.throttled.lock().insert(id);
+            return false;
+        }
+        !self.is_gateway_throttled(id)
+    }
+
+    /// Whether a reply of `bytes` may be queued for the gateway `id`. If not, the node is backlogged and that gateway
+    /// is throttled.
+    #[doc(hidden)]
+    pub fn admit_gateway_reply(&self, id: Option<u64>, bytes: usize) -> bool {
         let fits = bytes < LONG_REPLY_BYTES_MIN
             || (!self.are_gateways_backlogged() && self.memory.has_room_for_gateways(bytes));
         if !fits {
             self.gateways.refused_reply_bytes.fetch_max(bytes, Ordering::Relaxed);
+            self.gateways.throttled.lock().insert(id);
         }
         fits
     }
 
-    /// Whether a reply that was discarded would still not fit.
+    /// Whether the gateway `id` waits for the end of a backlog.
     #[doc(hidden)]
-    pub fn are_gateways_backlogged(&self) -> bool {
+    pub fn is_gateway_throttled(&self, id: Option<u64>) -> bool {
+        self.are_gateways_backlogged() && self.gateways.throttled.lock().contains(&id)
+    }
+
+    /// Whether a reply that was discarded would still not fit.
+    fn are_gateways_backlogged(&self) -> bool {
         let refused = &self.gateways.refused_reply_bytes;
         let bytes = refused.load(Ordering::Relaxed);
         if bytes == 0 {
@@ -45,6 +68,7 @@ impl FrontEnd {
         let fits = self.memory.has_room_for_gateways(bytes);
         if fits {
             refused.store(0, Ordering::Relaxed);
+            self.gateways.throttled.lock().clear();
         }
         !fits
     }

@@ -1,6 +1,6 @@
 //! The gateways that are connected to this node. Each is one client in the client list, and the node counts its subscribers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
@@ -69,6 +69,8 @@ pub(in crate::resp) struct Gateways {
     pub(in crate::resp) writes: AtomicU64,
     /// The longest reply that was discarded for lack of memory and would still not fit, or 0.
     pub(in crate::resp) refused_reply_bytes: AtomicUsize,
+    /// The ids of the gateways that wait for the end of that backlog. All gateways of 0.4.0 share `None`.
+    pub(in crate::resp) throttled: Mutex<BTreeSet<Option<u64>>>,
 }
 
 /// One gateway that this node has heard lately. Dropping it ends its subscriptions.

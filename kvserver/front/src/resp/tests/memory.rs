@@ -179,11 +179,31 @@ fn smaller_replies_to_gateways_do_not_keep_a_discarded_one_out() {
     let front = TestClient::with(options).front;
     let meter = front.gateway_meter();
     meter(0, 8 * MIB);
-    assert!(front.admit_gateway_reply(MIB));
+    assert!(front.admit_gateway_reply(None, MIB));
 
-    assert!(!front.admit_gateway_reply(12 * MIB));
-    assert!(!front.admit_gateway_reply(MIB) && front.admit_gateway_reply(100));
+    assert!(!front.admit_gateway_reply(None, 12 * MIB));
+    assert!(!front.admit_gateway_reply(None, MIB) && front.admit_gateway_reply(None, 100));
 
     meter(8 * MIB, 0);
-    assert!(front.admit_gateway_reply(12 * MIB));
+    assert!(front.admit_gateway_reply(None, 12 * MIB));
+}
+
+#[virtual_time::test]
+fn a_backlog_throttles_only_the_gateways_whose_requests_it_has_turned_back() {
+    let [slow, healthy] = [Some(1), Some(2)];
+    let options = RespOptions { clients_bytes_max: 32 * MIB, ..RespOptions::default() };
+    let front = TestClient::with(options).front;
+    let meter = front.gateway_meter();
+    meter(0, 8 * MIB);
+    assert!(!front.admit_gateway_reply(slow, 12 * MIB));
+    assert!(front.is_gateway_throttled(slow) && !front.admit_gateway_request(slow, true));
+
+    assert!(front.admit_gateway_request(healthy, true) && front.admit_gateway_reply(healthy, 100));
+    assert!(!front.is_gateway_throttled(healthy));
+    assert!(!front.admit_gateway_request(healthy, false) && front.is_gateway_throttled(healthy));
+
+    meter(8 * MIB, 0);
+    assert!(front.admit_gateway_request(slow, false));
+    meter(0, 8 * MIB);
+    assert!(!front.admit_gateway_reply(slow, 12 * MIB) && !front.is_gateway_throttled(healthy));
 }
