@@ -8,13 +8,17 @@
 //! Silence is no gap: the news wait in the journals. Subscribers miss messages only if no journal reaches back to
 //! the cursor. Meanwhile no client may rely on its cache, and the waiters ask the leader themselves.
 //!
+//! Each `SUBSCRIBE`, and each `PING` of a subscriber or tracker, makes the relay *catch up* with the group's read index.
+//! Every answer repeats all news after the cursor, so catch-ups share their questions to another node: one is open at
+//! a time, and the next one serves all that have arrived meanwhile.
+//!
 //! The cursor also waits in front of messages whose group has newer users than this node. A change of users is
 //! answered only when every group has it, so no later message reaches a subscriber that has lost its right.
 //!
 //! At a gateway the cursor passes withheld messages only while the gateway has the very users by which the node has
 //! withheld them. So each subscriber that misses one is disconnected when its permissions are checked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -61,6 +65,32 @@ enum Taken {
     Nothing,
 }
 
+/// Callers that wait for the same question.
+#[derive(Default)]
+struct CatchUp {
+    /// Each with its read index.
+    callers: Vec<(EntryId, HasRead)>,
+    /// The members that were asked in vain.
+    failed: BTreeSet<Source>,
+}
+
+impl CatchUp {
+    fn last_entry(&self) -> Option<EntryId> {
+        self.callers.iter().map(|(entry, _)| *entry).max_by_key(|entry| entry.index)
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.callers.extend(other.callers);
+        self.failed.extend(other.failed);
+    }
+
+    fn end(self, result: &Result<(), ExecuteError>) {
+        for (entry, done) in self.callers {
+            done(result.clone().map(|()| entry));
+        }
+    }
+}
+
 /// An attempt to get the last news of a group that has left. Its end closes the relay. If it is dropped
 /// before its end, it has failed.
 pub(super) struct Drain(Arc<Relay>);
@@ -94,6 +124,8 @@ struct State {
     reading: Option<Reading>,
     /// How many waits had begun at the last call of [`Relay::tend`].
     waits: u64,
+    /// For each other node that has the question of a catch-up, the callers that wait to ask it next.
+    next_catch_ups: BTreeMap<Source, CatchUp>,
     /// Whether the group has left.
     is_draining: bool,
     is_closed: bool,
@@ -252,38 +284,62 @@ impl Relay {
         requester.attempts.ask_read_index(move |entry| match entry {
             Ok(entry) => {
                 relay.state.lock().note_use(Instant::now());
-                relay.read_through(entry, BTreeSet::new(), done);
+                relay.read_through(CatchUp { callers: vec![(entry, done)], ..CatchUp::default() });
             }
             Err(error) => done(Err(error)),
         });
     }
 
-    /// Asks one member after the other for the news up to `entry`, except those that have `failed`.
-    fn read_through(self: &Arc<Self>, entry: EntryId, mut failed: BTreeSet<Source>, done: HasRead) {
-        let Some(question) = self.question(Some(entry)) else { return done(Ok(entry)) };
-        let Some((source, route)) = self.next_source(&failed, false) else {
+    /// Asks one member after the other for the news that the callers wait for.
+    fn read_through(self: &Arc<Self>, catch_up: CatchUp) {
+        let Some(entry) = catch_up.last_entry() else { return };
+        let Some(question) = self.question(Some(entry)) else { return catch_up.end(&Ok(())) };
+        let Some((source, route)) = self.next_source(&catch_up.failed, false) else {
             // The reading that waits for news finds out whether there is a gap.
             self.follow(Instant::now());
             let reason = "no replica of one of the groups has its latest news".to_owned();
-            return done(Err(ExecuteError::NoLeader { reason }));
+            return catch_up.end(&Err(ExecuteError::NoLeader { reason }));
         };
 
-        let relay = Arc::downgrade(self);
-        ask(question, source, &route, move |batch| {
-            let Some(relay) = relay.upgrade() else { return done(Err(ExecuteError::Stopped)) };
-            match batch.and_then(|it| relay.take(source, question, &it).ok()) {
-                Some(Taken::All) => {
-                    relay.follow(Instant::now());
-                    done(Ok(entry));
-                }
-                Some(Taken::Nothing) => done(Err(ExecuteError::Busy)),
-                Some(Taken::Part) => relay.read_through(entry, failed, done),
-                None => {
-                    failed.insert(source);
-                    relay.read_through(entry, failed, done);
-                }
+        // This node's member copies no news, and may drop a question, which would leave the next callers waiting.
+        if matches!(route, Route::Peer(_)) {
+            let mut state = self.state.lock();
+            if let Some(next) = state.next_catch_ups.get_mut(&source) {
+                return next.merge(catch_up);
             }
+            state.next_catch_ups.insert(source, CatchUp::default());
+        }
+
+        let relay = Arc::downgrade(self);
+        ask(question, source, &route, move |batch| match relay.upgrade() {
+            Some(relay) => relay.on_catch_up_answer(source, question, batch.as_ref(), catch_up),
+            None => catch_up.end(&Err(ExecuteError::Stopped)),
         });
+    }
+
+    fn on_catch_up_answer(
+        self: &Arc<Self>,
+        source: Source,
+        question: Question,
+        batch: Option<&NewsBatch>,
+        mut catch_up: CatchUp,
+    ) {
+        // The cursor moves first, so that the next question does not fetch the same news.
+        let taken = batch.and_then(|it| self.take(source, question, it).ok());
+        let mut next = self.state.lock().next_catch_ups.remove(&source).unwrap_or_default();
+        match taken {
+            Some(Taken::All) => {
+                self.follow(Instant::now());
+                catch_up.end(&Ok(()));
+            }
+            Some(Taken::Nothing) => catch_up.end(&Err(ExecuteError::Busy)),
+            Some(Taken::Part) => next.merge(catch_up),
+            None => {
+                catch_up.failed.insert(source);
+                self.read_through(catch_up);
+            }
+        }
+        self.read_through(next);
     }
 
     /// The question for the news after the cursor; `None` if the relay does not read.

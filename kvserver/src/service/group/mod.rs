@@ -230,6 +230,8 @@ impl GroupClient {
 }
 
 #[cfg(test)]
+mod catch_up_tests;
+#[cfg(test)]
 mod deadline_tests;
 #[cfg(test)]
 mod tests;

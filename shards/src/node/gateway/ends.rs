@@ -37,6 +37,8 @@ struct OpenQuestion {
     args: Vec<u8>,
     /// The version of the interest with which it was asked last.
     version: Option<u64>,
+    /// Whether a long answer is on its way. Asking again meanwhile would queue a copy behind it.
+    is_answer_long: bool,
     done: Completion,
 }
 
@@ -129,14 +131,12 @@ impl GroupEnds {
         self.ask(id);
     }
 
-    /// Sends the question `id`, unless it was sent with the present interest.
+    /// Sends the question `id`, unless it was sent with the present interest or awaits a long answer.
     fn ask(self: &Arc<Self>, id: u64) {
         let mut questions = self.questions.lock();
         let (interest, version) = self.listeners.interest.get();
-        let Some(open) = questions.open.get_mut(&id).filter(|it| it.version != Some(version))
-        else {
-            return;
-        };
+        let is_due = |it: &&mut OpenQuestion| it.version != Some(version) && !it.is_answer_long;
+        let Some(open) = questions.open.get_mut(&id).filter(is_due) else { return };
         open.version = Some(version);
         let (node, question) =
             (open.node, NewsQuestion { group: open.group, interest, question: open.args.clone() });
@@ -157,14 +157,26 @@ impl GroupEnds {
         let same_args = args.clone();
         let done = Completion::with_denial(move |verdict| match (verdict, ends.upgrade()) {
             (Err(_), Some(ends)) if method == NEWS => {
-                ends.send_question((id, version), node, LONG_NEWS, same_args);
+                if ends.set_answer_long((id, version), true) {
+                    ends.send_question((id, version), node, LONG_NEWS, same_args);
+                }
             }
-            (verdict, Some(ends)) => ends.on_news(id, version, verdict.unwrap_or_default()),
+            (verdict, Some(ends)) => {
+                ends.set_answer_long((id, version), false);
+                ends.on_news(id, version, verdict.unwrap_or_default());
+            }
             (_, None) => {}
         });
         if let Some(end) = self.nodes.end_to(node) {
             end.start(method, args, done);
         }
+    }
+
+    /// Returns false, and changes nothing, if the question has been answered or sent with a newer interest.
+    fn set_answer_long(&self, (id, version): (u64, u64), is_long: bool) -> bool {
+        let mut questions = self.questions.lock();
+        let open = questions.open.get_mut(&id).filter(|it| it.version == Some(version));
+        open.map(|it| it.is_answer_long = is_long).is_some()
     }
 
     /// An answer for an older `version` of the interest may lack news.
@@ -186,7 +198,14 @@ impl End for GroupEnd {
         let Self { node, group, .. } = *self;
         match self.ends.upgrade() {
             Some(ends) if method == KV_NEWS => {
-                ends.open_question(OpenQuestion { node, group, args, version: None, done });
+                ends.open_question(OpenQuestion {
+                    node,
+                    group,
+                    args,
+                    version: None,
+                    is_answer_long: false,
+                    done,
+                });
             }
             Some(ends) => ends.call((node, group), method, args, done),
             None => {}

@@ -1,0 +1,101 @@
+//! How many questions the catch-ups of a node send to a leader that is slow to answer them.
+
+use std::sync::mpsc::channel;
+
+use oarlock_front_end::listeners::journal::NewsBatch;
+use oarlock_raft::{EntryId, Index};
+use oarlock_rpc::{Completion, End, Method, codec};
+use parking_lot::Mutex;
+
+use super::*;
+use crate::service::messages::KvReply;
+use crate::service::news::{KV_NEWS, Question};
+
+/// Gives each caller a higher read index, and leaves the questions for news open.
+#[derive(Default)]
+struct SlowLeader {
+    read_index: Mutex<Index>,
+    catch_ups: Mutex<Vec<(Index, Completion)>>,
+    other_questions: Mutex<Vec<Completion>>,
+}
+
+impl End for SlowLeader {
+    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+        if method == KV_NEWS {
+            return match Question::decode(&args).unwrap().through {
+                Some(entry) => self.catch_ups.lock().push((entry.index, done)),
+                None => self.other_questions.lock().push(done),
+            };
+        }
+        *self.read_index.lock() += 1;
+        let outcome = RequestOutcome::ReadIndex(EntryId::new(*self.read_index.lock(), 1));
+        done.complete(codec::encode(&KvReply::Answers(outcome.into())).ok());
+    }
+}
+
+impl SlowLeader {
+    /// The index and the completion of the only open catch-up question.
+    fn take_question(&self) -> (Index, Completion) {
+        let mut open = std::mem::take(&mut *self.catch_ups.lock());
+        assert_eq!(open.len(), 1, "each answer would be a copy of the same news");
+        open.remove(0)
+    }
+
+    /// Answers that question, and returns its index.
+    fn answer(&self) -> Index {
+        let (through, done) = self.take_question();
+        let batch = NewsBatch {
+            after: 0,
+            through,
+            news: Vec::new(),
+            is_cut_short: false,
+            changes_after: 0,
+            settings_changes: 0,
+        };
+        done.complete(batch.encode(Level::THREE).ok());
+        through
+    }
+}
+
+fn start() -> (GroupClient, Arc<SlowLeader>) {
+    let leader = Arc::new(SlowLeader::default());
+    let end: Arc<dyn End> = Arc::clone(&leader) as _;
+    let end_to = Box::new(move |_| Some(Arc::clone(&end)));
+    let context = ClientContext::new(Duration::from_secs(2));
+    let client = GroupClient::start(1, &context, end_to).unwrap();
+    client.hear(LeaderHint { leader: Some((1, PeerId(1))), ..LeaderHint::default() });
+    (client, leader)
+}
+
+/// Begins `count` catch-ups. The result counts those that have succeeded, and those that have failed, since its last call.
+fn catch_up(client: &GroupClient, count: usize) -> impl Fn() -> (usize, usize) + use<> {
+    let (sender, results) = channel();
+    for _ in 0..count {
+        let sender = sender.clone();
+        client.catch_up(Box::new(move |it| _ = sender.send(it.is_ok())));
+    }
+    move || {
+        let (succeeded, failed): (Vec<_>, Vec<_>) = results.try_iter().partition(|it| *it);
+        (succeeded.len(), failed.len())
+    }
+}
+
+#[virtual_time::test]
+fn catch_ups_that_arrive_during_a_question_share_the_next_one() {
+    let (client, leader) = start();
+    let ended = catch_up(&client, 50);
+    assert_eq!(leader.answer(), 1);
+    assert_eq!(ended(), (1, 0));
+    assert_eq!(leader.answer(), 50);
+    assert_eq!(ended(), (49, 0));
+}
+
+#[virtual_time::test]
+fn a_lost_question_does_not_fail_the_catch_ups_behind_it() {
+    let (client, leader) = start();
+    let ended = catch_up(&client, 3);
+    leader.take_question().1.complete(None);
+    assert_eq!(ended(), (0, 1));
+    assert_eq!(leader.answer(), 3);
+    assert_eq!(ended(), (2, 0));
+}
