@@ -4,6 +4,10 @@
 //! the questions that are due. A node has one question of each kind open at a time. So its replies arrive in order, and
 //! a node that hangs delays no other and collects no calls.
 //!
+//! The sections name the master for Sentinel clients, announce subscribers, observe where the replicas are, and learn the
+//! members' capacities. At a gateway, one collects the nodes' reports. The feature level, the clock, discovery and the
+//! health reports have rounds of their own, because their rules count only answers to questions sent after a given moment.
+//!
 //! Each question is a call of its own, which the network sends together with the others. So the nodes of earlier
 //! releases answer it, and an upgrade needs no second way.
 //!

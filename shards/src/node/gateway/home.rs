@@ -1,4 +1,7 @@
 //! The calls that a gateway makes to its home. Each may be repeated, and goes to the next home if this one fails.
+//!
+//! The *home* is the node that executes the gateway's commands about the cluster. It is the leader of group 1, or
+//! another node while that leader does not serve the gateway.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
