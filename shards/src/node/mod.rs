@@ -5,10 +5,6 @@
 //! directory, and also holds the controller. As long as it is the only group, requests go straight to its store. The
 //! other groups have *replicas* on the nodes that the controller chooses.
 //!
-//! All keys of a command must be in one slot, not merely in one group. Otherwise a command that works today could fail
-//! after the next migration. Nodes forward requests and never reply `MOVED`, because they cannot tell a plain client
-//! from a cluster-aware one.
-//!
 //! Only group 1 negotiates its feature level with the nodes. The other groups follow that level, and copy the settings
 //! of group 1. No slot migrates to a group before it has both.
 //!
