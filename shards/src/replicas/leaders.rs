@@ -1,6 +1,9 @@
 //! Spreads the leaders of the groups over the nodes, as evenly as their replicas allow.
 //!
 //! The result depends on no node's health, so all nodes with the same desired placement agree on it.
+//!
+//! A leader does not hand over to the preferred node while that replica is far behind in applying the log, because it
+//! could not reply to clients until it has caught up (`raft/src/rules/apply_lag.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
