@@ -210,10 +210,10 @@ impl CommandProcessor {
                 return self.finish_earlier_commands(slice).map(Next::Ask);
             }
             Some(Pending::Rejected(rejection)) => {
-                replies::reject(&self.front, &mut self.state, rejection, slice.out)
+                replies::reject(&self.front, &mut self.state, rejection, slice.out);
             }
             Some(Pending::Failed(id, error)) => {
-                replies::write_for_call(&self.front, &mut self.state, id, Err(error), slice.out)
+                replies::write_for_call(&self.front, &mut self.state, id, Err(error), slice.out);
             }
             Some(Pending::Blocked(_)) => unreachable!("a blocked command takes its own steps"),
             None => return Some(self.on_idle()),
@@ -447,7 +447,7 @@ impl CommandProcessor {
         match blocked {
             Ok(blocked) => self.pending = Some(Pending::Blocked(Box::new(blocked))),
             Err(error) => {
-                replies::write_for_call(&self.front, &mut self.state, id, Err(error), slice.out)
+                replies::write_for_call(&self.front, &mut self.state, id, Err(error), slice.out);
             }
         }
     }
