@@ -138,6 +138,21 @@ fn only_reads_that_may_touch_its_keys_wait_for_a_write_in_doubt() {
 }
 
 #[virtual_time::test]
+fn reads_wait_within_five_seconds_for_a_write_that_was_delayed_by_its_link_and_by_the_queue() {
+    let cluster = steady_cluster();
+    let leader = cluster.leader();
+    cluster.starve(cluster.a_follower());
+    cluster.connect((leader + 2) % 3, false);
+
+    let promised = Duration::from_secs(5);
+    let time_on_link = Duration::from_secs(3);
+    let time_in_log = promised.checked_sub(time_on_link + QUEUE_WAIT_MAX).unwrap();
+    assert!(attempt_write(&cluster, append("doubtful", "x")).recv_timeout(time_in_log).is_err());
+
+    assert!(cluster.servers[leader].client().execute(get("doubtful")).is_err());
+}
+
+#[virtual_time::test]
 fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another() {
     let (cluster, leader, _) = cluster_with_write_in_doubt(append("first", "x"));
     let client = cluster.servers[leader].client();
