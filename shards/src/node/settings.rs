@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use oarlock_kvserver::{Answer, NodeMistake, Settings};
+use oarlock_kvserver::{Answer, ExecuteError, NodeMistake, Settings};
 use parking_lot::Mutex;
 
 use super::group_clients::GroupClients;
@@ -27,6 +27,8 @@ struct HeldAnswer {
     answer: Answer,
     /// The groups that have not said that they have the settings.
     missing: Mutex<BTreeSet<GroupId>>,
+    /// The error of the first call that one of those groups has refused.
+    refusal: Mutex<Option<ExecuteError>>,
     done: Mutex<Option<OnOutput>>,
 }
 
@@ -36,9 +38,12 @@ impl Drop for HeldAnswer {
         let answer = if missing.is_empty() || NodeMistake::DropsErrorsOfSettings.is_made() {
             self.answer.clone()
         } else {
+            let explanation = self.refusal.get_mut().as_ref().map_or_else(String::new, |refusal| {
+                format!(". Passing the change on has failed: {refusal}").replace(['\r', '\n'], " ")
+            });
             let error = format!(
                 "-UNKNOWNRESULT the change is made, but may not hold yet in {}; see `oarlock health`, and \
-                 send the command again until it succeeds\r\n",
+                 send the command again until it succeeds{explanation}\r\n",
                 missing.join(" and ")
             );
             Answer::Reply(error.as_str().into())
@@ -77,15 +82,18 @@ impl GroupClients {
         done: impl FnOnce(ShardOutput) + Send + 'static,
     ) {
         let missing = Mutex::new(groups.iter().copied().collect());
-        let held = Arc::new(HeldAnswer { answer, missing, done: Mutex::new(Some(Box::new(done))) });
+        let done: Mutex<Option<OnOutput>> = Mutex::new(Some(Box::new(done)));
+        let held = Arc::new(HeldAnswer { answer, missing, refusal: Mutex::default(), done });
 
         let command = ShardCommand::AdoptSettings(settings);
         for group in groups {
             let held = Arc::clone(&held);
-            self.call(group, &command, move |result| {
-                if let Ok(ShardOutput::Progress(_)) = result {
-                    held.missing.lock().remove(&group);
+            self.call(group, &command, move |result| match result {
+                Ok(ShardOutput::Progress(_)) => _ = held.missing.lock().remove(&group),
+                Err(error) if !error.may_have_taken_effect() => {
+                    held.refusal.lock().get_or_insert(error);
                 }
+                Ok(_) | Err(_) => {}
             });
         }
     }

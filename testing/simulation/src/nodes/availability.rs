@@ -24,13 +24,14 @@ const RECOVERY: Duration = secs(15);
 const AFTERMATH: Duration = secs(3);
 
 /// Words of the errors with which a node that is short of memory evicts a client, or refuses a command. The last three
-/// are the same refusal: for an ordinary command, for a slow one, and for one whose pipeline was partly executed.
+/// are the same refusal: for an ordinary command, for a slow one, and for a pipeline or a change of settings that other
+/// groups have executed in part.
 const OVERLOAD_ERRORS: [&str; 5] = [
     "OOM not executed",
     "reply was dropped",
     "TRYAGAIN the node is busy",
     "TRYAGAIN this is a long",
-    "the rest has failed: the node is busy",
+    "has failed: the node is busy",
 ];
 
 const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
