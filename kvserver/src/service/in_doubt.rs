@@ -23,9 +23,11 @@ use crate::service::messages::{AnyLength, Request};
 use crate::service::request::{Action, ServiceRequest};
 use crate::service::timing::TICK;
 
-/// A write normally reaches the log within 3 s after its client's error, or never. With this delay added, a read that
-/// begins 5 s after the error sees the write if it ever takes effect.
-const OVERDUE_AFTER: Duration = Duration::from_millis(1500);
+/// A read that begins 5 s after a write's error must see that write if it ever takes effect.
+///
+/// The write may spend 3 s of that time on a link, and [1 s](super::timing::QUEUE_WAIT_MAX) in the leader's queue. The
+/// remaining second must cover this time in the log, and the 50 ms for which reads share one scan of the log.
+const OVERDUE_AFTER: Duration = Duration::from_millis(900);
 
 /// A set of keys, without their databases. `None` stands for all keys.
 type Keys = Option<BTreeSet<Vec<u8>>>;
