@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::sharding::{Callers, Scope, scope_of};
-use oarlock_kvserver::{Answer, Batch, ExecuteError, Op, OpError};
+use oarlock_kvserver::{Answer, Batch, Bytes, ExecuteError, Op, OpError};
 
 use super::origin::{OnResult, Origin, Progress};
 use super::replies::merge;
@@ -78,6 +78,13 @@ struct Misses {
     since: Option<Instant>,
     /// When the latest one ended.
     latest: Option<Instant>,
+    /// Whether a call of these rounds was returned as late, so that the request's writes must not be sent.
+    has_become_late: bool,
+    /// Whether the current round only probes which slots are served. That begins with the round after a late call.
+    ///
+    /// Returning the late writes to the front end at once would restart [`SLOT_TIMEOUT`], which is longer than the
+    /// lateness threshold and would thus never expire. So an operation is returned only when a group serves its slot.
+    is_probing: bool,
 }
 
 /// The call that a round makes to one group.
@@ -200,6 +207,9 @@ impl PendingRequest {
         by_group
             .into_iter()
             .map(|(group, (positions, ops))| {
+                if self.misses.is_probing {
+                    return probe(group, positions, &ops);
+                }
                 let command = ShardCommand::Ops { ops, request_id: self.id };
                 self.call(group, command, positions)
             })
@@ -249,13 +259,16 @@ impl PendingRequest {
         result: Result<ShardOutput, ExecuteError>,
     ) {
         self.returned_by.remove(&group);
+        let are_probes = self.misses.is_probing;
         match result {
             Ok(ShardOutput::Answers(answers)) if answers.is_empty() => {
                 self.take_back(group, positions);
             }
             Ok(ShardOutput::Answers(answers)) => {
+                let deferred = Answer::Error(OpError::Deferred);
                 for (&position, answer) in positions.iter().zip(answers.iter()) {
                     if *answer != Answer::Error(OpError::NotRouted) {
+                        let answer = if are_probes { &deferred } else { answer };
                         let pending = &mut self.ops[position];
                         pending.progress.may_have_written =
                             pending.must_not_repeat() && !answer.is_postponed();
@@ -289,6 +302,8 @@ impl PendingRequest {
             self.fail(positions, ExecuteError::NoLeader { reason });
         } else if self.ops[positions[0]].slot().is_none() {
             self.returned_by.insert(group);
+        } else if self.misses.count > 0 {
+            self.misses.has_become_late = true;
         } else {
             for &position in positions {
                 self.ops[position].progress.answer = Some(Answer::Error(OpError::Deferred));
@@ -341,6 +356,7 @@ impl PendingRequest {
             self.misses.since = None;
         }
         self.misses.count += 1;
+        self.misses.is_probing = self.misses.has_become_late;
         let waited = now - *self.misses.since.get_or_insert(now);
         if waited > SLOT_TIMEOUT {
             let reason = "a slot is between two groups; see `oarlock group list`".to_owned();
@@ -349,6 +365,13 @@ impl PendingRequest {
         }
         Some(now + (waited / PAUSE_DIVISOR).min(PAUSE_MAX))
     }
+}
+
+/// A call that has no effect, and shows for each of `ops` whether `group` serves its slot.
+fn probe(group: GroupId, positions: Vec<usize>, ops: &[(u16, Op)]) -> GroupCall {
+    let ops = ops.iter().map(|(slot, _)| (*slot, Op::StrLen { key: Bytes::default() })).collect();
+    let command = ShardCommand::Ops { ops, request_id: None };
+    GroupCall { group, command, positions, batch: None, callers: None }
 }
 
 fn are_answered(ops: &[PendingOp]) -> bool {

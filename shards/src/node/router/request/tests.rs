@@ -270,6 +270,35 @@ fn a_late_call_postpones_only_the_operations_of_its_group() {
     assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred), Answer::Integer(1)]));
 }
 
+/// A write that has missed its moving slot once, and whose second call was returned as late.
+fn late_write_to_a_moving_slot() -> Routing {
+    let mut routing = front_end_routing(vec![increment(MOVES)]);
+    routing.view = view(true);
+    assert!(routing.round([(FIRST, &[0], Ok(answers(&[NOT_ROUTED])))]));
+    assert!(routing.round([(SECOND, &[0], Ok(answers(&[])))]));
+
+    let calls = routing.request.next_calls(0, &routing.view);
+    let ShardCommand::Ops { ops, .. } = &calls[0].command else { panic!("not a call for a slot") };
+    assert!(ops[0].1.is_read(), "a late write must not be sent");
+    routing
+}
+
+#[test]
+fn a_write_that_becomes_late_while_its_slot_has_no_owner_still_times_out() {
+    let mut routing = late_write_to_a_moving_slot();
+    *routing.request.misses.since.as_mut().expect("the round has missed") -= 2 * SLOT_TIMEOUT;
+    assert!(!routing.round([(FIRST, &[0], Ok(answers(&[NOT_ROUTED])))]));
+    assert!(routing.finish().unwrap_err().to_string().contains("between two groups"));
+}
+
+#[test]
+fn a_write_that_becomes_late_while_its_slot_has_no_owner_goes_back_once_the_slot_is_served() {
+    let mut routing = late_write_to_a_moving_slot();
+    assert!(routing.round([(FIRST, &[0], Ok(answers(&[NOT_ROUTED])))]));
+    assert!(!routing.round([(SECOND, &[0], Ok(answers(&[Answer::Integer(0)])))]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred)]));
+}
+
 #[test]
 fn a_late_flush_goes_back_only_if_no_group_has_executed_it() {
     let words = vec!["FLUSHALL".into()];
