@@ -1,19 +1,21 @@
-//! The one timer by which a node asks the other nodes how they are, and its one verdict on each of them.
+//! The single timer with which a node polls the other nodes, and its verdict on whether each of them is responding.
 //!
-//! The thread `kvN-heartbeat` *beats* ten times a second, and also after each reply. In a beat each [`Section`] asks
-//! the questions that are due. A node has one question of each kind open at a time. So its replies arrive in order, and
-//! a node that hangs delays no other and collects no calls.
+//! The thread `kvN-heartbeat` runs a *beat* ten times per second, and also after each reply. In a beat, each
+//! [`Section`] sends the polls that are due. The polls are used to name the Sentinel master, announce subscribers,
+//! maintain the observed placement, and learn the members' capacities and back-pressure. At a gateway, one section
+//! collects the nodes' reports. Only one poll of each kind is outstanding for a node at a time. So its replies arrive
+//! in order, and a node that hangs neither delays the others nor accumulates calls.
 //!
-//! The sections name the master for Sentinel clients, announce subscribers, observe where the replicas are, and learn the
-//! members' capacities. At a gateway, one collects the nodes' reports. The feature level, the clock, discovery and the
-//! health reports have rounds of their own, because their rules count only answers to questions sent after a given moment.
+//! Each poll is a separate call, which the transport sends together with the others. So nodes of earlier releases can
+//! answer it, and an upgrade needs no second protocol.
 //!
-//! Each question is a call of its own, which the network sends together with the others. So the nodes of earlier
-//! releases answer it, and an upgrade needs no second way.
+//! A node is *silent* if an inquiry has failed since its last reply, or if a poll has been outstanding for the
+//! transport's [`SILENT_AFTER`]. No client waits for a silent node. That time does not run while the transport
+//! [is transferring](End::is_transferring) a long message, since the poll may be queued behind it. Time is counted in
+//! beats, so a node does not mistake its own pause for the silence of the others.
 //!
-//! A node is *silent* if an inquiry has failed since its last reply, or if it has left a question open for the transport's
-//! [`SILENT_AFTER`]. That time does not run while the transport [is transferring](End::is_transferring), since the question
-//! may wait behind a long message. Time is counted in beats, so a node does not take its own pause for the silence of the others.
+//! The feature level, the clock, discovery and the health reports use their own rounds instead of this timer, because
+//! their rules may count only replies to calls that were sent after a given moment.
 
 use std::collections::BTreeMap;
 use std::io;

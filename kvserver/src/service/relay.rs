@@ -1,22 +1,24 @@
-//! Brings the news of one group to the waiters, subscribers and trackers of this node.
+//! Reads one group's change feed (*journal*), and passes its events to this node's blocked clients, subscribers and
+//! client-side caches.
 //!
-//! The relay keeps only its *cursor*, the index up to which it has passed the news on. It reads the journal of this
-//! node's member while that is current, else the leader's, else that of any other replica, and last that of its own
-//! late member. So each entry is passed on once and in order, whichever member it came from. While the node has no
-//! listeners, the relay reads nothing.
+//! The reader (*relay*) keeps only a *cursor*: the log index up to which it has passed events on. It reads the feed of
+//! this node's replica while that is current. Otherwise it tries the leader, then any other replica, and finally its
+//! own lagging replica. So each entry is passed on once and in order, whichever replica it came from. While the node
+//! has no such clients, the relay reads nothing.
 //!
-//! Silence is no gap: the news wait in the journals. Subscribers miss messages only if no journal reaches back to
-//! the cursor. Meanwhile no client may rely on its cache, and the waiters ask the leader themselves.
+//! If a replica becomes unreachable, the relay continues at another one from the same index, so no message is lost.
+//! Subscribers miss messages only if no replica's feed reaches back to the cursor. While no replica replies, no client
+//! may rely on its cache, and blocked clients poll the leader.
 //!
-//! Each `SUBSCRIBE`, and each `PING` of a subscriber or tracker, makes the relay *catch up* with the group's read index.
-//! Every answer repeats all news after the cursor, so catch-ups share their questions to another node: one is open at
-//! a time, and the next one serves all that have arrived meanwhile.
+//! Each `SUBSCRIBE`, and each `PING` of a subscriber or tracking client, makes the relay *catch up* with the group's
+//! read index. Every reply repeats all events after the cursor, so concurrent catch-ups share their calls to another
+//! node: one call is outstanding at a time, and the next one serves all catch-ups that have begun meanwhile.
 //!
-//! The cursor also waits in front of messages whose group has newer users than this node. A change of users is
-//! answered only when every group has it, so no later message reaches a subscriber that has lost its right.
+//! The cursor also stops before messages whose group has a newer ACL than this node. A change of the ACL is
+//! acknowledged only when every group has it, so no later message reaches a subscriber that has lost its permission.
 //!
-//! At a gateway the cursor passes withheld messages only while the gateway has the very users by which the node has
-//! withheld them. So each subscriber that misses one is disconnected when its permissions are checked.
+//! At a gateway, the cursor passes withheld messages only while the gateway has exactly the ACL version by which the
+//! node withheld them. So every subscriber that misses one is disconnected when its permissions are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! The one verdict on how far this node's member of a group can be relied on, which the leader watcher keeps.
+//! Decides how far this node can rely on its own replica of a group. The leader watcher keeps this verdict current.
+//!
+//! A replica is *out of step* if it is in quarantine, or if its commit index has not followed its leader's for half a
+//! second (`raft/src/rules/state/stall.rs`). `shards/src/node/mod.rs` lists everything that a node takes from its own
+//! replica, and why each use is safe.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};

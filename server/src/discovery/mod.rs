@@ -10,6 +10,10 @@
 //! Discovery sends its own rounds of requests instead of using the node's heartbeat, because its
 //! rules count only replies to requests that were sent after a given moment.
 //!
+//! A member that replies is never removed automatically. Nor is one that is still listed, unless another directory
+//! replies at its address. DNS can be wrong, and a machine may be down for a long time. Keeping a member for too long
+//! does less harm than removing it too early.
+//!
 //! | file | job |
 //! |---|---|
 //! | `rules`, `leader` | the decisions, without a clock or I/O, and the arguments for their safety |

@@ -1,6 +1,9 @@
 //! A node's HTTP address: `/livez`, `/readyz`, `/metrics`, and the console at `/`. It only reads,
 //! except that the node's own machine may ask for a turn to stop.
 //!
+//! The console deliberately has no actions, because a page that only reads cannot be tricked into making a change. It
+//! shows the command to type instead.
+//!
 //! | file | job |
 //! |---|---|
 //! | `connections`, `encrypted`, `message` | a small HTTP server, with its limits |

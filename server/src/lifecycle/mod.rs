@@ -1,4 +1,9 @@
-//! The life of a node, on the thread `node`: it starts its parts in order, waits, and stops them.
+//! The life cycle of a node. The thread `node` starts the node's components in order, waits for a reason to exit, and
+//! stops them.
+//!
+//! The components are the other modules of this crate: `admin` (the `Node.…` methods and their permissions),
+//! `discovery` (the node's id and cluster), `reports` (polls the other nodes), `health`, `http`, `backup` and `tls`. An
+//! embedding program sees only `server`, `handle`, `error` and `config`.
 //!
 //! | file | job |
 //! |---|---|

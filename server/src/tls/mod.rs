@@ -1,4 +1,10 @@
 //! A node's TLS for clients: its second address, and the thread that keeps the certificate current.
+//!
+//! Three TLS features are deliberately not supported:
+//! - Revocation lists. A lost client certificate is locked out by deleting its user, or by changing the certificate
+//!   authority.
+//! - Session resumption, because a resumed session would skip the check of the client's certificate.
+//! - Post-quantum key exchange, because the rustls provider that has it needs `cmake` to build.
 
 pub(crate) mod address;
 mod expiry;

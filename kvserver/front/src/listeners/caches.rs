@@ -1,11 +1,17 @@
-//! Which clients of this node cache which keys, and what a change of a key means for them.
+//! Client-side caching: which tracking clients (*trackers*) of this process cache which keys, and which of them a
+//! change must invalidate.
 //!
-//! No change is missed, because a key enters the table before its read is sent. A write that the read does not
-//! see is committed later, so it finds the key in the table, or finds it invalidated already. The connection holds
-//! its invalidations back while a request is in flight, so that the client gets them after the value.
+//! No change is missed, because a key enters the table before its read is sent. A write that the read does not see is
+//! committed later, so it either finds the key in the table, or the key has been invalidated already. A connection
+//! holds back its invalidations while it has a request in flight, so that the client gets them after the value.
 //!
-//! Only the store knows the keys that a script reads. They come with the changes of the script's entry, and so
-//! before all later changes in that group.
+//! The changed keys come from the groups' change feeds (`keyspace/src/activity/changes.rs`). Only the store knows which
+//! keys a script reads. They arrive with the changes of the script's entry, and so before all later changes in that
+//! group.
+//!
+//! A *fence* keeps invalidations in order with replies, by making a client wait until its node has caught up. There is
+//! one before a tracked read, before a tracker's `PING`, and between any client's write of a cached key and its reply
+//! (`resp/processor/fences.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -1,8 +1,10 @@
-//! What the latest entries of a group mean for waiters, subscribers and trackers, on whichever node these are.
+//! A group's change feed (*journal*): what its recent entries mean for blocked clients, subscribers and client-side
+//! caches, in whichever process those are.
 //!
-//! Every member writes the same journal, so a reader can go on at another member from the index that it
-//! has reached. A member remembers no reader. It only holds a question until there is news, and that of a gateway
-//! until there is news of its [`Selection`].
+//! Each replica keeps the feed of the last minute, up to 16 MiB. All replicas produce the same feed, so a reader can
+//! continue at another replica from the log index that it has reached. A replica keeps no state for its readers. It
+//! only holds a reader's long poll until there are events, or for a gateway, until there are events in its
+//! [`Selection`].
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;

@@ -1,8 +1,28 @@
-//! The way from a node's appliers to its clients that wait for data, subscribe to messages, or cache values.
+//! Delivers the effects of applied entries to clients that are blocked, subscribe to pub/sub messages, or cache keys.
 //!
-//! Such a client is known to its own node only, so no entry or snapshot has to mention it. Each member of a group
-//! writes a [`journal`], and the node reads one of them for each group. Only waiters have a short cut: a member on
-//! this node wakes them itself, since it knows how many elements a key has.
+//! Such a client is known only to its own process, so no log entry or snapshot mentions it. Each replica of a group
+//! keeps a change feed, the [`journal`], and a node reads one replica's feed for each group. Blocked clients have a
+//! shortcut: a local replica wakes them directly, because it knows how many elements a key has.
+//!
+//! # Blocking pops
+//!
+//! 1. The blocked client (a *waiter*) joins the queue of each of its keys. It then sends a *probe*: a read that tells
+//!    whether the pop would find anything.
+//! 2. After each entry, the applier wakes as many waiters as the written keys have elements, the oldest first. If the
+//!    node has no current replica, its feed reader wakes the first waiter. A leader announces the commit of such an
+//!    entry at once, instead of with its next message.
+//! 3. Each woken waiter sends its pop through the log. The pop records a lease on its elements, which the event loop
+//!    settles once it knows whether the reply has arrived (`keyspace/src/deliveries`).
+//!
+//! At its timeout, a waiter makes one more attempt, and replies nil only if that finds nothing. `waiters` explains why
+//! no wake-up is lost. A Rust program makes the same attempts from its own thread (`kvserver/src/command`), and a node
+//! keeps a clerk's position in the queue (`kvserver/src/service/waits`).
+//!
+//! # Pub/sub
+//!
+//! `PUBLISH` is a log entry, so its message appears in the feed of every replica of its group. Before a node changes a
+//! subscription, it catches up to a read index, so that the subscriber gets no older message. A subscriber that would
+//! miss a message is disconnected.
 
 #[doc(hidden)]
 pub mod audience;

@@ -1,16 +1,17 @@
-//! The rules by which a node wakes the calls that wait for data. They use no clock, lock or socket.
+//! The rules by which a node wakes its blocked commands (*waiters*). They use no clock, lock or socket.
 //!
-//! The calls that wait for the same data stand in one *line*, the oldest first. After each entry that
-//! writes their key, as many are *called* as the key has elements. So a push of one element costs one
-//! write for each node that has waiters, however many these are.
+//! The waiters for the same data form a *line*, the oldest first. After each entry that writes their key, as many of
+//! them are *called* to make an attempt as the key has elements. So pushing one element causes one write for each node
+//! that has waiters, however many waiters there are.
 //!
-//! No wake-up is lost, because this holds for every line whose key has data: its first waiter is awake
-//! or called, or this node has yet to learn of a write to the key.
-//! - A node that gets no entries learns of the writes from another member's journal, and calls the first waiter.
-//! - A pop that finds no room for its delivery sleeps. New room counts as a write to all its keys.
-//! - A waiter joins its lines before its first attempt, so it is called for all that the attempt misses.
-//! - A waiter that is called during an attempt makes another one before it sleeps.
-//! - A waiter that leaves while it is awake or called passes the call on to the next.
+//! No wake-up is lost, because of this invariant: if a line's key has data, then its first waiter is awake or has been
+//! called, or this node has yet to learn of a write to the key. These rules maintain it:
+//! - A node that receives no entries learns of the writes from another replica's change feed, and calls the first
+//!   waiter.
+//! - A pop that cannot record its lease for lack of capacity sleeps. New capacity counts as a write to all its keys.
+//! - A waiter joins its lines before its first attempt, so it is called for every write that the attempt misses.
+//! - A waiter that is called during an attempt makes another attempt before it sleeps.
+//! - A waiter that leaves while it is awake or called passes the call on to the next waiter.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;

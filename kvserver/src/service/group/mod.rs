@@ -3,6 +3,8 @@
 //!
 //! The client outlives the node's replicas. So pending requests, blocked clients and subscribers are not affected when
 //! a replica is created on this node or removed from it.
+//!
+//! Its `leader_cache` learns where the leader is from the observed placement, and from the hints in replies.
 
 pub(crate) mod gateways;
 

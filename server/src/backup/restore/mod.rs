@@ -1,9 +1,13 @@
 //! Point-in-time recovery: creates the first node of a new cluster, with the data that the old cluster had at a given
-//! time. The sources are backups, archives and the directories of stopped nodes, and they are never modified.
+//! time.
+//!
+//! The sources are backups, archives and the directories of stopped nodes, and they are never modified.
 //!
 //! `oarlock restore` scans the log of each group for the last entry before that time, and replays the log from the
 //! newest snapshot that is not beyond that entry. It then merges all groups into one (`shards/src/node/merge.rs`), and
 //! gives the result the identity of a new cluster (`server/node/src/new_cluster.rs`).
+//!
+//! A *standby* is a restore that keeps following the archive, and writes the node's directory when it is told to.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,10 +1,17 @@
-//! A *gateway*: the router and the clients of the groups, in a process without a replica.
+//! A *gateway*: the front end, the router and a client of each group, in a process without a replica.
 //!
-//! A gateway is to the nodes what a node without a replica is to a group. It has a session of its own with each group, so
-//! it repeats a request at the next leader, and the request still takes effect once. It reads the journals by its
-//! cursor, and hears the leaders, the slots and its user's rights in the replies to its beats.
+//! A gateway relates to a group as a node without a replica of that group does. It has its own session with each group,
+//! so it can retry a request at the next leader, and the request still takes effect once. It reads the change feeds
+//! from its own cursor, and learns the leaders, the slot owners and its user's permissions from the replies to its
+//! heartbeats.
 //!
-//! It comes to the nodes' client addresses as an ordinary user, and is not trusted.
+//! It connects to the nodes' client addresses as an ordinary user, and is not trusted: a node checks each of its calls
+//! against that user's permissions.
+//!
+//! A request goes to the node of the group's leader. If that node seems unreachable, the sender also sends the request
+//! through another node, which the request id makes safe (`kvserver/src/service/pending.rs`). Every node counts the
+//! gateway's subscribers. Commands about the whole cluster go to the gateway's *home*, which is the leader of group 1,
+//! or another node if that one is not available.
 //!
 //! | file | where it runs | job |
 //! |---|---|---|

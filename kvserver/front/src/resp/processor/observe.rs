@@ -1,7 +1,7 @@
 //! Reports a client's commands for monitoring: to the client list, `MONITOR`, `INFO`, the slow log and the audit log.
 //!
-//! The event loop has measured the request already, so nothing here reads the clock unless the request
-//! was slow.
+//! Commands are counted once per request, in counters whose cache lines belong to their event loop. The event loop has
+//! already measured the request's duration, so nothing here reads the clock unless the request was slow.
 
 use std::time::{Duration, Instant};
 

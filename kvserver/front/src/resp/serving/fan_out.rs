@@ -3,6 +3,8 @@
 //! The event loop serves its other connections between two steps, so neither many patterns nor many subscribers stall
 //! them. The first steps *sort* messages into an inbox for each subscriber. Each later step writes one inbox to its
 //! socket.
+//!
+//! The subscribers of an event loop share one copy of a long payload.
 
 use std::collections::BTreeMap;
 use std::mem;

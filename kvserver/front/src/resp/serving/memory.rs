@@ -3,6 +3,10 @@
 //! When the client memory limit is exceeded, the client that uses the most memory is evicted first, whichever event
 //! loop serves it. So each loop publishes the size of its largest client. A loop that finds the limit exceeded wakes
 //! the loop that has the largest one.
+//!
+//! Eviction is the last resort. Everything that clients make a node hold is counted against that limit
+//! (`server_state::account`), including the buffers for gateways. Large values first wait for a permit, and the
+//! requests in flight are limited by the memory that their results could take.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
