@@ -1,9 +1,9 @@
 //! Enforces the store's size limit on a *unit*: a command, a script or a transaction.
 //!
 //! The unit is executed first, and the sizes before and after are compared, which requires reading no value. A unit
-//! that has not made the data larger always succeeds. Otherwise its growth must fit into the part of the reserve that
-//! its [`Claim`] allows, or it is rolled back. Pops and deletions are never checked, so they always work in a full
-//! store.
+//! that has not made the data larger always succeeds. Otherwise the data must stay within the limit, plus the part of
+//! the reserve that the unit's [`Claim`] allows, or the unit is rolled back. Pops and deletions are never checked, so
+//! they always work in a full store.
 
 use crate::bytes::Bytes;
 use crate::commands::effects::{Effects, may_grow};

@@ -2,8 +2,8 @@
 //! stops them.
 //!
 //! The components are the other modules of this crate: `admin` (the `Node.…` methods and their permissions),
-//! `discovery` (the node's id and cluster), `reports` (polls the other nodes), `health`, `http`, `backup` and `tls`. An
-//! embedding program sees only `server`, `handle`, `error` and `config`.
+//! `discovery` (the node's id and cluster), `reports` (polls the other nodes), `health`, `http`, `backup` and `tls`. A
+//! program that embeds a node uses `server`, `handle`, `error` and `config`.
 //!
 //! | file | job |
 //! |---|---|

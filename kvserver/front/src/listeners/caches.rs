@@ -10,8 +10,8 @@
 //! group.
 //!
 //! A *fence* keeps invalidations in order with replies, by making a client wait until its node has caught up. There is
-//! one before a tracked read, before a tracker's `PING`, and between any client's write of a cached key and its reply
-//! (`resp/processor/fences.rs`).
+//! one before a tracked read, before a tracker's `PING`, `INFO` or `CLIENT TRACKING`, and between any client's write of
+//! a cached key and its reply (`resp/processor/fences.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
