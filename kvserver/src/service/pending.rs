@@ -1,4 +1,4 @@
-//! The *sender*: the pending requests of one group's client at a node or a gateway, and when to retry or abandon each.
+//! The *sender*: the pending requests that a node or a gateway has for one group, and when to retry or abandon each.
 //!
 //! A request may have several *attempts* in flight. [`request`] has the rules for one request.
 //!
@@ -12,7 +12,7 @@
 //! | a retry, after an attempt was lost, had an unknown result, or was sent back (`NotLeader`, `Superseded`) | 30 ms have passed, or a new leader is known. There is no pause if the reply names a better route or a higher feature level, or if the session was evicted and is replaced |
 //! | the end of a `CLIENT PAUSE` at the node that serves this gateway | a retry is accepted. The deadline clock is stopped meanwhile |
 //! | the cancellation of a late write (see below) | the cancellation is committed and applied, like any write |
-//! | another attempt in flight, if the session no longer knows the result | that attempt ends |
+//! | an earlier attempt that is still in flight, if a retry finds that the session has discarded the result to save memory | that attempt ends. Its reply may still contain the result; if it is lost, the client gets `UNKNOWNRESULT` |
 //!
 //! A request fails without waiting if 16,384 are pending. It also fails at once if the leader replies `Busy`, `NoSpace`
 //! or `TooLarge`, unless an earlier attempt may have been executed. In that case it is retried.
@@ -50,11 +50,13 @@
 //!
 //! # Hedging
 //!
-//! If probes get no reply for 200 ms, the link may be cut, and a gateway *hedges*: it also sends its requests through up
-//! to two other nodes, one after the other. A leader that replies is merely busy, and hedges would add to its load, so
-//! only a request that involves other groups is hedged then, after 500 ms. Nothing is hedged during a transfer or while
-//! the leader is working. A request that cannot be deduplicated is hedged only if the link is known to be cut. With a
-//! time-out below 2 s, the probe interval and these delays shrink in proportion.
+//! If probes get no reply for 200 ms, the link may be cut, and a gateway *hedges*: it also sends its requests through
+//! up to two other nodes, one after the other. A leader that replies is merely busy, and hedges would add to its load.
+//! The exception is a change of settings or users, which is hedged after 500 ms even then: the serving node must pass
+//! it on to all other groups, and may be cut off from one of them. If the gateway's user has restricted permissions,
+//! the node replaces the request id of such a change, so every hedge would execute it again. It is then hedged only if
+//! the link is known to be cut. Nothing is hedged during a transfer or while the leader is working. With a time-out
+//! below 2 s, the probe interval and these delays shrink in proportion.
 //!
 //! # Threads
 //!
@@ -97,7 +99,7 @@ const HEDGE_ANYWAY_AFTER_PROBES: u32 = 5;
 /// If the retry thread is held up, at most this fraction of the time-out counts against the deadlines.
 const CLOCK_STEP_DIVISOR: u32 = 4;
 
-/// A leader's report that it is working stops the clock for this fraction of the time-out.
+/// Each report that the leader is working stops the deadline clock for this fraction of the time-out.
 const WORKING_REPORT_DIVISOR: u32 = 2;
 
 /// The key of a request in [`PendingRequests`]. It never leaves this process.
@@ -285,7 +287,7 @@ impl PendingRequests {
         let is_working = match workload {
             Workload::NoService => false,
             // The leader or this process may be decoding a large request or reply, which neither the leader's report
-            // nor the transport shows.
+            // nor the transport shows. So the leader counts as working while it owes the reply to a slow command.
             Workload::Usual => state.requests.values().any(|it| it.is_slow_command_at(leader)),
             Workload::Working => true,
         };

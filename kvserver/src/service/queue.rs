@@ -6,14 +6,14 @@
 //! waiting requests again, in the order of their arrival. The leader watcher does so on each of its ticks too. A request
 //! that must wait does not hold up the requests behind it.
 //!
-//! # No request waits for longer than a second
+//! # No attempt waits for longer than a second
 //!
 //! The leader cannot see whether a client is still connected, and a write that its client has abandoned must not
 //! overwrite a newer one. So within [`QUEUE_WAIT_MAX`] the leader replies [`KvReply::Superseded`], which means "not
 //! executed; send it again". The sender does so until its deadline, so the client sees no error from this limit. A peer
 //! that stops or loses its leadership rejects all waiting requests.
 //!
-//! # Writes that are sent back at once
+//! # Writes that are sent back without waiting
 //!
 //! In these cases a write does not wait here, but its sender retries it until the condition has passed:
 //!
@@ -23,10 +23,14 @@
 //! - The write needs the group's first timestamp, and the leader has heard no other node's clock.
 //! - The request needs a feature level that the first group has and this group is about to reach, or its sender has
 //!   assumed a lower level than this group has.
-//! - The write's timestamp turns out to be from an earlier term when it is applied.
 //!
-//! If too many entries are waiting to be applied, Raft refuses the write as `Busy`, and if no majority has disk space, as
-//! `NoSpace`. The client then gets an error instead of waiting.
+//! A write is also sent back, without effect, if its entry commits but its timestamp turns out to be from an earlier
+//! term.
+//!
+//! If too many entries are waiting to be applied, Raft refuses the write as `Busy`. If the voters with full disks leave
+//! no majority, it refuses the write as `NoSpace`. The client then gets an error, unless an earlier attempt may have
+//! been executed, in which case the sender retries. A write that has already been appended is not refused, but waits
+//! until a majority can store it.
 //!
 //! # Uploads
 //!
@@ -36,18 +40,20 @@
 //! # Slow commands
 //!
 //! All clients of a group wait while it executes a request. So a request may work for long only while it holds a
-//! [slow-command slot](slots), and a group holds one slot at a time. A front end's batch
-//! [asks for the slot](Batch::takes_turn) itself. Any other request that may be slow, such as a clerk's, first runs as a
-//! [fast attempt](Batch::trial) with a small budget, and comes back for a slot if it exceeds that. Some names in the code
-//! call a use of the slot a *turn*, a fast attempt a *trial*, a timestamp a *stamp*, and request metadata a *note*.
+//! [slow-command slot](slots), and a group holds one slot at a time. A command first runs as a fast attempt with a
+//! small budget. If a Redis client's command exceeds that, it returns to its front end, which sends it again in a batch
+//! that [asks for the slot](Batch::takes_turn). For any other request that may be slow, such as a clerk's, this queue
+//! makes the [fast attempt](Batch::trial) and then claims the slot itself. Some names in the code call a use of the
+//! slot a *turn*, a fast attempt a *trial*, a timestamp a *stamp*, and request metadata a *note*.
 //!
 //! The slot is released only after the requests that waited behind its command have been served. A short command
 //! therefore waits for at most one slow command, however many clients send slow ones. The next slow command also waits for
 //! the retries of writes that were sent back, and for the end of the pause of key expiry that a long command causes.
 //!
-//! The groups that a node leads share its slots, one for every two cores. So a slow command may also wait for that of
-//! another group, which keeps the slot to itself for 5 s. A request keeps its place in the line across retries. It is
-//! refused as `Busy` if 200 are waiting, or if it would wait too long behind scripts that run until their limit.
+//! A node has one slow-command slot for every two cores (at least one), and each group always uses the same one. So a
+//! slow command may also wait for that of another group. It waits for at most 5 s behind each such command, and then
+//! runs concurrently with it. A request keeps its place in the line across retries. It is refused as `Busy` if 200 are
+//! waiting, or if it would wait too long behind scripts that run until their limit.
 
 mod line;
 pub(crate) mod slots;
@@ -224,7 +230,8 @@ impl RequestQueue {
             return Verdict::Wait(Wait::FeatureLevel);
         }
 
-        // Metadata may be left out of a request only if the group's true level does not know it.
+        // Metadata that the known feature level cannot store is left out of a request. But entries of earlier leaders
+        // may have raised the level, so a new leader applies those before it accepts such a request.
         let lacks_metadata =
             call.assumed_level.is_some() || !(is_read || request.fits(level_keeper.known.get()));
         if lacks_metadata && !self.has_caught_up() {
@@ -449,7 +456,8 @@ impl RequestQueue {
             let Some(queue) = queue.upgrade() else { return done(reply) };
             let Executor { workload, level_keeper, .. } = &queue.executor;
 
-            // Below that level there may be nodes whose requests do not wait for a slow command.
+            // Below `Maintenance::LEVEL`, some nodes' requests may not wait for a slow command. Every use of the slot
+            // then counts as wasted, so that the backlog of slow commands stays short.
             let is_wasted = workload.commands.overruns() != overruns
                 || level_keeper.level.get() < Maintenance::LEVEL;
             let counted = slot.finish(is_wasted);

@@ -3,17 +3,20 @@
 //! A request costs one log entry, one sync on a majority of disks and one message to each follower, however many
 //! commands it holds. Each event loop has three queues, one for each *kind* of request: reads, writes, and `Repeats`.
 //! The last holds postponed commands, and also first attempts that would hold up others: those above 16 MiB, and those
-//! for a group without a leader. Within a queue, each destination has a *lane*, whose commands may share a request. A
-//! destination is the only group, one of several groups, or "several groups".
+//! for a group without a leader. A command is *postponed* if it has come back unexecuted and must be sent again, for
+//! example because it needs the slow-command slot or was late. Within a queue, each destination has a *lane*, whose
+//! commands may share a request. A destination is the only group, one of several groups, or "several groups".
 //!
 //! # Waits
 //!
 //! | a command waits | until |
 //! |---|---|
-//! | while its lane has two requests in flight. For one of several groups, one request is enough, unless 32 clients or 512 commands are waiting | a result arrives, or 10 ms have passed |
+//! | while its lane has two requests in flight. A lane for one of several groups already waits with one request in flight, unless 32 clients or 512 commands are waiting | a result arrives, or 10 ms have passed |
 //! | for clients that have just received replies, and are expected to send again | they have sent, no command has arrived for 150 µs, 1 ms has passed, or 32 clients or 512 commands are waiting |
 //! | while 256 requests of its kind are in flight | one of them completes; there is no time limit |
 //! | while the results of the requests in flight could [fill their memory budget](answer_room) | one of them completes. If it has timed out, the commands of its lane that waited behind it get `TRYAGAIN` |
+//!
+//! In the lane for several groups, the threshold of the second row is 1,024 commands instead of 512.
 //!
 //! The first two waits make requests larger, and a single client has neither. With several groups, the other groups'
 //! requests already keep the nodes busy, so a small second request would add cost without adding throughput.
@@ -100,7 +103,8 @@ impl Batches {
         now: Instant,
     ) -> Result<(), ExecuteError> {
         let is_read = request.ops.iter().all(Op::is_read);
-        // A very long request fills the room of its queue, where it must not hold up the renewal of a lock.
+        // A very large request uses up its queue's memory budget. Among the ordinary writes, it would delay short ones
+        // that are urgent, such as an application's renewal of a lock.
         let is_slow = request.bytes > COUNTED_BYTES_MAX || self.store.must_wait(&request.ops);
         let kind = match (is_slow, is_read) {
             (true, _) => RequestKind::Repeats,
@@ -118,7 +122,8 @@ impl Batches {
         forecast: Forecast,
         now: Instant,
     ) -> Result<(), ExecuteError> {
-        // The wait for a turn is bounded by the leader, and must not begin in a long queue.
+        // The leader limits how long a request waits for the slow-command slot. Waiting in `Repeats` first would add a
+        // delay that it cannot see, so the request is queued like a new one.
         if request.sharing == Sharing::Turn {
             return self.push(token, request, forecast, now);
         }

@@ -7,7 +7,10 @@
 //!
 //! # The waits of a write
 //!
-//! These waits are the same at a node and at a gateway. After each of them, the command is checked again from the start.
+//! A gateway has no Sentinel interface, makes no surveys, and forwards `CLIENT PAUSE` to a node. So `MasterSwitch`,
+//! `Naming`, `Survey` and `ClientPause` occur only at a node, and so do the two pauses in the row of `Data`. During a
+//! `CLIENT PAUSE`, a gateway's write waits in the sender instead. After each wait, the command is checked again from
+//! the start.
 //!
 //! | reason | the write waits until | if the client disconnects |
 //! |---|---|---|
@@ -18,17 +21,18 @@
 //! | `Users` | the ACL has been read from the leader, or that request fails | it continues |
 //! | `ClientPause` | the pause expires, or `CLIENT UNPAUSE` | it is dropped |
 //! | `KeyEviction` | key eviction has caught up, or the write fits the connection's *allowance* of 16 KiB per second. A larger write accumulates several seconds' allowance | it stops waiting, and continues |
-//! | `Data`, for a blocking command | a key is written, its lease can be recorded, `CLIENT UNBLOCK`, or its time-out. It pops nothing during `CLIENT PAUSE`, or for 1.5 s after a master switch | the connection closes. A command that has not slept yet still makes its first attempt, and pops data that this attempt finds |
+//! | `Data`, for a blocking command | one of its keys is written, `CLIENT UNBLOCK`, or its time-out. A pop also waits while its group has too many unacknowledged pops (65,536, or about 80 MiB; about 64 MiB for a pop above 64 KiB), until some are acknowledged or expire. It pops nothing during `CLIENT PAUSE`, or for 1.5 s after a master switch | the connection closes. A command that has not slept yet still makes its first attempt. An element that it pops under a lease returns to its key if the reply is not delivered |
 //! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | only the reply is lost |
 //!
 //! If clients have no other address to try, as at a gateway, a blocking command also waits through an outage. It repeats
 //! a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
 //!
-//! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of them: `Fence` before
-//! a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1 s), `CatchUp`, `Survey`, `Naming`, `Kills`
-//! and `BackgroundReply`. The last also covers the commands that a gateway forwards to a node, such as `ACL LIST`.
-//! `Kills` also withholds earlier replies that have not been sent. A disconnection during `CatchUp` or `BackgroundReply`
-//! closes the connection, which drops the commands behind it.
+//! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of them: `Fence`
+//! before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1 s), `CatchUp`, `Survey`, `Naming`,
+//! `Kills` and `BackgroundReply`. The last also covers the commands that a gateway forwards to a node, such as
+//! `ACL LIST`. `Kills` also withholds earlier replies that have not been sent. A disconnection during `BackgroundReply`
+//! closes the connection, which drops the commands behind it. During `CatchUp`, that happens only if the current
+//! attempt fails or takes more than 2.5 s. If it succeeds, those commands continue.
 //!
 //! # Disconnection
 //!
@@ -84,8 +88,9 @@ pub(super) enum Reason {
     /// The command would remove or see elements that this client has just added, so the clients that are blocked on
     /// those keys go first. It ends when they have made their attempts at all nodes, and times out after 0.5 s.
     BlockedClients,
-    /// This node's copy of the users may be stale, or would deny the command. A request reads the users from the
-    /// leader. If that fails, a command on data gets the error.
+    /// This process's copy of the ACL may be stale, or would deny the command, so a request fetches the current ACL. If
+    /// that fails and the copy may be stale, a command on data gets the error. A gateway that already has an ACL, and
+    /// that the nodes have not refused, continues with that ACL instead, because the nodes check every command again.
     Users,
     /// `CLIENT PAUSE` holds the command until the pause expires or `CLIENT UNPAUSE` ends it.
     ClientPause,
@@ -103,7 +108,8 @@ pub(super) enum Reason {
     /// A Sentinel command waits for a new leader to name the master, and times out after 1 s.
     Naming,
     /// A blocking command sleeps between its attempts. It wakes when one of its keys is written, at `CLIENT UNBLOCK`,
-    /// or at its time-out. It takes nothing during `CLIENT PAUSE`, or for 1.5 s after a switch of the master.
+    /// or at its time-out. It takes nothing during `CLIENT PAUSE`, or for 1.5 s after a switch of the master. A pop
+    /// also sleeps while its group has too many unacknowledged pops.
     Data,
     /// The reply to `CLIENT KILL` waits until the killed clients have no request in flight, and times out after 10 s.
     Kills,
@@ -113,7 +119,8 @@ pub(super) enum Reason {
 
 impl Reason {
     /// Whether the connection closes, without executing the command, once no more input can come. `Blocked` does the
-    /// same for [`Data`](Self::Data), after the attempts that it owes.
+    /// same for [`Data`](Self::Data), after the attempts that it owes. [`CatchUp`](Self::CatchUp) closes it only when
+    /// an attempt fails or times out.
     pub(super) fn ends_with_client(self) -> bool {
         matches!(self, Self::MasterSwitch | Self::ClientPause | Self::BackgroundReply)
     }

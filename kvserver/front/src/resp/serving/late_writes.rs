@@ -12,9 +12,11 @@
 //! write may wait for up to 2 s here, 2 s between batch and sender, and 1 s in the leader's queue, and still be executed.
 //! Time on the network and in the log comes on top of that.
 //!
-//! A connection becomes *late* when none of its commands is parsed or executed for that long. Time in which the node waits
-//! for the client to send input or to read replies does not count. A connection is also late just after a pause of this
-//! process, because its input may have arrived at any time during the pause.
+//! Here the time is measured for the connection, not for each write: a connection becomes *late* when none of its
+//! commands is parsed or executed for 2 s. So a long pipeline that makes steady progress is never late, however long
+//! its last write has been in the socket. Time in which the node waits for the client to send input or to read replies
+//! does not count. A connection is also late just after a pause of this process, because its input may have arrived at
+//! any time during the pause.
 //!
 //! If a socket is full, the client's close is queued behind the bytes that did not fit. So the first write of a late
 //! connection with a full socket waits for a *drain*, in which the node reads ahead in order to see that close.
@@ -27,9 +29,10 @@
 //!
 //! | the command waits | until |
 //! |---|---|
+//! | for a new connection to be accepted, if the port requires a password and has 128 connections more than its client limit | another connection closes. Without a password, the new connection is refused instead |
 //! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s |
 //! | for the rest of its bytes, or for the `EXEC` of its transaction | the client sends them; if it disconnects first, nothing is executed |
-//! | in the socket, for a memory [permit](super::permits), if it is large or its pipeline is long | memory is free, or for 2.5 s no permit has been released and no holder has waited for the store |
+//! | in the socket, for a memory [permit](super::permits), if an argument has at least 64 KiB, or if memory is scarce and at least 16 KiB are unread | memory is free, or no other connection of its event loop holds a permit. If the holders make no progress for 2.5 s, and none of them is waiting for the store, the command proceeds without a permit |
 //! | for such a permit, if it is a large write and key eviction is behind | memory is free, or the client closes its side; there is no time limit |
 //! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
 //! | for its client to read earlier replies, unless these are much shorter than their commands | the client reads, or `write_timeout` closes the connection; by default there is no time limit |
@@ -37,8 +40,9 @@
 //! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
 //! | for the subscribers of its event loop, if it publishes | the backlog of messages is below a quarter of its limit |
 //!
-//! A large request for which the clients' memory has no space gets `TRYAGAIN` instead of waiting. The reply to a write
-//! needs no permit: it waits only for earlier replies, for the event loop, and for the client to read.
+//! A complete request is checked once more before it joins a batch. If it has at least 2 KiB, and together with other
+//! requests in flight would exceed three quarters of the clients' memory, it gets `TRYAGAIN` instead of waiting. The
+//! reply to a write needs no permit: it waits only for earlier replies, for the event loop, and for the client to read.
 //!
 //! # Names
 //!
@@ -89,8 +93,8 @@ impl Driver {
         let is_new_pause = self.recent_pause_end > socket.lateness.examined_after;
         socket.lateness.examined_after = socket.lateness.examined_after.max(self.recent_pause_end);
         if (has_waited || is_new_pause) && socket.unread_in_socket() >= WINDOW_BYTES_MIN {
-            // Scarce memory itself makes many connections late, and draining them all would get clients evicted.
-            // That risk is taken only after the two waits that have no bound, when clients have probably left.
+            // Scarce memory itself makes many connections late, and draining them all would get clients evicted. That
+            // risk is taken only after a process pause or a blocking command, when clients have probably left.
             let is_blocked = socket.processor().is_some_and(CommandProcessor::is_blocked);
             socket.lateness.drain.get_or_insert_default().ignores_scarcity |=
                 is_new_pause || is_blocked;
