@@ -57,11 +57,12 @@ const SETUSER: DataCommand = DataCommand { name: "acl|setuser", ..ACL };
 
 const NAME_BYTES_MAX: usize = 256;
 
-/// The most bytes of one call's rules. Applying them takes time that grows with its square.
+/// The maximum total size of the rules in one call. The time to apply them is quadratic in that size.
 const RULES_BYTES_MAX: usize = 2 * USER_BYTES_MAX;
 
-/// The operation for `ACL SETUSER`, with hashes in place of passwords. A mistyped password looks like a
-/// wrong rule, so those are refused here too.
+/// Builds the operation for `ACL SETUSER`, replacing passwords with their hashes so that they never reach the log.
+///
+/// Invalid rules are rejected here too, because a mistyped password looks like an invalid rule.
 fn with_hashes(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
     let mut words = arguments.to_vec();
     for word in words.iter_mut().skip(3) {
@@ -139,7 +140,8 @@ fn since(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(words.map(Reply::bulk).collect()))
 }
 
-/// The users are as durable as the data, so a change must leave one that can undo it.
+/// Stores the new `users`. They are as durable as the data, so a restart would not undo a lockout: a change must leave
+/// a user who can still change the ACL.
 fn replace_users(context: &mut Context<'_>, users: Users) -> CommandResult<()> {
     context.data.budget.charge(Work::BeginScan { pattern_len: users.bytes() })?;
     let can_change_users = |user: &User| {

@@ -12,7 +12,7 @@ use crate::operation::OpError;
 /// needs no allocation for the list.
 pub type Arguments = SmallVec<[Bytes; 3]>;
 
-/// The arguments of a command while it runs. They are on the stack, which has room for more of them.
+/// The arguments of a running command. This list lives on the stack, so it can afford a larger inline capacity.
 pub(crate) type RunningArguments = SmallVec<[Bytes; 12]>;
 
 /// The arguments that a command has not read yet.
@@ -107,7 +107,7 @@ pub fn database(argument: &[u8]) -> Result<u8, CommandError> {
 /// Parses a decimal number of 64 bits in the one form that Redis accepts: no `+`, no spaces, no
 /// leading zeros, no `-0`.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
-    // A long value must be refused without reading it, since no price pays for that.
+    // Reject a long value without reading it, because no budget is charged for that work.
     if text.len() > "-9223372036854775808".len() {
         return None;
     }

@@ -1,7 +1,7 @@
-//! Turns the commands on strings into typed operations, and the answers to these into replies.
+//! Converts string commands into typed operations, and the results of those operations into Redis replies.
 //!
-//! A program's own store may match on the typed operations, for example to forbid deletes. It must see
-//! `DEL` as an [`Op::Del`]. The stores of Oarlock take the words of a command, and need none of this.
+//! A program that supplies its own store may match on typed operations, for example to forbid deletes, so it must
+//! receive `DEL` as an [`Op::Del`]. Oarlock's own stores accept a command's raw arguments, and do not need this module.
 
 use crate::bytes::Bytes;
 use crate::commands::DATA_COMMANDS;
@@ -23,8 +23,9 @@ pub struct ReplyForm {
     protocol: Protocol,
 }
 
-/// Replaces `op` by the typed operation that does the same, if it is a well-formed command in database 0
-/// that has one. `TYPE` has none, because no typed operation tells the type of a key.
+/// Replaces `op` with the equivalent typed operation, if it is a well-formed command in database 0 that has one.
+///
+/// `TYPE` is not converted, because no typed operation returns the type of a key.
 pub fn make_typed(op: &mut Op) -> Option<ReplyForm> {
     let Op::Command { db: 0, protocol, words, .. } = &*op else { return None };
     let command = DATA_COMMANDS.resolve(words).ok().filter(|it| it.accepts(words.len()))?;
@@ -110,7 +111,7 @@ fn owned(condition: &Condition<&Bytes>) -> Condition {
 }
 
 impl ReplyForm {
-    /// The answer that the command would have got, given the `answer` to its typed operation.
+    /// Converts the `answer` to the typed operation into the reply that the original command would have produced.
     pub fn reply_to(self, answer: &Answer) -> Answer {
         let mut encoded = Vec::new();
         let mut writer = Writer { out: &mut encoded, protocol: self.protocol };

@@ -45,8 +45,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The parameters that a node shows besides the settings. No command changes them, unless the level has a
-/// setting of the same name.
+/// The read-only parameters that a node reports in addition to the replicated settings. One can be changed only if the
+/// feature level has a setting of the same name.
 pub const FIXED_PARAMETERS: [&str; 12] = [
     "appendfsync",
     "appendonly",
@@ -84,7 +84,8 @@ pub const ENCODING_PARAMETERS: [(&str, &str); 17] = [
     ("zset-max-ziplist-value", "64"),
 ];
 
-/// The parameters that tune Redis's eviction. The levels that can evict accept any number for them too.
+/// The parameters that tune Redis's eviction. Feature levels with key eviction accept any number for them, and ignore
+/// it.
 const EVICTION_PARAMETERS: [&str; 4] =
     ["lfu-decay-time", "lfu-log-factor", "maxmemory-eviction-tenacity", "maxmemory-samples"];
 
@@ -99,7 +100,7 @@ fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::map(wanted.map(|(name, value)| (name, Reply::bulk(value)))))
 }
 
-/// Tells whether a name matches one of the `patterns` of `CONFIG GET`, in any case of letters.
+/// Returns a predicate that checks whether a name matches one of the `patterns` of `CONFIG GET`, ignoring case.
 pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bool + use<>> {
     if patterns.iter().map(|pattern| pattern.len()).sum::<usize>() > PATTERN_BYTES_MAX {
         return Err(OpError::PatternTooLong.into());
@@ -110,8 +111,9 @@ pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bo
     Ok(move |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes())))
 }
 
-/// Empties the words that follow an unknown name. The command fails at that name, and its value may be a password,
-/// as that of `requirepass` is, which must not reach the log.
+/// Blanks all arguments after the first unknown parameter name, to keep passwords out of the Raft log.
+///
+/// The command fails at that name anyway, and its value may be a secret, as it is for `requirepass`.
 #[expect(clippy::unnecessary_wraps, reason = "the command's row needs this type")]
 fn without_secrets(words: &mut [Bytes]) -> CommandResult<Option<Op>> {
     let is_known = |name: &[u8]| {
@@ -179,7 +181,8 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
-/// The lowest level that takes the settings in the `words` of a `CONFIG SET`. Those that no level takes do not count.
+/// The lowest feature level that accepts all settings in the `words` of a `CONFIG SET`. Settings that no level accepts
+/// are ignored.
 pub fn level_of_change(words: &[Bytes]) -> Level {
     let level_of = |[name, text]: &[Bytes; 2]| {
         let setting = SETTINGS.iter().find(|row| row.name.as_bytes().eq_ignore_ascii_case(name))?;

@@ -1,5 +1,5 @@
-//! The two ends of a command's way: the operation that the front end sends for it, and the call of
-//! its function in the state machine.
+//! Both ends of a data command's path: building the operation that the front end sends, and calling the command's
+//! handler in the state machine.
 
 use std::sync::Arc;
 
@@ -23,27 +23,29 @@ use crate::users::user::User;
 /// argument of its command.
 const SHORT_REPLY_BYTES: usize = 1024;
 
-/// The room that a request reserves for the reply of a script. A longer reply may find room, too.
+/// The reply space that a request reserves for a script. A longer reply succeeds if the request has space left.
 pub(crate) const SCRIPT_REPLY_BYTES: usize = 128 << 10;
 
-/// The room that a request reserves for the elements of a collection in one reply.
+/// The reply space that a request reserves for a command that returns elements of a collection.
 const ELEMENTS_REPLY_BYTES: usize = 16 << 10;
 
 /// The result of every command.
 pub type CommandResult<T = Reply> = Result<T, CommandError>;
 
-/// The function of a command on data.
+/// The function that executes a data command.
 pub type Handler = fn(&mut Context<'_>, Args<'_>) -> CommandResult;
 
-/// The row of a command on data.
+/// The command table's entry for a data command.
 pub type DataCommand = Spec<Handler>;
 
-/// The values of the fields that a row leaves out. A row without a handler only holds subcommands,
-/// so a call that reaches it lacks the subcommand's name.
+/// The default values for the fields that a row omits.
+///
+/// A row without a handler is only a container for subcommands. A call reaches the default handler only if it lacks the
+/// subcommand's name, which is an arity error.
 pub(crate) const DEFAULTS: DataCommand =
     Spec::defaults(|_, args| Err(CommandError::WrongArity(args.command())));
 
-/// Everything that the function of a command can use. All commands of one request share it.
+/// Everything that a command's handler can access. All commands of one request share one context.
 pub struct Context<'a> {
     /// The selected database, with the request's budget.
     pub(crate) data: Database<'a>,
@@ -53,15 +55,15 @@ pub struct Context<'a> {
     pub(crate) protocol: Protocol,
     /// What this command or transaction has done so far. Present only while the store has a limit.
     pub(crate) effects: Option<Effects>,
-    /// Up to level 3: present if the store was full when this command or transaction began.
+    /// Used up to feature level 3: present if the store was full when this command or transaction began.
     pub(crate) full: Option<Full>,
-    /// What the front end has said of the client.
+    /// The client's flags, as reported by the front end.
     pub(crate) client: ClientFlags,
     /// Whether a node has sent the command for a Redis client.
     pub(crate) is_of_front_end: bool,
-    /// Whether the command stands outside a transaction, and its sender settles deliveries.
+    /// Whether popped elements may be leased: the command is not in a transaction, and its sender acknowledges leases.
     pub(crate) notes_deliveries: bool,
-    /// The user whose rights limit the commands of a script, if any does.
+    /// The ACL user whose permissions restrict the commands of a script, if there is one.
     pub(crate) user: Option<Arc<User>>,
 }
 
@@ -99,7 +101,7 @@ impl Context<'_> {
 pub struct Planned {
     /// The operation that carries the command.
     pub op: Op,
-    /// The most that the answer can take of a request's [`ANSWER_BYTES_MAX`].
+    /// The maximum number of bytes that the result counts against a request's [`ANSWER_BYTES_MAX`].
     pub answer_bytes_max: usize,
 }
 
@@ -117,7 +119,7 @@ impl DataCommand {
         db: u8,
         protocol: Protocol,
     ) -> CommandResult<Planned> {
-        // Typed operations are on database 0, and the settings belong to no database.
+        // Typed operations always use database 0. Settings are independent of the selected database.
         if (db == 0 || self.routing == Routing::Settings)
             && let Some(to_operation) = self.to_operation
             && let Some(op) = to_operation(&mut arguments)?
@@ -126,7 +128,7 @@ impl DataCommand {
         }
 
         let answer_bytes_max = self.reply_bytes_max(&arguments);
-        // Outside the log, a call that may wait would be a probe.
+        // A blocking call must go through the log, because as a read it would be treated as a probe.
         let writes = self.writes() || self.wait_of(&arguments).is_some();
         let op = Op::Command { db, protocol, writes, words: arguments.into_vec() };
         Ok(Planned { op, answer_bytes_max })

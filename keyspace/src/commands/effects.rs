@@ -1,18 +1,23 @@
-//! What the commands of one unit have done, as far as a full store asks. A *unit* is a command, a script or a
-//! transaction. No value is read for that, and no name of a library is known.
+//! Records what kinds of write a *unit* (a command, script or transaction) has made, so that a full store can decide
+//! whether to accept it.
+//!
+//! The aim is to tell queue consumers, which must keep working, from producers. The classification uses only the
+//! commands and their keys. It reads no values, and does not recognise particular client libraries.
 
 use super::properties::{Flag, Group};
 use super::spec::Spec;
 use crate::bytes::Bytes;
 use crate::keyspace::Keyspace;
 
-/// These commands keep a collection short. Producers send them after each addition.
+/// Commands that cap a collection's length. Producers send them after each addition, so they do not indicate a
+/// consumer.
 const TRIMS: [&str; 3] = ["ltrim", "xtrim", "zremrangebyrank"];
 
-/// A scheduler takes its due jobs by these commands. Beside an addition they trim a sliding window.
+/// A scheduler uses these commands to take its due jobs, which is a consumer's work. If the same unit also adds data,
+/// they are taken to trim a sliding window instead.
 const SWEEPS: [&str; 2] = ["zremrangebyscore", "zremrangebylex"];
 
-/// Redis counts these commands as adding nothing, but they store a name, a deadline or a note of a delivery.
+/// Redis does not flag these commands as `denyoom`, but they can store a key name, an expiry time or a pending entry.
 const MOVES: [&str; 13] = [
     "expire",
     "expireat",
@@ -29,33 +34,33 @@ const MOVES: [&str; 13] = [
     "xreadgroup",
 ];
 
-/// Whether `command` can make the store larger. The other writes only remove.
+/// Whether `command` can make the store larger. All other writes only remove data.
 pub(crate) fn may_grow<H>(command: &Spec<H>) -> bool {
     command.has(Flag::DenyOom) || MOVES.contains(&command.name)
 }
 
-/// Only commands that have written count.
+/// The kinds of write that one unit has made. A command that changed nothing is not recorded.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Effects {
-    /// Whether a command has written that may add to the data.
+    /// Whether a command that may add data has written.
     pub(crate) has_added: bool,
-    /// Whether one of those has named a key outside the setting `reserve-keys`, or no key.
+    /// Whether such a command used a key that the setting `reserve-keys` does not cover, or had no key.
     pub(crate) has_added_elsewhere: bool,
-    /// Whether a command has written that adds no data, and yet [may grow](may_grow) the store.
+    /// Whether a command has written that does not count as adding data, but [may grow](may_grow) the store anyway.
     pub(crate) has_moved: bool,
     /// Whether a command has removed, moved or claimed elements of a list, a set, a sorted set or a stream.
     has_taken: bool,
     /// Whether one of the [`SWEEPS`] has removed members.
     has_swept: bool,
-    /// The hash and the source of each script that was not cached before. It stays cached after a refusal.
+    /// The hash and source of each newly cached script. These scripts stay cached even if the unit is rejected.
     pub(crate) new_scripts: Vec<(String, Bytes)>,
-    /// Whether the keys are compared with `reserve-keys`. Only a unit that may be refused pays for that.
+    /// Whether to match keys against `reserve-keys`. To save work, it is set only if the unit may be rejected.
     pub(crate) compares_keys: bool,
 }
 
 impl Effects {
-    /// Notes that `command` has written to `keyspace`.
+    /// Records that `command` has written to `keyspace`.
     pub(crate) fn note<H>(&mut self, keyspace: &Keyspace, command: &Spec<H>, arguments: &[Bytes]) {
         if command.needs_room_at(keyspace.level(), arguments) {
             return self.note_addition(keyspace, command.keys_in(arguments));
@@ -68,12 +73,12 @@ impl Effects {
         self.has_taken |= has_elements && !is_sweep && !TRIMS.contains(&command.name);
     }
 
-    /// Whether the unit has done a consumer's work.
+    /// Whether the unit behaved like a queue consumer: it took elements, or removed a range without adding data.
     pub(crate) fn is_of_consumer(&self) -> bool {
         self.has_taken || (self.has_swept && !self.has_added)
     }
 
-    /// Notes a write to `keys` that may have added to them.
+    /// Records a write that may have added data to `keys`.
     pub(crate) fn note_addition(
         &mut self,
         keyspace: &Keyspace,

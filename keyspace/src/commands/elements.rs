@@ -25,16 +25,17 @@ const SCAN_COUNT_DEFAULT: usize = 10;
 /// A larger `COUNT` is reduced to this.
 const SCAN_COUNT_MAX: i64 = 100_000;
 
-/// A longer text is no number.
+/// Text of this length or more is not accepted as a number.
 const NUMBER_BYTES_MAX: usize = 5 << 10;
 
-/// The rank that a client's index means among `len` elements. A negative index counts from the end.
+/// Converts a client's index into a rank (a position from 0) among `len` elements. A negative index counts from the
+/// end.
 pub(crate) fn rank_of(index: i64, len: usize) -> Option<usize> {
     let distance = index.unsigned_abs() as usize;
     if index < 0 { len.checked_sub(distance) } else { (distance < len).then_some(distance) }
 }
 
-/// The ranks from index `first` to index `last`, as far as there are `len` elements.
+/// The ranks from index `first` to index `last` inclusive, clamped to `len` elements.
 pub(crate) fn ranks_between(first: i64, last: i64, len: usize) -> Range<usize> {
     let start = rank_of(first, len).unwrap_or(if first < 0 { 0 } else { len });
     let end = rank_of(last, len).map_or(if last < 0 { 0 } else { len }, |rank| rank + 1);
@@ -86,7 +87,7 @@ pub(crate) fn parse_double(argument: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_too_large && !is_too_small).then_some(number)
 }
 
-/// Parses the seconds for which a blocking command waits; `None` is for ever.
+/// Parses a blocking command's timeout, in seconds. Returns `None` for 0, which means no timeout.
 pub(crate) fn parse_timeout(argument: &[u8]) -> CommandResult<Option<Duration>> {
     let seconds = parse_double(argument)
         .ok_or_else(|| CommandError::new("timeout is not a float or out of range"))?;
@@ -127,13 +128,13 @@ impl<'a, End> MultiPop<'a, End> {
 }
 
 impl Wait {
-    /// The wait of `command key [key …] timeout`.
+    /// Parses the blocking arguments of `command key [key …] timeout`.
     pub(crate) fn of_pop(arguments: &[Bytes]) -> Option<Self> {
         let timeout = parse_timeout(arguments.last()?).ok()?;
         Some(Self { timeout, keys: 1..arguments.len() - 1, takes: 1, group: None })
     }
 
-    /// The wait of `command timeout key-count key [key …] end [COUNT count]`.
+    /// Parses the blocking arguments of `command timeout key-count key [key …] end [COUNT count]`.
     pub(crate) fn of_multi_pop<End>(
         arguments: &[Bytes],
         parse_end: fn(&[u8]) -> CommandResult<End>,
@@ -189,7 +190,7 @@ impl ScanOptions {
         Ok(Self { count, has_values, pattern: pattern.map(|text| Pattern::new(text)) })
     }
 
-    /// Whether the client wants this field.
+    /// Whether `field` matches the `MATCH` pattern, if there is one. The matching is charged to `budget`.
     pub(crate) fn matches(&self, field: &[u8], budget: &Budget) -> Result<bool, OpError> {
         let (is_match, work) = Pattern::scan(self.pattern.as_ref(), field);
         budget.charge(work)?;
@@ -239,7 +240,8 @@ pub(crate) fn scan_reply(next_cursor: u64, items: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(next_cursor.to_string()), Reply::Array(items)])
 }
 
-/// Random ranks that are the same at every peer. Two commands of one request get different ones.
+/// A generator of pseudo-random ranks that is deterministic across replicas. Two commands of one request get different
+/// sequences.
 pub(crate) struct RandomRanks<'a> {
     data: &'a Database<'a>,
     seed: [u64; 4],
@@ -254,14 +256,14 @@ impl<'a> RandomRanks<'a> {
         }
     }
 
-    /// A rank below `len`, which is not 0.
+    /// A random rank below `len`, which must not be 0.
     pub(crate) fn below(&mut self, len: usize) -> Result<usize, OpError> {
         self.data.budget.charge(Work::HashField { len: size_of_val(&self.seed) })?;
         self.seed[3] += 1;
         Ok((hash(self.seed.map(u64::to_le_bytes).as_flattened()) % len as u64) as usize)
     }
 
-    /// `count` different ranks below `len`, or all if there are no more. This is Floyd's algorithm.
+    /// `count` distinct ranks below `len`, or all ranks if `count` is at least `len`. Uses Floyd's sampling algorithm.
     pub(crate) fn distinct(&mut self, count: usize, len: usize) -> Result<Vec<usize>, OpError> {
         let mut ranks = BTreeSet::new();
         for highest in len.saturating_sub(count)..len {

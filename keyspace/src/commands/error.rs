@@ -20,7 +20,7 @@ pub enum CommandError {
     WrongArity(&'static str),
     /// The store refused the command.
     Store(OpError),
-    /// An error that only the client looks at.
+    /// Any other error. The server does not act on it, and only passes it to the client.
     Other {
         /// The first word of the line, by which clients tell errors apart.
         code: Cow<'static, str>,
@@ -40,7 +40,7 @@ impl CommandError {
         Self::Other { code: code.into(), message: message.into() }
     }
 
-    /// The error as the state machine words it under `rules` and `limits`.
+    /// Rewords the error for the feature level's `rules` and the configured size `limits`.
     pub(crate) fn worded_by(self, rules: &Rules, limits: &SizeLimits) -> Self {
         match (self, rules.value_too_long) {
             (Self::Store(OpError::ValueTooLong), Some(message)) => Self::new(message),
@@ -49,7 +49,7 @@ impl CommandError {
         }
     }
 
-    /// The store's `error`, with the present `limits` in its message.
+    /// Wraps the store's `error`. If it concerns a size limit, its message states the current value from `limits`.
     pub fn at_limit(error: OpError, limits: &SizeLimits) -> Self {
         limits.reword(error).map_or(Self::Store(error), Self::new)
     }

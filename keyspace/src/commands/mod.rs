@@ -1,13 +1,15 @@
-//! The Redis commands on data. Each is one function and one row ([`Spec`]), side by side in the
-//! file of its data type. `CONTRIBUTING.md` shows how to add one.
+//! The Redis data commands. Each consists of a handler function and a *row* of the command table ([`Spec`]), which are
+//! next to each other in the file for its data type.
 //!
-//! A command takes one way. The front end finds its row and sends its arguments in an
-//! [`Op::Command`](crate::Op::Command) ([`DataCommand::plan`]). The state machine finds the row again
-//! and calls the function, and so does a script. The typed operations of the library call the same
-//! code in the same files.
+//! `CONTRIBUTING.md` shows how to add a command.
 //!
-//! Every peer runs a command's function, and runs it again when it replays its log. So the function
-//! must be deterministic, and what it replies, writes and costs changes only with a level.
+//! All commands follow the same path. The front end looks up the row, and sends the arguments in an
+//! [`Op::Command`](crate::Op::Command) ([`DataCommand::plan`]). The state machine looks up the row again and calls the
+//! handler, as does a script that calls the command. The library's typed operations use the same code in the same
+//! files.
+//!
+//! Every replica executes the handler of a write, and executes it again when it replays its log. A handler must
+//! therefore be deterministic, and its reply, its writes and its cost may change only with a new feature level.
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, and some may fail")]
 
 mod acl;

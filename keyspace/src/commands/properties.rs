@@ -25,7 +25,7 @@ macro_rules! named_enum {
 }
 
 named_enum! {
-    /// A chapter of Redis's manual.
+    /// A command group in Redis's documentation. It is unrelated to Raft groups.
     Group {
         Bitmap = "bitmap",
         Cluster = "cluster",
@@ -50,11 +50,11 @@ named_enum! {
 }
 
 named_enum! {
-    /// A property of a command, as Redis defines it. The flags without a note are only shown to clients.
+    /// A command flag, as Redis defines it. The flags without a description here are only reported to clients.
     Flag {
         /// The command may change keys, so it goes through the log.
         Write = "write",
-        /// The command goes through the log though it has no flag `write`. Redis does not show this flag.
+        /// The command goes through the log although it lacks the flag `write`. Redis does not show this flag.
         MayReplicate = "may_replicate",
         ReadOnly = "readonly",
         /// The command may add to the data, so it is refused above `maxmemory`.
@@ -66,9 +66,9 @@ named_enum! {
         Blocking = "blocking",
         Loading = "loading",
         Stale = "stale",
-        /// The front end does not measure how long such a command of its own takes.
+        /// The front end does not measure the duration of such a command when it executes the command itself.
         Fast = "fast",
-        /// A client may give the command before the password.
+        /// A client may send the command before it has authenticated.
         NoAuth = "no_auth",
         AllowBusy = "allow_busy",
         SkipSlowlog = "skip_slowlog",
@@ -77,8 +77,8 @@ named_enum! {
 }
 
 named_enum! {
-    /// How a command uses a key, in the terms of Redis's key specifications. They decide which
-    /// right to the key a user needs.
+    /// How a command uses a key, in the terms of Redis's key specifications. These flags determine which ACL
+    /// permissions a user needs for the key.
     KeyFlag {
         /// The command only reads the key.
         Ro = "RO",
@@ -101,8 +101,10 @@ named_enum! {
 }
 
 named_enum! {
-    /// A category of commands for access control, in Redis's order. Scripts are checked against
-    /// it, so the categories of a command on data change only with a level.
+    /// An ACL category, in Redis's order.
+    ///
+    /// The state machine checks a script's commands against these categories, so the categories of a data command may
+    /// change only with a new feature level.
     Category {
         Keyspace = "@keyspace",
         Read = "@read",

@@ -1,13 +1,11 @@
-//! Where a command is executed in a store of several groups, and how the replies of several groups
-//! become one.
+//! Which Raft groups execute a command in a sharded store, and how their replies are merged into one.
 //!
-//! The rules are those of Redis Cluster: there is database 0 only, and the keys of a command must
-//! share a slot.
+//! The rules are those of Redis Cluster: only database 0 exists, and all keys of a command must hash to the same slot.
 
 use crate::key::{SLOTS, hash_tag, key_slot};
 use crate::operation::{ANSWER_BYTES_MAX, Answer, OpError};
 
-/// The rule by which a command finds its groups.
+/// The rule that selects the Raft groups which execute a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Routing {
@@ -15,20 +13,20 @@ pub enum Routing {
     ByKeys,
     /// The command concerns the keys of every group.
     AllKeys(Merge),
-    /// Like [`AllKeys`](Self::AllKeys), but the command must travel as a typed operation, whose
-    /// answers the router can add up or concatenate.
+    /// Like [`AllKeys`](Self::AllKeys), but the command must be sent as a typed operation, so that the router can add
+    /// up or concatenate the results.
     AllKeysAsOperation,
     /// The command concerns the scripts that every group keeps.
     AllScripts(Merge),
     /// The command concerns the settings. The first group keeps them, and the others copy them.
     Settings,
-    /// The command names another database, so a store of several groups refuses it.
+    /// The command refers to another database, so a sharded store rejects it.
     OneGroupOnly,
     /// [`OneGroupOnly`](Self::OneGroupOnly) if the client gives this option, and otherwise
     /// [`ByKeys`](Self::ByKeys).
     OneGroupOnlyWithOption(&'static str),
-    /// Like [`ByKeys`](Self::ByKeys), for `SORT`. The keys that its patterns name must be in the same
-    /// slot, whatever takes the place of their `*`.
+    /// Like [`ByKeys`](Self::ByKeys), for `SORT`. Every key that its patterns can produce must be in the same slot,
+    /// whatever is substituted for the `*`.
     ByKeysAndPatterns,
     /// The group that owns the slot whose number is the first argument of the subcommand.
     BySlot,
@@ -50,7 +48,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// The scope of two operations that are one atomic step. Such a step needs a single group.
+    /// The combined scope of two operations that must execute atomically. Fails unless they fit into a single slot.
     pub fn with(self, other: Self) -> Result<Self, OpError> {
         match (self, other) {
             (Self::Any, Self::Any | Self::Slot(_)) => Ok(other),
@@ -68,8 +66,8 @@ impl Scope {
         scopes.try_fold(Self::Any, Self::with)
     }
 
-    /// Fails unless all keys that a pattern of `SORT` can name are in this scope. Without a `*` it
-    /// names none.
+    /// Fails unless every key that a `SORT` pattern can produce is in this scope, which requires a complete hash tag
+    /// before the `*`. A pattern without a `*` refers to no key.
     pub(crate) fn check_pattern(self, pattern: &[u8]) -> Result<(), OpError> {
         let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return Ok(()) };
         let prefix = &pattern[..star];
@@ -82,7 +80,7 @@ impl Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Merge {
-    /// All groups reply the same, so the first reply stands for all.
+    /// All groups send the same reply, so the first one is used.
     First,
     /// The first reply that is not null.
     FirstNotNull,
@@ -91,10 +89,10 @@ pub enum Merge {
 }
 
 impl Merge {
-    /// Merges the answer of one more group into the answer of the groups before it.
+    /// Merges the result of one more group into the combined result of the previous groups.
     ///
-    /// The rule applies to replies in the Redis protocol. The answers to typed operations merge by
-    /// their type: an error wins, numbers add up, and lists are concatenated.
+    /// The merge rule applies only to replies in the Redis protocol. Results of typed operations are merged by their
+    /// type: an error takes precedence, numbers are added, and lists are concatenated.
     pub fn combine(self, merged: Answer, next: Answer) -> Answer {
         match (merged, next) {
             (error @ Answer::Error(_), _) | (_, error @ Answer::Error(_)) => error,
@@ -122,7 +120,7 @@ impl Merge {
     }
 }
 
-/// The slot with the number `text`, if there is one.
+/// Parses a slot number. Returns `None` if `text` is not a valid one.
 pub(crate) fn parse_slot(text: &[u8]) -> Option<u16> {
     str::from_utf8(text).ok()?.parse().ok().filter(|slot| *slot < SLOTS)
 }

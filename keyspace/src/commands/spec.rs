@@ -1,7 +1,7 @@
-//! A command's row: everything that is known of a command before it runs.
+//! The command table's entry for one command, called its *row*: the metadata that is known before the command runs.
 //!
-//! The front end, the router of a sharded store, scripts and `COMMAND INFO` all read these rows.
-//! None of them knows a command on data by its name.
+//! The front end, the router of a sharded store, scripts and `COMMAND INFO` all take a data command's properties from
+//! its row, instead of recognising the command by name.
 
 use crate::bytes::Bytes;
 use crate::commands::error::CommandError;
@@ -14,8 +14,9 @@ use crate::operation::{Op, OpError};
 /// A command's position in its [`Table`](crate::commands::table::Table).
 pub type CommandId = u16;
 
-/// Turns a command's name and arguments into a typed operation, or declines with `None`. It takes
-/// the arguments out of the slice only if it returns an operation.
+/// Converts a command's name and arguments into a typed operation, or declines by returning `None`.
+///
+/// It moves the arguments out of the slice only if it returns an operation.
 pub type ToOperation = fn(&mut [Bytes]) -> Result<Option<Op>, CommandError>;
 
 /// The row of one command, or of one subcommand such as `client|kill`. `H` is the type of its handler.
@@ -27,15 +28,15 @@ pub struct Spec<H> {
     pub summary: &'static str,
     /// The first version of Redis that had the command.
     pub since: &'static str,
-    /// The first level that has the command. At lower levels it is unknown, also to scripts.
+    /// The feature level that introduced the command. At lower levels it is an unknown command, in scripts too.
     pub level: Level,
-    /// The chapter of Redis's manual that the command belongs to.
+    /// The command group in Redis's documentation, such as `string` or `hash`. It is unrelated to Raft groups.
     pub group: Group,
     /// How many arguments the command takes.
     pub arity: Arity,
     /// The command's properties, in the order in which `COMMAND INFO` lists them.
     pub flags: &'static [Flag],
-    /// The ACL categories that do not follow from the group and the flags.
+    /// The ACL categories that are not already implied by `group` and `flags`.
     pub categories: &'static [Category],
     /// Which arguments are keys.
     pub keys: Keys,
@@ -47,14 +48,14 @@ pub struct Spec<H> {
     pub routing: Routing,
     /// How large the reply can be.
     pub reply_size: ReplySize,
-    /// Lets the front end send a typed [`Op`] in place of the arguments. The typed operations are
-    /// closed to new commands, and each row that sets this field says why it does.
+    /// Lets the front end send a typed [`Op`] instead of the arguments. New commands must not add typed operations, and
+    /// each row that sets this field explains why it needs one.
     pub to_operation: Option<ToOperation>,
-    /// How the command waits for data, if it may.
+    /// For a blocking command, how it waits for data.
     pub waiting: Option<&'static Waiting>,
     /// Executes the command.
     pub handler: H,
-    /// Set by the table; rows leave it out.
+    /// Assigned by the table, so rows omit it.
     pub id: CommandId,
 }
 
@@ -116,8 +117,8 @@ impl Keys {
 
 /// The largest reply that a command can have.
 ///
-/// The front end puts writes into one request only as long as their replies are sure to fit. A size
-/// that is too small here can make another client's command fail.
+/// The front end batches writes into one request only while the sum of their maximum reply sizes fits the request's
+/// reply limit. If a row understates its size, another client's command in the same request can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReplySize {
@@ -129,17 +130,19 @@ pub enum ReplySize {
     ValueWithOption(&'static str),
     /// One value for each key.
     ValuePerKey,
-    /// Elements of a collection. Little room is reserved for them: such a command exists only at levels
-    /// that postpone it when its batch has no room left.
+    /// Elements of a collection.
+    ///
+    /// Only a little space is reserved for them. That is safe because these commands exist only at feature levels that
+    /// postpone a command when its batch has run out of reply space.
     Elements,
-    /// The room that is reserved for a script's reply.
+    /// The fixed amount of space that is reserved for a script's reply.
     Script,
-    /// All the room that a request has.
+    /// The entire reply limit of a request.
     Unbounded,
 }
 
 impl<H> Spec<H> {
-    /// The values of the fields that a row leaves out.
+    /// The default values for the fields that a row omits.
     pub const fn defaults(handler: H) -> Self {
         Self {
             name: "",
@@ -212,11 +215,13 @@ impl<H> Spec<H> {
         self.has(Flag::Write) || self.has(Flag::MayReplicate)
     }
 
-    /// Whether a full store of this `level` refuses the command. A worker must still be able to move a job to
-    /// its list of active ones.
+    /// Whether a store at this feature `level` rejects the command when it is full.
+    ///
+    /// At levels with the rule `can_be_emptied`, `LMOVE` and its variants are exempt, because a queue worker must still
+    /// be able to move a job to its list of active jobs.
     #[doc(hidden)]
     pub fn needs_room_at(&self, level: Level, arguments: &[impl AsRef<[u8]>]) -> bool {
-        /// Each move may make a new key, which must not add much.
+        /// Each move may create the destination key, so the exemption applies only if its name is short.
         const DESTINATION_BYTES_MAX: usize = 256;
 
         let only_moves = || {
@@ -226,7 +231,7 @@ impl<H> Spec<H> {
         self.has(Flag::DenyOom) && !(level.rules().can_be_emptied && only_moves())
     }
 
-    /// How the call with these `arguments` waits, if it does.
+    /// How the call with these `arguments` blocks, or `None` if it does not block.
     pub(crate) fn wait_of(&self, arguments: &[Bytes]) -> Option<Wait> {
         (self.waiting.filter(|_| self.accepts(arguments.len()))?.parse)(arguments)
     }
@@ -259,7 +264,7 @@ impl<H> Spec<H> {
             Category::Admin | Category::Dangerous => self.has(Flag::Admin),
             Category::Fast => self.has(Flag::Fast),
             Category::Slow => !self.has(Flag::Fast),
-            // A command without flags only holds subcommands, which have categories of their own.
+            // A command without flags is only a container for subcommands, which have their own categories.
             Category::Connection => self.group == Group::Connection && !self.flags.is_empty(),
             Category::Transaction => self.group == Group::Transactions,
             Category::Scripting => self.group == Group::Scripting,
@@ -313,7 +318,7 @@ impl<H> Spec<H> {
         }
     }
 
-    /// The position of each pattern from which the command makes names of keys, with its option.
+    /// The position of each `BY` or `GET` pattern of `SORT`, from which it builds key names, and the option's name.
     pub(crate) fn key_patterns_in<'a>(
         &self,
         arguments: &'a [Bytes],
@@ -330,7 +335,7 @@ impl<H> Spec<H> {
         optional.any(|argument| argument.eq_ignore_ascii_case(option.as_bytes()))
     }
 
-    /// The groups that the command needs in a store of several groups, or why none can execute it.
+    /// The Raft groups that must execute the command in a sharded store, or the error if a sharded store rejects it.
     pub(crate) fn scope(&self, db: u8, arguments: &[Bytes]) -> Result<Scope, OpError> {
         match self.routing {
             Routing::Settings => Ok(Scope::Settings),
@@ -357,7 +362,8 @@ impl<H> Spec<H> {
     }
 }
 
-/// The position after `STREAMS` in `XREAD` or `XREADGROUP`. A group or a consumer may have that name too.
+/// The position after the keyword `STREAMS` in `XREAD` or `XREADGROUP`. The arguments of `GROUP` are skipped, because a
+/// consumer group or a consumer may itself be named `STREAMS`.
 fn after_streams_keyword(arguments: &[Bytes]) -> usize {
     let mut position = 1;
     while let Some(option) = arguments.get(position) {

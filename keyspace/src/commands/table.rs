@@ -1,17 +1,17 @@
-//! A table of commands, in which a command's row is found by the arguments that a client sent.
+//! The command table, which finds a command's row from the arguments that a client sent.
 
 use crate::bytes::Bytes;
 use crate::commands::error::{CommandError, QUOTED_BYTES_MAX, quoted};
 use crate::commands::spec::{CommandId, Spec};
 use crate::level::Level;
 
-/// Several times the number of commands, so that most searches look at one slot.
+/// The size of the hash table. It is several times the number of commands, so that most lookups need one probe.
 const SLOTS: usize = 4096;
 
-/// The rows of some commands. They are sorted by name, so the subcommands of a command follow it.
+/// A set of command rows. They are sorted by name, so a command's subcommands directly follow it.
 pub struct Table<H> {
     rows: Vec<Spec<H>>,
-    /// A hash table of the rows' ids. A row is in the first free one among the [`slots_of`] its name.
+    /// A hash table of row ids, with linear probing: a row is in the first free slot among the [`slots_of`] its name.
     slots: Box<[Option<CommandId>; SLOTS]>,
 }
 
@@ -46,7 +46,7 @@ impl<H> Table<H> {
         &self.rows
     }
 
-    /// The row with this name, in any case of letters. A subcommand's name is `command|subcommand`.
+    /// The row with this name, ignoring case. A subcommand's name is `command|subcommand`.
     pub fn find(&self, name: &[u8]) -> Option<&Spec<H>> {
         let mut rows =
             slots_of(name).map_while(|slot| Some(&self.rows[usize::from(self.slots[slot]?)]));
@@ -100,7 +100,7 @@ impl<H> Table<H> {
     }
 }
 
-/// All slots, beginning with one that depends on the length and the beginning of `name`, in any case of letters.
+/// The probe sequence for `name`: all slots, starting at a case-insensitive hash of its length and its first bytes.
 fn slots_of(name: &[u8]) -> impl Iterator<Item = usize> {
     const HASHED_BYTES_MAX: usize = 16;
     const LOWER_CASE_BIT: u8 = 0x20;

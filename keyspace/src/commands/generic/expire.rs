@@ -1,4 +1,4 @@
-//! The commands that set, remove and tell the time at which a key expires.
+//! The commands that set, remove and report a key's expiry time.
 
 use crate::clock::Clock;
 use crate::commands::error::quoted;
@@ -116,7 +116,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The replies in place of a time.
+/// The special replies for a key without an expiry, and for a missing key.
 const NO_EXPIRY: i64 = -1;
 const NO_SUCH_KEY: i64 = -2;
 
@@ -216,7 +216,7 @@ fn persist(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::integer(remove_expiry(&mut context.data, key)?))
 }
 
-/// Makes `key` stay until it is deleted. Returns whether it had an expiry.
+/// Removes the expiry of `key`. Returns whether it had one.
 pub(crate) fn remove_expiry(data: &mut Database<'_>, key: &[u8]) -> Result<bool, OpError> {
     let has_expiry = data.deadline_for(key, Expiry::Keep).is_some();
     Ok(has_expiry && data.expire(key, Expiry::Never)?)

@@ -135,7 +135,7 @@ pub(crate) fn count_existing(
 /// `TOUCH key [key …]`
 fn touch(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     context.data.budget.charge_operation()?;
-    // As in Redis, this also holds for a client that touches no other keys.
+    // As in Redis, `TOUCH` marks keys as used even for a client that has set `CLIENT NO-TOUCH`.
     let data = &context.data;
     let keys = args.rest().iter().map(|key| data.key(key)).filter(|key| data.find(key).is_some());
     Ok(Reply::integer(keys.inspect(|key| data.keyspace().usage.note(key)).count()))

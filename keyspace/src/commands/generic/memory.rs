@@ -28,7 +28,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// How many chunks of a collection are measured. The others are taken to have their mean length.
+/// How many chunks of a collection are measured by default. The rest are assumed to have the same average size.
 const SAMPLES_DEFAULT: usize = 64;
 
 /// A larger `SAMPLES` is reduced to this, and 0 stands for it.

@@ -1,5 +1,5 @@
-//! `OBJECT`: Redis's internal properties of a value. This store has few of them, so it replies what
-//! Redis would reply for a value that has just been set.
+//! `OBJECT`, which reports Redis's internal properties of a value. Most of them do not exist here, so it replies as
+//! Redis would for a value that has just been set.
 
 use crate::collection::Dict;
 use crate::commands::hash::value::Hash;

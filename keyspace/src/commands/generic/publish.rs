@@ -1,7 +1,8 @@
-//! `PUBLISH` and `SPUBLISH`. They change no key, and go through the log so that the subscribers of all
-//! nodes get their messages in one order.
+//! The pub/sub commands `PUBLISH` and `SPUBLISH`. They change no key, but go through the log so that subscribers on all
+//! nodes receive messages in the same order.
 //!
-//! The state knows no subscriber, so the reply is always 0. The front end puts its own count in.
+//! The replicated state does not include subscribers, so the handler always replies 0. The front end substitutes its
+//! own count.
 
 use crate::commands::prelude::*;
 use crate::events::Message;
@@ -40,7 +41,7 @@ fn publish(data: &mut Database<'_>, mut args: Args<'_>, is_sharded: bool) -> Com
     data.budget.check_lengths(channel, payload.len())?;
     data.budget.charge(Work::Write { len: channel.len() + payload.len() })?;
 
-    // A copy, since a message that waits for a subscriber must not keep its whole entry in memory.
+    // Copy the bytes, so that a message queued for a subscriber does not keep its whole log entry in memory.
     let message =
         Message { channel: Bytes::from(&**channel), payload: Bytes::from(&**payload), is_sharded };
     data.keyspace_mut().publish(message);

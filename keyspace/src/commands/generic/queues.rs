@@ -1,9 +1,9 @@
-//! Searches the keys for *queues*, in steps of bounded work: for lists, sorted sets and streams.
+//! An incremental scan for *queues*, which here means lists, sorted sets and streams. Each step does bounded work.
 //!
-//! The search serves monitoring. It is no command, and is never in the log.
+//! The scan is used for monitoring. It is not a command, and never appears in the log.
 //!
-//! A long queue has chunks, and these lie in the slot of its key. So a search that passes over the
-//! slots without chunks finds all long queues, and skips most keys of a store that has few of them.
+//! A long queue is stored in separate chunk records, which are in the same hash slot as its key. A scan that skips the
+//! slots without chunks therefore still finds every long queue, and avoids most keys if there are few such queues.
 
 use crate::bytes::Bytes;
 use crate::commands::list::value::List;
@@ -13,7 +13,7 @@ use crate::database::Database;
 use crate::key::{CHUNKS, DATABASES, KeyRef, Kind, SLOTS, slot_begin, space_begin};
 use crate::keyspace::Keyspace;
 
-/// Finding the beginning of a slot or of a database takes about as long as looking at this many keys.
+/// Seeking to the start of a slot or database takes about as long as examining this many keys.
 const SEEK_COST_KEYS: usize = 16;
 
 /// A list, a sorted set or a stream.
@@ -47,7 +47,7 @@ impl Queue {
     }
 }
 
-/// How far a search through all databases has come.
+/// The cursor of a scan through all databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueSearch {
     /// The position of the next key.
@@ -71,7 +71,7 @@ impl QueueSearch {
         self.position >= space_begin(DATABASES)
     }
 
-    /// Goes on with the work of about `keys_max` keys, and returns the queues among them.
+    /// Continues the scan for about as much work as examining `keys_max` keys, and returns the queues that it finds.
     pub fn advance(&mut self, keyspace: &Keyspace, keys_max: usize) -> Vec<Queue> {
         /// Measuring a queue takes about as long as looking at this many keys.
         const QUEUE_COST_KEYS: usize = 4;
@@ -101,7 +101,7 @@ impl QueueSearch {
         found
     }
 
-    /// The first position to look at next, and the position after the end of its slot or database.
+    /// The next range to scan: its first position, and the position after the end of its slot or database.
     fn next_range(self, keyspace: &Keyspace) -> (u64, u64) {
         let here = KeyRef { position: self.position, bytes: &[] };
         let db = here.space();

@@ -53,8 +53,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// A cursor is a key's position without the database's bits, shifted right by this many bits. Some
-/// clients keep a cursor in a floating-point number, so a cursor has only 53 bits.
+/// A cursor is a key's position without the database bits, shifted right by this many bits. That leaves 53 bits,
+/// because some clients store cursors as floating-point numbers.
 const CURSOR_SHIFT: u32 = 5;
 
 /// Every cursor is below this number.
@@ -68,11 +68,11 @@ const COUNT_DEFAULT: u64 = 10;
 /// A larger `COUNT` is reduced to this.
 const COUNT_MAX: i64 = 100_000;
 
-/// `RANDOMKEY` chooses among this many neighbouring keys, so that the uneven gaps between positions
-/// hardly favour any key.
+/// `RANDOMKEY` chooses among this many adjacent keys. Taking just the first key after a random position would favour
+/// keys that follow a large gap.
 const RANDOM_CANDIDATES: usize = 16;
 
-/// The seed of `RANDOMKEY` changes with every so many steps of work, and so with each call.
+/// The seed of `RANDOMKEY` changes after this many steps of work, so each call in a request gets a different one.
 const SEED_STEPS: usize = 10;
 
 /// The arguments of `SCAN`.
@@ -107,8 +107,8 @@ fn scan(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(scan_reply(page.cursor, page.keys.into_iter().map(Reply::bulk).collect()))
 }
 
-/// A scan for one type stays a command. Its typed operation is unknown to the builds of level 1, and
-/// the front end cannot be sure of the level.
+/// `SCAN` with `TYPE` is not converted. Builds that support only feature level 1 do not know its typed operation, and
+/// the front end cannot be sure of the cluster's level.
 fn scan_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
     let scan = parse_scan(Args::of("scan", &arguments[1..]), Level::HIGHEST)?;
     Ok((!has_type_option(arguments)).then(|| scan.into_operation()))
@@ -181,10 +181,10 @@ pub(crate) fn matching_keys(
     Ok(read_page(data, 0, u64::MAX, Some(pattern), None)?.keys)
 }
 
-/// Looks at `count` keys from `cursor` on, and returns those that match `pattern` and `kind`.
+/// Examines `count` keys, starting at `cursor`, and returns those that match `pattern` and `kind`.
 ///
-/// Several keys can have the same cursor, and the next page cannot start among them. So the page
-/// also takes all further keys that have the same cursor as its last key.
+/// Several keys can share a cursor value, and the next page cannot start in the middle of them. A page therefore also
+/// includes all remaining keys with the same cursor as its last key.
 pub(crate) fn read_page(
     data: &mut Database<'_>,
     cursor: u64,

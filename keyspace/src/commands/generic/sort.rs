@@ -1,7 +1,7 @@
 //! `SORT` and `SORT_RO`: the elements of a list, a set or a sorted set, in the order of their
 //! values.
 //!
-//! Texts are compared by their bytes, since the locale of a node must not change a result.
+//! Strings are compared bytewise, because a node's locale must not affect the result.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -47,7 +47,7 @@ const SORT: DataCommand = DataCommand {
     ..DEFAULTS
 };
 
-/// The argument of `BY` or `GET`: where the value for an element is.
+/// The argument of `BY` or `GET`, which says where to look up the value for an element.
 #[derive(Clone, Copy)]
 enum Pattern<'a> {
     /// `#`: the element itself.
@@ -55,7 +55,7 @@ enum Pattern<'a> {
     /// `prefix*suffix` or `prefix*suffix->field`: the string, or the field of the hash, at the key
     /// that has the element in place of the `*`.
     Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
-    /// Any other text names no value.
+    /// Any other pattern, which yields no value.
     Nothing,
 }
 
@@ -192,7 +192,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The elements at `positions`, counted from the last one if `is_reversed`. A set gives all.
+    /// The elements at `positions`, counted from the end if `is_reversed`. For a plain set, it returns all members.
     fn stored(&self, positions: Range<usize>, is_reversed: bool) -> Elements<'_> {
         let reversed = self.len() - positions.end..self.len() - positions.start;
         let (ranks, from) =

@@ -1,4 +1,7 @@
-//! The deadlines of the fields of one hash. Its two trees hold times that count from the hash's origin.
+//! The expiry times (deadlines) of one hash's fields, indexed both by field and by time.
+//!
+//! A relative deadline is stored as an offset from the hash's `origin`. Absolute deadlines are stored as times from
+//! `ABSOLUTE_TIMES` upwards, so they sort after all relative ones.
 
 use crate::clock::Clock;
 use crate::collection::field_times::{ABSOLUTE_TIMES, FieldTimes, NEVER};
@@ -8,7 +11,8 @@ use crate::operation::OpError;
 const TIME_BYTES: usize = 8;
 
 pub(super) struct Deadlines<'a> {
-    /// Here `last` is the latest time in the trees.
+    /// In memory, `last` is the latest time in the trees. The stored `last` is `NEVER` unless every field has a
+    /// deadline.
     times: FieldTimes,
     by_field: Dict<'a>,
     /// Each key is a time and a field.
@@ -23,7 +27,7 @@ impl Default for Deadlines<'_> {
 }
 
 impl<'a> Deadlines<'a> {
-    /// Takes the deadlines from the beginning of a hash's body, if [`write`](Self::write) has put any there.
+    /// Decodes the deadlines at the start of a hash's body, if [`write`](Self::write) stored any there.
     pub(super) fn take(input: &mut &'a [u8]) -> Option<Self> {
         let times = FieldTimes::take(input)?;
         let last = decode(input.split_off(..TIME_BYTES)?);
@@ -52,7 +56,7 @@ impl<'a> Deadlines<'a> {
         self.times.first_deadline(clock)
     }
 
-    /// The same as a Unix time.
+    /// The Unix time, in milliseconds, at which the first field expires.
     pub(super) fn earliest_unix_millis(&self, clock: Clock) -> u64 {
         self.times.first_deadlines().map(|it| clock.unix_millis_of(it)).fold(u64::MAX, u64::min)
     }
@@ -69,7 +73,7 @@ impl<'a> Deadlines<'a> {
         Ok(self.by_time.at(chunks, rank)?.map(|element| element.key[TIME_BYTES..].to_vec()))
     }
 
-    /// How many fields expire before the time `millis` of the `clock`, which is not 0.
+    /// How many fields expire before the time `millis` on the `clock`. `millis` must not be 0.
     pub(super) fn count_before(
         &self,
         chunks: &Chunks<'_>,
@@ -90,7 +94,7 @@ impl<'a> Deadlines<'a> {
         self.by_time.rank_of(chunks, &encode(ABSOLUTE_TIMES))
     }
 
-    /// Finds the times at which the relative deadlines end and the absolute ones begin, if there are both.
+    /// Updates the `seam`: the last relative time and the first absolute time, if the hash has both kinds.
     fn find_seam(&mut self, chunks: &Chunks<'_>) -> Result<(), OpError> {
         self.times.seam = None;
         if self.times.first < ABSOLUTE_TIMES && ABSOLUTE_TIMES <= self.times.last {
@@ -158,7 +162,7 @@ impl<'a> Deadlines<'a> {
     }
 }
 
-/// Bytes that sort as the times do.
+/// Encodes a time so that the byte order matches the numeric order.
 fn encode(time: i64) -> [u8; TIME_BYTES] {
     (time ^ i64::MIN).to_be_bytes()
 }

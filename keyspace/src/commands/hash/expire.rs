@@ -1,4 +1,4 @@
-//! The commands that set, remove and tell the times at which fields expire, and the others with a list of `FIELDS`.
+//! The commands that set, remove and report the expiry times of hash fields, and the other commands that take `FIELDS`.
 
 use super::options::{Lifetime, Options, parse_fields, take_deadline};
 use super::read::value_reply;

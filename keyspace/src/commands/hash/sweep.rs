@@ -1,4 +1,7 @@
-//! Removes expired fields, and the keys whose absolute deadline has passed, a few with each entry that moves the clock.
+//! Active expiry of hash fields, and of keys with an absolute expiry time.
+//!
+//! Each log entry that advances the replicated clock removes a bounded number of them. They are found through
+//! *listings*: internal records that schedule a key to be examined at a certain time.
 
 use super::value::{Hash, HashBody};
 use crate::budget::Budget;
@@ -14,7 +17,8 @@ use crate::listing::Listing;
 /// A sweep ends after this many steps: about 2 ms.
 const STEPS_MAX: usize = 100_000;
 
-/// An entry sweeps longer by these steps for each of its operations, so that it removes as many keys as it can write.
+/// The extra steps that a sweep gets for each operation in its log entry, so that expiry keeps up with the number of
+/// keys that an entry can write.
 const STEPS_PER_OP: usize = 400;
 
 impl Keyspace {
@@ -47,7 +51,10 @@ impl Keyspace {
     }
 }
 
-/// Sweeps the key that the due `record` lists, and lists it again if it still has deadlines.
+/// Removes whatever has expired at the key that the due listing `record` refers to. Creates a new listing if the key
+/// still has fields that will expire.
+///
+/// Returns the number of fields removed.
 fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {
     let key = record.listed_key();
     let keyspace = data.keyspace_mut();
@@ -64,12 +71,12 @@ fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {
     if !keyspace.has_passed(first_deadline) {
         return 0;
     }
-    // Such a hash may lack chunks.
+    // This group does not own the slot, so some chunks of the hash may be missing.
     if keyspace.is_foreign(key.slot()) {
         keyspace.list_as_overdue(&key);
         return 0;
     }
-    // The sweep of keys removes this one.
+    // The key itself has expired, so the ordinary sweep of expired keys removes it.
     if keyspace.has_passed(value.deadline) {
         return 0;
     }

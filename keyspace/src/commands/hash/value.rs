@@ -1,7 +1,8 @@
-//! A hash is one dictionary of fields and their values, after the deadlines of those fields that have any.
+//! The stored form of a hash: the expiry times of its fields, if any has one, followed by a dictionary of fields and
+//! values.
 //!
-//! An expired field is gone for all commands at once, and a later sweep removes it. A hash that has only expired
-//! fields cannot be opened.
+//! An expired field is immediately invisible to all commands, and a later sweep deletes it. A hash whose fields have
+//! all expired cannot be opened.
 
 use super::deadlines::Deadlines;
 use crate::collection::{Body, Chunks, Collection, Dict, Element};
@@ -44,7 +45,7 @@ impl<'a> Body<'a> for HashBody<'a> {
 }
 
 impl HashBody<'_> {
-    /// How many fields there are, with the expired ones.
+    /// The number of stored fields, including expired ones.
     pub(crate) fn stored_len(&self) -> usize {
         self.fields.len()
     }
@@ -59,7 +60,7 @@ impl<'a> Hash<'a> {
         Ok(self.body.stored_len() - expired)
     }
 
-    /// The dictionary with the expired fields, for the functions that several types share.
+    /// The underlying dictionary, which includes expired fields. It is for helpers that several data types share.
     pub(crate) fn dict(&self) -> (&Dict<'a>, &Chunks<'a>) {
         (&self.body.fields, &self.chunks)
     }
@@ -114,7 +115,7 @@ impl Hash<'_> {
             .map_or(Ok(None), |deadlines| deadlines.get(&self.chunks, field))
     }
 
-    /// Lets `field`, which exists, expire at `deadline`. A time that has come removes the field.
+    /// Sets the expiry time of an existing `field` to `deadline`. If that time has been reached, removes the field.
     pub(crate) fn expire(&mut self, field: &[u8], deadline: u64) -> Result<(), OpError> {
         if self.chunks.data().clock.millis_until(deadline) == 0 {
             return self.remove(field).map(drop);

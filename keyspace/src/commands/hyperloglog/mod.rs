@@ -91,8 +91,8 @@ fn pfadd(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `PFCOUNT key [key …]`
 ///
-/// Redis caches the count in the value. Here the command only reads, so that it needs no entry of the
-/// log. It does use a count that came with the value.
+/// Redis writes the count back into the value as a cache. Here the command is read-only, so that it needs no log entry,
+/// but it does use a cached count that the value already has.
 fn pfcount(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let data = &context.data;
     if let [key] = args.rest()

@@ -1,7 +1,7 @@
 //! The commands that take elements from an end of a list, and return them or move them to another list.
 //!
-//! The function of a blocking command tries once, which is all that it does in a transaction or in a
-//! script. The waiting is the front end's part.
+//! The handler of a blocking command makes a single attempt. The front end does the blocking, so in a transaction or
+//! script the command never blocks.
 
 use super::value::{End, LIST, List};
 use crate::commands::elements::{MultiPop, parse_count, parse_timeout};
@@ -148,7 +148,7 @@ const MULTI_POP: Waiting =
     Waiting { parse: |arguments| Wait::of_multi_pop(arguments, End::parse), source: LISTS };
 const MOVE: Waiting = Waiting { parse: wait_of_move, source: LISTS };
 
-/// The wait of `command source destination [end end] timeout`, which is for the source only.
+/// Parses the blocking arguments of `command source destination [end end] timeout`. The call waits only for the source.
 fn wait_of_move(arguments: &[Bytes]) -> Option<Wait> {
     let [_, _, _, ends @ .., _] = arguments else { return None };
     let wait = Wait::of_pop(arguments)?;

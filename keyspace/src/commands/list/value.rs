@@ -129,8 +129,8 @@ impl List<'_> {
         self.insert(if end == End::Left { 0 } else { self.len() }, value)
     }
 
-    /// Removes up to `count` elements at `end`, and returns them, the outermost first. They are charged
-    /// as a reply, so a pop whose reply has no room fails.
+    /// Removes up to `count` elements at `end`, and returns them, outermost first. They are charged as a reply, so the
+    /// pop fails if they exceed the reply limit.
     pub(crate) fn pop(&mut self, end: End, count: usize) -> Result<Items, OpError> {
         let ranks = self.ranks_at(end, count);
         let mut popped = Items::default();

@@ -8,14 +8,14 @@ use crate::database::Database;
 use crate::key::{Key, SCRIPTS, Value, space_begin};
 use crate::keyspace::Keyspace;
 
-/// The cache is full with this many scripts, or with this many bytes.
+/// The cache is full when it reaches either this number of scripts or `BYTES_MAX`.
 pub(super) const SCRIPTS_MAX: u64 = 4096;
 const BYTES_MAX: u64 = 16 << 20;
 
 const HASH_DIGITS: usize = 40;
 
-/// The command that brought a script. Scripts of `EVAL` are evicted first, since a client that has
-/// sent the source once can send it again.
+/// The command that added a script to the cache. Scripts from `EVAL` are evicted first, because a client that has sent
+/// the source once can send it again.
 #[derive(Clone, Copy)]
 pub(super) enum Origin {
     Eval = 0,
@@ -23,7 +23,7 @@ pub(super) enum Origin {
 }
 
 impl Keyspace {
-    /// The source of the cached script with this hash, in any case of letters.
+    /// The source of the cached script with this hash, ignoring case.
     pub fn script(&self, hash: &[u8]) -> Option<&[u8]> {
         let mut hash: [u8; HASH_DIGITS] = hash.try_into().ok()?;
         hash.make_ascii_lowercase();
@@ -52,7 +52,7 @@ pub(super) fn insert(data: &mut Database<'_>, hash: &str, source: &[u8], origin:
     keyspace.write(key, Some(Value { bytes, changed, ..Value::default() }));
 }
 
-/// Caches a script that `EVAL` has brought.
+/// Caches a script that a client sent with `EVAL`.
 pub(crate) fn keep_evaluated(data: &mut Database<'_>, hash: &str, source: &[u8]) {
     insert(data, hash, source, Origin::Eval);
 }
@@ -68,7 +68,7 @@ fn is_filled_to(keyspace: &Keyspace, quarters: u64) -> bool {
     total.records >= SCRIPTS_MAX / 4 * quarters || total.bytes >= BYTES_MAX / 4 * quarters
 }
 
-/// Frees a quarter of the cache. Scripts go in the order of their origin, and then oldest first.
+/// Evicts scripts until a quarter of the cache is free: first those from `EVAL`, and within each origin the oldest.
 fn evict(keyspace: &mut Keyspace) {
     let origin_and_age = |value: Value<&[u8]>| (value.bytes.first().copied(), value.changed);
     let records = keyspace.tree.iter_from(space_begin(SCRIPTS));

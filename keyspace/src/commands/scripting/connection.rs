@@ -1,8 +1,8 @@
-//! The commands that are not on data, as a script sees them.
+//! The connection and server commands, such as `PING` and `SELECT`, as a script sees them.
 //!
-//! For a client the front end answers these commands. A script runs in the state machine, which has no
-//! connection and must not depend on the node. So it gets these versions of a few commands, and an error
-//! for the others. The replies are part of the log's format, and do not follow the front end's table.
+//! For a client, the front end handles these commands. A script runs in the state machine, which has no connection and
+//! must behave the same on every node. It therefore gets its own versions of a few commands, and an error for the rest.
+//! These replies determine what a log entry does, so they must not change when the front end's commands do.
 
 use std::sync::LazyLock;
 
@@ -10,7 +10,7 @@ use crate::commands::context::Handler;
 use crate::commands::prelude::*;
 use crate::commands::table::Table;
 
-/// The commands that a script knows besides those on data.
+/// The commands that a script can call in addition to the data commands.
 pub(super) static CONNECTION_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     let refused = REFUSED.split_whitespace().map(|name| DataCommand {
         name,
@@ -46,8 +46,10 @@ static ANSWERED: &[DataCommand] = &[
 const CONNECTION: DataCommand =
     DataCommand { group: Group::Connection, flags: &[Fast], ..DEFAULTS };
 
-/// Commands of Redis that would block, or that concern one connection or one node. A script is told
-/// that they are not allowed; any other name that is not on data is unknown to it.
+/// Redis commands that would block, or that concern one connection or node.
+///
+/// A script that calls one gets a "not allowed" error, whereas other names that are not data commands get an "unknown
+/// command" error.
 const REFUSED: &str = "auth blmove blpop brpop brpoplpush bzpopmax bzpopmin client cluster command \
     config discard exec function hello info multi quit role unwatch watch";
 

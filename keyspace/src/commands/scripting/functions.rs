@@ -1,7 +1,7 @@
 //! `FUNCTION` and `FCALL`. A function runs as a script does, within the same limits.
 //!
-//! A client of Redis Cluster sends each change to every master. So with several groups, a change that has been made
-//! already succeeds again.
+//! A Redis Cluster client sends each change of the function libraries to every master. In a sharded store, repeating a
+//! change that has already been made therefore succeeds.
 
 use super::run;
 use crate::commands::error::quoted;
@@ -145,7 +145,7 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         }
     };
 
-    // A function may have moved to another library, so all old versions go first.
+    // A function may have moved to another library, so all old versions are removed before any new one is added.
     let mut restored = Vec::new();
     let mut restored_bytes = 0;
     for code in rdb::libraries_in(&context.data, payload)? {
@@ -156,7 +156,7 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         }
         restored_bytes += library.to_record().len();
         restored.push(library);
-        // These are refused below, and further ones would only take memory.
+        // The size limit is exceeded, so the restore will fail below. Loading more would only waste memory.
         if restored_bytes > LIBRARIES_BYTES_MAX {
             break;
         }
@@ -181,7 +181,8 @@ fn add_and_store(
     Ok(())
 }
 
-/// The store and one restore have the same limit, so that each dump of the store can be restored.
+/// Checks the total steps for loading libraries. The stored libraries and a restore share this limit, so that every
+/// dump can be restored.
 fn check_steps(load_steps: u64) -> CommandResult<()> {
     if load_steps > LIBRARIES_STEPS_MAX {
         return Err(CommandError::new(format!(
@@ -191,7 +192,8 @@ fn check_steps(load_steps: u64) -> CommandResult<()> {
     Ok(())
 }
 
-/// Removes the library that has the name of the `new` one. Returns whether the client must have asked for that.
+/// Removes the library with the same name as `new`. Returns whether that is a replacement which needs the `REPLACE`
+/// option.
 fn remove_other_version(data: &Database<'_>, libraries: &mut Libraries, new: &Library) -> bool {
     let old = libraries.remove(new.name.as_bytes());
     old.is_some_and(|old| old.code != new.code || !data.keyspace().sharding.is_on)

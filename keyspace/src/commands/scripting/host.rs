@@ -1,4 +1,4 @@
-//! Executes the commands that a script calls with `redis.call`, and tells their price in steps.
+//! Executes the commands that a script calls with `redis.call`, and reports their cost in steps to the interpreter.
 
 use oarlock_lua as lua;
 use oarlock_sync::large_work;
@@ -13,18 +13,18 @@ use crate::level::prices::Call;
 use crate::level::three::reserve::Full;
 use crate::operation::Protocol;
 
-/// A step pays for this many comparisons of a name with a user's rules.
+/// An ACL check costs one step for this many comparisons of a name with the user's rules.
 const COMPARISONS_PER_STEP: usize = 4;
 
 /// The store as one running script sees it.
 pub(super) struct Host<'a, 'b> {
     pub(super) context: &'a mut Context<'b>,
     pub(super) may_write: bool,
-    /// Up to level 3: present while a full store keeps the script from adding to the data.
+    /// Used up to feature level 3: present while the store is full and the script may not add data.
     pub(super) full: Option<Full>,
-    /// With several groups, the scope of the keys that the script declares. It may touch no other slot.
+    /// In a sharded store, the scope of the script's declared keys. The script may not access any other slot.
     pub(super) declared_scope: Option<Scope>,
-    /// The limit of the budget that the last command exceeded. That ends the script and rolls it back.
+    /// The budget limit that the last command exceeded, if any. The script is then aborted and rolled back.
     pub(super) exceeded: Option<OpError>,
     pub(super) handover: Handover,
 }
@@ -49,7 +49,7 @@ impl lua::Host for Host<'_, '_> {
             (Ok(()), Err(_)) => (self.run_connection_command(&arguments), ""),
         };
 
-        // Level 1 charges the budget nothing for these bytes.
+        // At feature level 1 the budget does not count these bytes, so request the large-work permit here.
         large_work::need(self.written_bytes());
 
         let written_bytes = self.written_bytes() - written_before;
@@ -61,7 +61,7 @@ impl lua::Host for Host<'_, '_> {
             answer_bytes: room_before - budget.answer_bytes_left.get(),
         });
 
-        // The reply goes to the script, so it takes no room among the request's answers.
+        // The reply goes to the script, so it does not count against the request's reply limit.
         budget.answer_bytes_left.set(room_before);
 
         self.exceeded = match result {
@@ -110,8 +110,8 @@ impl lua::Host for Host<'_, '_> {
 }
 
 impl Host<'_, '_> {
-    /// Whether a copy of the `arguments` would take too much memory. They may name one long string many times, and
-    /// with credit a script has the steps for that.
+    /// Whether copying the `arguments` would take too much memory. A script can pass one long string many times, and
+    /// with extra budget its step limit does not prevent that.
     fn are_too_long(&self, arguments: &[&[u8]]) -> bool {
         let budget = &self.context.data.budget;
         let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();

@@ -1,12 +1,14 @@
-//! `EVAL`, `SCRIPT`, and `functions`. Every peer runs a script when it applies the entry, and `oarlock-lua` sees to
-//! it that all peers get the same result.
+//! Lua scripting: `EVAL`, `SCRIPT` and, in `functions`, Redis functions.
 //!
-//! A script that raises an error keeps the writes that it has made, as in Redis. A script that exceeds
-//! a limit is rolled back.
+//! Every replica runs a script when it applies the log entry, and `oarlock-lua` ensures that they all get the same
+//! result.
 //!
-//! `cache` keeps the scripts by their hash, `run` runs one within its limits, and `host` executes the
-//! commands that it calls. A build without the feature `scripts` has the rows, so that it recognises
-//! a script in its log, but cannot run one.
+//! A script that raises an error keeps the writes that it has made, as in Redis. A script that exceeds a limit is
+//! rolled back.
+//!
+//! `cache` stores scripts by their hash, `run` runs a script within its limits, and `host` executes the commands that
+//! it calls. A build without the Cargo feature `scripts` still has these commands in its table, so that it recognises a
+//! script in its log, but it cannot run one.
 
 mod cache;
 #[cfg(feature = "scripts")]
@@ -137,8 +139,11 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// Whether `command` runs a script whose shebang line says that it may add to the data: one with
-/// neither of the flags `no-writes` and `allow-oom`. `script` is its source, its hash or the name of a function.
+/// Whether `command` runs a script that declares that it may add data: its shebang line has neither `no-writes` nor
+/// `allow-oom`.
+///
+/// `script` is the source, the hash or a function's name. If the script declares no flags at all, the command's own
+/// `denyoom` flag decides.
 pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script: &[u8]) -> bool {
     let has_excuse = has_flag(data, command, script, &[b"no-writes", b"allow-oom"]);
     has_excuse.map_or(command.has(DenyOom), |has_excuse| !has_excuse)
@@ -157,7 +162,7 @@ fn has_flag(
     script: &[u8],
     flags: &[&[u8]],
 ) -> Option<bool> {
-    /// No price pays for this search, and a line with all flags is far shorter.
+    /// The search is bounded because no budget is charged for it. A shebang line with all flags is much shorter.
     const SEARCHED_BYTES_MAX: usize = 256;
 
     let source = match command.name {

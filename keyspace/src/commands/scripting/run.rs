@@ -1,4 +1,4 @@
-//! Compiles and runs one script within its budget, and rolls it back if it exceeds one.
+//! Compiles and runs one script within its budget, and rolls back its writes if it exceeds a limit.
 
 use oarlock_lua::{self as lua, Script};
 
@@ -89,7 +89,8 @@ pub(super) fn load_library(context: &mut Context<'_>, code: &[u8]) -> CommandRes
     load_within(context, code, steps, all_steps)
 }
 
-/// Like [`load_library`], with the most steps that any load can have had. The caller limits the sum.
+/// Like [`load_library`], but allows the highest step limit that the original load can have had. The caller limits the
+/// total for all libraries.
 pub(super) fn restore_library(context: &mut Context<'_>, code: &[u8]) -> CommandResult<Library> {
     let steps = match context.data.budget.allowance {
         Allowance::Full | Allowance::Shared => lua::STEPS_MAX,
@@ -98,7 +99,7 @@ pub(super) fn restore_library(context: &mut Context<'_>, code: &[u8]) -> Command
     load_within(context, code, steps, lua::STEPS_MAX)
 }
 
-/// Loads a library within `steps`. In a turn of its own the load would have `all_steps`.
+/// Loads a library within `steps`. `all_steps` is the limit that it would have if it ran alone, as a slow command.
 fn load_within(
     context: &mut Context<'_>,
     code: &[u8],
@@ -158,7 +159,7 @@ fn parse_input<'a>(
         return Err(CommandError::new("Number of keys can't be greater than number of args"));
     };
 
-    // The steps so far give each script of one request a seed of its own.
+    // Including the steps used so far gives each script of a request a different seed.
     let Database { index, clock, budget, .. } = &context.data;
     let seed = [*index, clock.unix_micros(), budget.seed(budget.script_steps)];
     let seed = hash(seed.map(u64::to_le_bytes).as_flattened());
@@ -181,7 +182,7 @@ fn dialect(context: &Context<'_>) -> lua::Dialect {
     context.data.rules().script_dialect
 }
 
-/// Compiles `source`. A failure is charged here; a script that runs is charged with its run.
+/// Compiles `source`. Only a failure is charged here; otherwise, compilation is charged when the script runs.
 fn compile(context: &mut Context<'_>, source: &[u8]) -> CommandResult<Script> {
     if lacks_steps_to_compile(context, source, false) {
         return Err(out_of_steps(context));
@@ -235,7 +236,7 @@ fn run_and_encode(
     let is_sharded = context.data.keyspace().sharding.is_on;
     let declared_scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
 
-    // The commands reply to the script, which chooses its own protocol.
+    // Replies to `redis.call` go to the script, which selects its protocol version independently of the client.
     let client_protocol = std::mem::replace(&mut context.protocol, Protocol::Resp2);
     let handover = Handover::default();
     let mut host = Host { context, may_write, full, declared_scope, exceeded: None, handover };
@@ -246,7 +247,7 @@ fn run_and_encode(
     context.data.budget.is_out_of_steps |= finished.reply == Err(lua::Exceeded::Steps);
 
     if finished.reply == Err(lua::Exceeded::Memory) {
-        // With its credit the script may get the memory that it has lacked.
+        // After the fast attempt, the script runs again with extra budget, which may include the memory it needs.
         let budget = &mut context.data.budget;
         budget.is_out_of_steps |= budget.allowance == Allowance::Trial && budget.rules.gives_credit;
         if budget.allowance != Allowance::Trial {
@@ -290,10 +291,10 @@ fn limit_error(context: &Context<'_>, script: &Script, limit: lua::Exceeded) -> 
     ))
 }
 
-/// Fails if the request has no room for a script's reply of `len` bytes.
+/// Fails if the request has no space for a script's reply of `len` bytes.
 ///
-/// The front end has reserved [`SCRIPT_REPLY_BYTES`] for each script. Longer replies may fill only half
-/// of a shared budget's room, so that the other half is left for the other operations.
+/// The front end has reserved [`SCRIPT_REPLY_BYTES`] for each script. When the budget is shared, a longer reply must
+/// leave half of the request's reply limit free for the other operations.
 fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> {
     let is_shared = context.data.budget.allowance == Allowance::Shared;
     let left_for_others =
@@ -313,14 +314,15 @@ fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> 
     Err(OpError::AnswerTooLarge.into())
 }
 
-/// The error for a script that had less than its full steps. A batch postpones the script instead.
+/// The error for a script that ran out of steps without having had its full limit. A batch postpones the script instead
+/// of returning this error.
 fn out_of_steps(context: &mut Context<'_>) -> CommandError {
     context.data.budget.is_out_of_steps = true;
     let message = "other scripts of the same batch took too many steps; nothing was done";
     CommandError::with_code("TRYAGAIN", message)
 }
 
-/// The compiler words its errors as whole lines for the client, with the code in front.
+/// Splits a compiler error, which is a complete error line for the client, into its code and message.
 fn compile_error(line: String) -> CommandError {
     let (code, message) = line.split_once(' ').unwrap_or(("ERR", &line));
     CommandError::Other { code: code.to_owned().into(), message: message.to_owned().into() }

@@ -1,7 +1,7 @@
-//! Takes the place of `run` in a build without the feature `scripts`.
+//! Replaces `run` in a build without the Cargo feature `scripts`.
 //!
-//! The front end of such a build refuses scripts, and its state machine stops at an entry with one. So
-//! only a read from another node can get here.
+//! The front end of such a build rejects scripts, and its state machine stops at a log entry that contains one. These
+//! functions can therefore be reached only by a read from another node.
 
 use crate::commands::prelude::*;
 use crate::libraries::Library;

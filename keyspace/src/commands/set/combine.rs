@@ -215,7 +215,7 @@ fn union<'s>(sets: &'s [Option<Set<'s>>], budget: &Budget) -> Result<Vec<&'s [u8
 fn difference<'s>(sets: &'s [Option<Set<'s>>], budget: &Budget) -> Result<Vec<&'s [u8]>, OpError> {
     let [Some(first), others @ ..] = sets else { return Ok(Vec::new()) };
 
-    // Each of the other sets is read whole or asked for single members, whichever is less work.
+    // Either iterate over each other set or look up single members in it, whichever is less work.
     let (smaller, larger): (Vec<_>, Vec<_>) =
         others.iter().flatten().partition(|other| other.len() <= first.len());
     let mut excluded = Seen::default();
@@ -245,7 +245,7 @@ fn noted<'s>(member: &'s [u8], budget: &Budget) -> Result<&'s [u8], OpError> {
     Ok(member)
 }
 
-/// The members that a command has met.
+/// The members that a command has already seen.
 #[derive(Default)]
 #[expect(
     clippy::disallowed_types,

@@ -4,7 +4,7 @@ use crate::budget::Budget;
 use crate::collection::{Body, Chunks, Collection, Dict};
 use crate::commands::prelude::*;
 
-/// Redis keeps a set of up to so many integers sorted, and applications rely on seeing that order.
+/// Redis keeps a set of up to this many integers sorted, and applications rely on seeing that order.
 const SORTED_INTEGERS_MAX: usize = 512;
 
 /// The fields that the rows of all commands on sets share.
@@ -76,7 +76,7 @@ impl<'a> Set<'a> {
         Ok(Some(members))
     }
 
-    /// Fills a new set with members of which none comes twice.
+    /// Fills a new set with `members`, which must be distinct.
     pub(super) fn fill(&mut self, members: &[&[u8]]) -> Result<(), OpError> {
         self.body.0 = Dict::of(&mut self.chunks, members.iter().map(|member| (*member, [])))?;
         Ok(())

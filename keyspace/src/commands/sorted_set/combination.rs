@@ -115,7 +115,7 @@ impl<'a> Combination<'a> {
         mut inputs: Vec<Input<'a>>,
         aggregate: Aggregate,
     ) -> Self {
-        // An intersection goes through its smallest input. Sums are rounded in this order, as in
+        // An intersection iterates over its smallest input. The order also affects how sums are rounded, and matches
         // Redis.
         if operation != Operation::Difference {
             budget.count(Work::Sort {
@@ -172,8 +172,9 @@ impl<'a> Combination<'a> {
         Ok(members)
     }
 
-    /// Goes through the inputs that are smaller than the first, and searches the larger ones. So
-    /// each costs no more than its own length, and no more than that of the first.
+    /// Iterates over the inputs that are smaller than the first, and looks members up in the larger ones.
+    ///
+    /// The cost of each input is thus bounded by the smaller of its own length and the first input's.
     fn difference(&self) -> Result<Vec<Scored<'_>>, OpError> {
         let first = &self.inputs[0];
         let (smaller, larger): (Vec<_>, Vec<_>) =
@@ -222,7 +223,7 @@ pub(super) fn sort(budget: &Budget, members: &mut [Scored<'_>]) -> Result<(), Op
     Ok(())
 }
 
-/// Redis takes infinity times zero, and the sum of the two infinities, for 0.
+/// Redis treats infinity times zero, and the sum of positive and negative infinity, as 0.
 fn zero_if_nan(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }

@@ -1,7 +1,7 @@
 //! The commands that take the members with the lowest or the highest scores from a sorted set.
 //!
-//! The function of a blocking command tries once, which is all that it does in a transaction or in
-//! a script. The waiting is the front end's part.
+//! The handler of a blocking command makes a single attempt. The front end does the blocking, so in a transaction or
+//! script the command never blocks.
 
 use super::replies::Layout;
 use super::value::{End, SORTED_SET, SortedSet};
@@ -172,8 +172,7 @@ struct Popped<'a> {
     items: Items,
 }
 
-/// Takes members from the first of the keys that exists. A pop whose reply has no room takes
-/// nothing.
+/// Pops members from the first of the keys that exists. If they exceed the reply limit, nothing is removed.
 fn pop_first<'a>(
     data: &mut Database<'_>,
     MultiPop { keys, end, count }: MultiPop<'a, End>,

@@ -1,7 +1,6 @@
-//! The three ways to name neighbouring members: by index, by score and by the members' own bytes.
+//! The three ways to specify a range of members: by index, by score and lexicographically.
 //!
-//! Each comes down to a range of ranks, so counting members and skipping them takes logarithmic
-//! time.
+//! Each is converted to a range of ranks, so counting or skipping members takes logarithmic time.
 
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 //! A sorted set is a tree that is sorted by score and member, and a dictionary that finds the score
 //! of a member.
 //!
-//! A small set has no dictionary. To go through its one leaf is as quick as to go through a small
-//! dictionary, and each change then copies half as many bytes.
+//! A small set has no dictionary. Searching its single leaf is as fast as searching a small dictionary, and without the
+//! dictionary each change copies half as many bytes.
 //!
 //! ```text
 //! the tree:        each key is a score (`score::to_bytes`) and a member; the values are empty
@@ -22,7 +22,8 @@ use crate::level::sizes;
 pub(super) const SORTED_SET: DataCommand =
     DataCommand { level: Level::TWO, group: Group::SortedSet, keys: Keys::FIRST, ..DEFAULTS };
 
-/// A set of more members, or of more than one leaf, gets a dictionary. It keeps it when single members go.
+/// A set gets a dictionary when it has more members than this, or more than one leaf. Removing single members does not
+/// remove the dictionary.
 pub(super) const SMALL_LEN_MAX: usize = 128;
 
 /// An open sorted set.
@@ -187,7 +188,7 @@ impl SortedSet<'_> {
         self.add_scores_if_needed()
     }
 
-    /// Gives a set without a dictionary one, unless the set is small.
+    /// Builds the dictionary if the set has none and is no longer small.
     fn add_scores_if_needed(&mut self) -> Result<(), OpError> {
         if self.needs_scores() {
             let keys = self.copy_keys(0..self.len())?;
@@ -230,7 +231,7 @@ impl SortedSet<'_> {
             return Ok(self.close());
         }
 
-        // A new dictionary for the members that stay costs less than a search for each that goes.
+        // Rebuilding the dictionary from the remaining members is cheaper than looking up each removed one.
         let removes_most = ranks.len() > SMALL_LEN_MAX.max(self.len() / 2);
         if removes_most && self.chunks.budget().rules.works_in_bulk {
             std::mem::take(&mut self.body.scores).discard(&mut self.chunks)?;

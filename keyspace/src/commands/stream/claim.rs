@@ -38,22 +38,22 @@ const AUTOCLAIM_COUNT_DEFAULT: usize = 100;
 /// The highest `COUNT` that Redis accepts.
 const AUTOCLAIM_COUNT_MAX: usize = (1 << 59) - 1;
 
-/// `XAUTOCLAIM` looks at so many pending entries for each that it may claim.
+/// `XAUTOCLAIM` examines at most this many pending entries for each one that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
 /// Which entries a command claims, and what becomes of them.
 #[derive(Default)]
 struct Terms {
     idle_millis_min: u64,
-    /// The time of delivery to note, in place of the present.
+    /// The delivery time to record, instead of the current time.
     delivered_millis: Option<u64>,
-    /// The number of deliveries to note, in place of one more.
+    /// The delivery count to record, instead of incrementing it.
     delivery_count: Option<u64>,
-    /// `JUSTID`: the reply has only ids, so it counts as no delivery.
+    /// `JUSTID`: the reply contains only ids, so the delivery count is not incremented.
     is_id_only: bool,
 }
 
-/// A consumer that claims entries. The time at which it was seen is the present.
+/// A consumer that is claiming entries. Its seen time is the current time.
 struct Claimer<'a> {
     stream: Stream<'a>,
     group: ConsumerGroup<'a>,
@@ -69,7 +69,7 @@ enum Outcome {
     Claimed,
     /// It has not been idle for long enough.
     Left,
-    /// The stream has lost the entry, so it is pending no longer.
+    /// The entry has been deleted from the stream, so it was removed from the pending entries.
     Dropped,
 }
 
@@ -183,7 +183,7 @@ fn xclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         let forced =
             Pending { id, owner: consumer.number, delivered_millis: now_millis, delivery_count: 1 };
 
-        // An entry that no consumer has need not be idle.
+        // The minimum idle time does not apply to an entry that is not pending for any consumer.
         claimer.terms.idle_millis_min = if pending.is_some() { idle_millis_min } else { 0 };
         if let Some(pending) = pending.or(is_forced.then_some(forced)) {
             claimer.claim(pending)?;

@@ -68,8 +68,7 @@ struct Trimming {
 }
 
 impl Trimming {
-    /// Takes the next argument with its values if it is one of the options, and returns whether it
-    /// was.
+    /// Consumes the next argument and its values if it is a trimming option. Returns whether it was one.
     fn take_option(&mut self, args: &mut Args<'_>) -> CommandResult<bool> {
         let [option, _, ..] = args.rest() else { return Ok(false) };
         let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
@@ -111,7 +110,7 @@ impl Trimming {
         Err(syntax_error(problem))
     }
 
-    /// Trims `stream`, and returns how many entries it has lost. `~` only limits that number.
+    /// Trims `stream`, and returns how many entries were removed. The only effect of `~` is to limit that number.
     fn apply(&self, stream: &mut Stream<'_>) -> Result<usize, OpError> {
         let surplus = match self.keep {
             None => 0,

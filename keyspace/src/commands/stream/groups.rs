@@ -1,8 +1,7 @@
 //! The consumer groups of a stream, with their consumers and their pending entries.
 //!
-//! All of them are elements of one sorted tree, so the stream's value has two roots however many
-//! groups there are. A group and a consumer have a number, which stands for their name in other
-//! elements.
+//! All of them are stored in one sorted tree, so a stream's value has only two tree roots, regardless of the number of
+//! groups. Each group and consumer has a number, which other elements use instead of its name.
 //!
 //! ```text
 //! key                     value
@@ -13,8 +12,8 @@
 //! group 'p' id            a pending entry: its consumer, delivery time, delivery count
 //! ```
 //!
-//! Numbers are varints, and an optional one is left out at the end. No varint begins with another,
-//! so the elements of one group, or of one consumer, are neighbours.
+//! Numbers are varints, and an absent optional number is omitted from the end. No varint is a prefix of another, so the
+//! elements of one group, or of one consumer, are adjacent in the tree.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -56,14 +55,14 @@ pub(crate) struct ConsumerGroup<'n> {
 pub(crate) struct Consumer<'n> {
     pub(crate) name: &'n [u8],
     pub(crate) number: u64,
-    /// The Unix time at which it last asked for entries.
+    /// The Unix time at which the consumer last asked for entries.
     pub(crate) seen_millis: u64,
-    /// The Unix time at which it last got some.
+    /// The Unix time at which the consumer last received entries.
     pub(crate) active_millis: Option<u64>,
 }
 
-/// An entry that was delivered to a consumer, and not acknowledged. The stream may have lost it
-/// since.
+/// An entry that was delivered to a consumer and has not been acknowledged. It may since have been deleted from the
+/// stream.
 #[derive(Clone, Copy)]
 pub(crate) struct Pending {
     pub(crate) id: StreamId,
@@ -189,7 +188,7 @@ impl Stream<'_> {
         Ok(elements.map(move |it| it.map(|it| Consumer::decode(&it.key[prefix.len()..], it.value))))
     }
 
-    /// Adds a consumer that has never been active. The group may have none of this name yet.
+    /// Adds a consumer that has never been active. The group must not already have a consumer of this name.
     pub(crate) fn create_consumer<'n>(
         &mut self,
         group: &ConsumerGroup<'_>,
@@ -203,9 +202,10 @@ impl Stream<'_> {
         Ok(consumer)
     }
 
-    /// The consumer that asks for entries at `now_millis`, which the caller
-    /// [puts](Self::put_consumer) afterwards; and the keyspace notification, if the consumer had to
-    /// be created.
+    /// Finds or creates the consumer that asks for entries at `now_millis`. Also returns the keyspace notification if
+    /// it was created.
+    ///
+    /// The caller must [store](Self::put_consumer) the consumer afterwards.
     pub(super) fn see_consumer<'n>(
         &mut self,
         group: &ConsumerGroup<'_>,
@@ -369,8 +369,8 @@ impl Stream<'_> {
         self.body.groups.remove_range(&mut self.chunks, ranks)
     }
 
-    /// The ranks of the keys that begin with `prefix`. It ends with a tag or a varint, so its last
-    /// byte is below 128.
+    /// The ranks of the keys that begin with `prefix`. A prefix ends with a tag or a varint, so its last byte is below
+    /// 128 and can be incremented without overflow.
     fn ranks_with_prefix(&self, prefix: &[u8]) -> Result<Range<usize>, OpError> {
         let mut after = Buffer::from_slice(prefix);
         after[prefix.len() - 1] += 1;

@@ -1,14 +1,14 @@
 //! How many entries a consumer group has read, and how many it has yet to read.
 //!
-//! Both count all entries that were ever added, so they are unknown where deleted entries may lie
-//! between. The rules are those of Redis, since clients scale their workers by these numbers.
+//! Both numbers are based on the count of all entries ever added, so they are unknown if deleted entries may lie in the
+//! range concerned. The rules match those of Redis, because clients use these numbers to scale their workers.
 
 use super::groups::ConsumerGroup;
 use super::id::StreamId;
 use super::value::{History, Stream};
 use crate::operation::OpError;
 
-/// What the counts of all groups of one stream follow from.
+/// The facts about a stream from which the counters of its consumer groups are computed.
 pub(crate) struct Extent {
     history: History,
     len: u64,
@@ -47,13 +47,12 @@ impl Extent {
         Some(self.history.entries_added.wrapping_sub(read).cast_signed())
     }
 
-    /// Whether an entry was deleted that lay after the first one, and at `id` or later.
+    /// Whether the highest deleted id is at or after both `id` and the stream's first entry.
     fn has_gap_from(&self, id: StreamId) -> bool {
         self.first_id.is_some_and(|first_id| first_id.max(id) <= self.history.max_deleted_id)
     }
 
-    /// How many entries were ever added with an id up to `id`. It is known at the ends of the
-    /// stream.
+    /// How many entries were ever added with an id up to `id`. This can be computed only at either end of the stream.
     pub(crate) fn added_up_to(&self, id: StreamId) -> Option<u64> {
         let History { last_id, entries_added, .. } = self.history;
         if entries_added == 0 || id == last_id {

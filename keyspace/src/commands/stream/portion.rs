@@ -1,31 +1,32 @@
 //! How much of a backlog one `XREAD` or `XREADGROUP` returns.
 //!
-//! If the reply has no room for all entries, the command returns the first ones. An error would meet the
-//! reader again at each call, while the backlog grows.
+//! If all entries would exceed the reply limit, the command returns only the first ones. Failing instead would leave
+//! the reader stuck: every retry would get the same error, while the backlog kept growing.
 
 use crate::budget::{Allowance, Budget};
 use crate::commands::prelude::*;
 
-/// The portions of all streams take this fraction of the reply's room. A session can then keep the reply for a
-/// request that is repeated.
+/// A shortened reply uses the available reply space divided by this number, shared among all its streams.
+///
+/// It is then small enough for the session to keep it, in case the request is retried.
 const ROOM_DIVISOR: usize = 8;
 
-/// The room in a reply for the entries of one stream.
+/// The reply space for the entries of one stream.
 #[derive(Clone, Copy)]
 pub(super) struct Portion {
     bytes: usize,
 }
 
 impl Portion {
-    /// Calls `read`, which has no effect, for all entries of so many `streams`. If they are too many, calls
-    /// it again for a portion of each.
+    /// Calls `read` without a limit. If the reply is too large, calls it again with an equal share for each of the
+    /// `streams`. `read` must have no side effects.
     pub(super) fn all_or_some<T>(
         data: &Database<'_>,
         streams: usize,
         read: impl Fn(Self) -> CommandResult<T>,
     ) -> CommandResult<T> {
         let room = data.budget.answer_bytes_left.get();
-        // With a smaller allowance the command is postponed, and gets more room.
+        // With a smaller allowance, the command is postponed instead, and gets more reply space when it runs again.
         let may_shorten = data.rules().reads_streams_in_portions
             && matches!(data.budget.allowance, Allowance::Full | Allowance::Shared);
 
@@ -43,7 +44,7 @@ impl Portion {
         }
     }
 
-    /// The first of `entries`, and further ones until their replies have taken the portion from `budget`.
+    /// Yields the first of `entries`, and then more until their replies have used up this portion of `budget`.
     pub(super) fn of<I: Iterator>(
         self,
         entries: I,

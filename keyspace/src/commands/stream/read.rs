@@ -1,6 +1,6 @@
 //! `XREAD` and `XREADGROUP`, which read several streams from an id on.
 //!
-//! Their functions try once. The waiting is the front end's part, and `wait` describes it.
+//! Their handlers make a single attempt. The front end does the blocking, using the rules in the module `wait`.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
@@ -109,7 +109,7 @@ fn read_for_group<'r>(
 ) -> CommandResult<GroupRead<'r>> {
     let names = request.reader.ok_or(CommandError::Syntax)?;
 
-    // A key may be named twice, and no stream is saved before all have been read.
+    // A key may appear twice, and no stream is saved until all have been read, so each is opened only once.
     let mut streams = BTreeMap::new();
     let mut events = Vec::new();
     let mut found = Vec::new();
@@ -147,7 +147,7 @@ fn open_charged<'a>(data: &'a Database<'a>, key: &[u8]) -> Result<Option<Stream<
     Ok(stream)
 }
 
-/// A consumer that reads a stream. The time at which it was seen is the present.
+/// A consumer that is reading a stream. Its seen time is the current time.
 struct Reader<'s, 'a> {
     stream: &'s mut Stream<'a>,
     group: ConsumerGroup<'s>,
@@ -185,7 +185,7 @@ impl Reader<'_, '_> {
         Ok(Some(reply))
     }
 
-    /// Delivers the consumer's pending entries again. One that the stream has lost comes without
+    /// Redelivers the consumer's pending entries. An entry that has been deleted from the stream is returned without
     /// fields.
     fn read_pending(&mut self, start: StreamId, count: usize) -> Result<Reply, OpError> {
         let budget = self.stream.chunks.budget();

@@ -24,13 +24,13 @@ pub(super) const STREAM: DataCommand =
 /// The length of a field or a value takes at most this many bytes.
 const LENGTH_BYTES_MAX: usize = 5;
 
-/// A trim copies the rest of its stream if it removes at least this many entries,
+/// The first of three conditions for trimming by copying (see `trim`): at least this many entries are removed.
 const COPYING_TRIM_LEN_MIN: usize = 10_000;
 
-/// and this many for each one that stays,
+/// The second condition: at least this many entries are removed for each one that remains.
 const REMOVED_PER_COPIED: usize = 32;
 
-/// and the copy takes no more memory than this.
+/// The third condition: the copy needs at most this much memory.
 const COPY_BYTES_MAX: usize = 16 << 20;
 
 /// An open stream.
@@ -46,10 +46,10 @@ pub(crate) struct StreamBody<'a> {
     pub(super) groups: BTree<'a>,
 }
 
-/// What a stream remembers of its entries, also of those that are gone.
+/// Counters that cover all entries ever added to a stream, including deleted ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct History {
-    /// A new entry needs a higher id. No entry of the stream has one.
+    /// No entry has a higher id than this, and every new entry must have a higher one.
     pub(crate) last_id: StreamId,
     /// The highest id that `XDEL` has deleted. Trimming does not change it.
     pub(crate) max_deleted_id: StreamId,
@@ -78,7 +78,7 @@ impl<'a> Body<'a> for StreamBody<'a> {
         self.groups.write(out);
     }
 
-    /// An empty stream stays, with its last id and its groups.
+    /// An empty stream is not deleted. It keeps its last id and its consumer groups.
     fn is_gone(&self) -> bool {
         false
     }
@@ -96,7 +96,7 @@ impl<'s> Entry<'s> {
         Self { id: StreamId::ending(element.key), encoded: element.value }
     }
 
-    /// The fields and their values in turn. The caller charges for each.
+    /// The entry's fields and values, alternating. The caller must charge the budget for each.
     pub(crate) fn items(self) -> impl ExactSizeIterator<Item = &'s [u8]> {
         let mut input = self.encoded;
         let count = take_varint(&mut input) as usize;
@@ -106,7 +106,7 @@ impl<'s> Entry<'s> {
         })
     }
 
-    /// The entry as an item of a reply, which is charged.
+    /// Builds the reply item for this entry, and charges `budget` for it.
     pub(super) fn reply(self, budget: &Budget) -> Result<Reply, OpError> {
         let mut items = Items::default();
         for item in self.items() {
@@ -166,8 +166,8 @@ impl Stream<'_> {
         Ok(self.rank_of(*ids.start())?.min(end)..end)
     }
 
-    /// Adds an entry of fields and values in turn. `id` must be higher than the last id, and
-    /// becomes it.
+    /// Appends an entry whose `items` alternate between fields and values. `id` must be higher than the stream's last
+    /// id, and becomes the new last id.
     pub(crate) fn append(
         &mut self,
         id: StreamId,
@@ -203,8 +203,8 @@ impl Stream<'_> {
 
     /// Removes the oldest `count` entries.
     ///
-    /// A cut reads every branch above them, which takes seconds for gigabytes on a disk. So a short rest is copied
-    /// instead, and the whole old stream becomes garbage.
+    /// Removing a range reads every branch node above it, which takes seconds for gigabytes on disk. If only a few
+    /// entries remain, they are copied instead, and the whole old stream is left to garbage collection.
     pub(super) fn trim(&mut self, count: usize) -> Result<(), OpError> {
         let chunks = &mut self.chunks;
         let StreamBody { entries, groups, .. } = &mut self.body;
@@ -222,12 +222,12 @@ impl Stream<'_> {
             return Ok(());
         }
 
-        // A copy that was given up holds no memory.
+        // If a copy was abandoned, release the memory that was charged for it.
         budget.release(budget.spent().bytes - bytes_before);
         entries.remove_range(chunks, 0..count)
     }
 
-    /// An array of some of the stream's entries, which is charged.
+    /// Builds an array reply from these `entries`, and charges the budget for it.
     pub(super) fn reply_of<'s>(
         &self,
         entries: impl Iterator<Item = Result<Entry<'s>, OpError>>,
@@ -244,7 +244,7 @@ pub(super) fn array_of<T>(
     items.map(|item| reply_to(item?)).collect::<Result<_, _>>().map(Items::into_array)
 }
 
-/// Charges one item of a reply. The items of a nested array have been charged by themselves.
+/// Charges `budget` for one item of a reply. The items of a nested array must already have been charged.
 pub(super) fn charged(budget: &Budget, item: Reply) -> Result<Reply, OpError> {
     budget.charge_reply(if let Reply::Bulk(bytes) = &item { bytes.len() } else { 0 })?;
     Ok(item)

@@ -1,4 +1,5 @@
-//! How `XREAD` and `XREADGROUP` wait with the option `BLOCK`, and the probes that they wait by.
+//! The `BLOCK` option of `XREAD` and `XREADGROUP`: when a call blocks, and the reads (probes) that check for new
+//! entries.
 
 use super::groups::no_such_key_or_group;
 use super::id::StreamId;
@@ -7,7 +8,7 @@ use super::value::{Stream, now_millis};
 use crate::commands::prelude::*;
 use crate::commands::waiting::row::Probe;
 
-/// A consumer that finds nothing writes to the log, to reset its idle time, only once in this time.
+/// A consumer that finds no entries resets its idle time at most once in this interval, because that needs a log entry.
 const REFRESH_MILLIS: u64 = 5000;
 
 pub(super) const READ: Waiting = Waiting {
@@ -38,7 +39,7 @@ fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
     })
 }
 
-/// A read of the last entry waits only at an empty stream, and then for any new entry.
+/// The id `+` (the last entry) blocks only on an empty stream, and then waits for any new entry, as `$` does.
 fn waited_for(id: &[u8]) -> &[u8] {
     if id == b"+" { b"$" } else { id }
 }
@@ -51,7 +52,8 @@ fn last_id(data: &Database<'_>, key: &[u8]) -> Option<u128> {
     Some(Stream::open(data, key).ok()??.body.history.last_id.to_number())
 }
 
-/// After `XREAD` has found nothing: replaces each `$` by the id that it stands for now.
+/// Replaces each `$` with the stream's current last id, after `XREAD` has found nothing. Otherwise the next attempt
+/// would resolve `$` again, and skip the entries added in between.
 fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     let request = Request::parse(Args::of("xread", &arguments[1..]))?;
     if !request.ids.iter().any(|id| waited_for(id) == b"$") {

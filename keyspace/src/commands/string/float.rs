@@ -1,5 +1,7 @@
-//! `INCRBYFLOAT`. Redis adds floating-point numbers of 80 bits and prints 17 decimal places, so that
-//! 0.1 and 0.2 make 0.3. This file does the same in software, so that every peer gets the same result.
+//! `INCRBYFLOAT`. Redis uses 80-bit floating-point numbers and prints 17 decimal places, so that 0.1 plus 0.2 gives
+//! 0.3.
+//!
+//! This module emulates that arithmetic in software, so that every replica gets the same result.
 
 use rustc_apfloat::ieee::X87DoubleExtended as Number;
 use rustc_apfloat::{Float, Round, Status};

@@ -133,7 +133,7 @@ pub(crate) fn read_and_delete(
     data: &mut Database<'_>,
     key: &[u8],
 ) -> Result<Option<Bytes>, OpError> {
-    // The read comes first: if the reply has no room for the value, the key must stay.
+    // Read first: if the value exceeds the reply limit, the key must not be deleted.
     let value = read(data, key)?;
     data.delete(key);
     Ok(value)

@@ -1,5 +1,5 @@
-//! One call that may wait, as the client's node sees it: the operations to send, and the meaning of
-//! their answers.
+//! The state of one blocking call on the client's node: which operations to send to the store, and how to interpret
+//! their results.
 
 use std::time::Duration;
 
@@ -10,11 +10,14 @@ use crate::commands::waiting::row::{AwaitedKey, Probe, Source, Wait};
 use crate::operation::{Answer, Op, OpError, Protocol};
 use crate::settings::Settings;
 
-/// A read of the pending entries after this id resets its consumer's idle time, and takes no new entry.
+/// The id for an `XREADGROUP` that only resets its consumer's idle time. It reads the pending entries after an id at
+/// the very end of the range, and so takes no new entry.
 const ID_OF_REFRESH: &str = "18446744073709551615-18446744073709551614";
 
-/// A call of a command that waits if it finds nothing. At its time-out it replies the null array, unless
-/// it has found elements that it could not take.
+/// A call of a command that blocks if it finds no data.
+///
+/// When it times out, it replies with the null array. If it found elements but could not take them, it replies with an
+/// error instead (see `error_at_time_out`).
 pub struct WaitingCall {
     command: &'static DataCommand,
     source: &'static Source,
@@ -22,14 +25,14 @@ pub struct WaitingCall {
     arguments: Vec<Bytes>,
     db: u8,
     protocol: Protocol,
-    /// Whether the last attempt has found no room for its delivery.
+    /// Whether the last attempt found elements, but the store had no capacity for another lease on them.
     lacks_room: bool,
-    /// Whether the attempt under way is the probe at the time-out.
+    /// Whether the current attempt is the final probe, which is made when the call times out.
     is_last_probe: bool,
     refresh: Refresh,
 }
 
-/// The write that resets a consumer's idle time. As in Redis, a call does that only as it begins.
+/// The state of the write that resets a consumer's idle time. As in Redis, a call does that only when it starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Refresh {
     No,
@@ -37,30 +40,31 @@ enum Refresh {
     UnderWay,
 }
 
-/// The two ways to ask the store for a [`WaitingCall`].
+/// The two kinds of request that a [`WaitingCall`] sends to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
-    /// A read that tells whether there is anything to take.
+    /// A read that checks whether there is anything to take.
     Probe,
     /// The command itself, through the log.
     Take,
 }
 
-/// What the answer to an [`Attempt`] means.
+/// What the result of an [`Attempt`] means for the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// There is nothing for the call.
+    /// No data is available to the call.
     Nothing,
-    /// There is something to take, unless other calls have waited longer for it.
+    /// Data is available. The call may take it, unless other calls have been waiting for it longer.
     Ready,
-    /// The call must go through the log now.
+    /// The call must go through the log now, without queueing behind other blocked calls.
     Due,
-    /// The answer is the call's reply.
+    /// The result is the reply for the client.
     Reply,
 }
 
 impl WaitingCall {
-    /// The call with these `arguments`, if it may wait. The command must accept that many.
+    /// Creates the call with these `arguments`, or returns `None` if it does not block. The number of arguments must be
+    /// valid for the command.
     pub fn of(
         command: &'static DataCommand,
         arguments: &[Bytes],
@@ -88,12 +92,12 @@ impl WaitingCall {
         &self.arguments
     }
 
-    /// How long the call waits; `None` is for ever.
+    /// The call's timeout; `None` means that it blocks indefinitely.
     pub fn timeout(&self) -> Option<Duration> {
         self.wait.timeout
     }
 
-    /// How many elements the call takes away at most; 0 if it only reads.
+    /// The maximum number of elements that the call removes; 0 if it only reads.
     pub fn takes(&self) -> usize {
         self.wait.takes
     }
@@ -122,7 +126,7 @@ impl WaitingCall {
         })
     }
 
-    /// The operation for an attempt. The probe of a command that only reads is the command itself.
+    /// The operation to send for an attempt. For a read-only command, the probe is the command itself.
     pub fn plan(&self, attempt: Attempt) -> Planned {
         let Self { db, protocol, .. } = *self;
         let writes = attempt == Attempt::Take && self.command.writes();
@@ -136,38 +140,41 @@ impl WaitingCall {
         }
     }
 
-    /// The attempt of a call that has slept until its time-out, after one with this `finding`. There may be
-    /// data that it was not woken for: its node lags, or an older call could not take that data.
+    /// Chooses the final attempt of a call that has timed out. `finding` is the outcome of its previous attempt.
+    ///
+    /// A final attempt is needed because there may be data for which the call was never woken: its node may lag, or an
+    /// older call may have been unable to take that data.
     #[doc(hidden)]
     pub fn attempt_at_time_out(&mut self, finding: Finding) -> Attempt {
         self.is_last_probe = finding != Finding::Ready;
         if self.is_last_probe { Attempt::Probe } else { Attempt::Take }
     }
 
-    /// The error with which the call times out, if its last attempt has left elements behind.
+    /// The error to reply with at the timeout, if the last attempt found elements but had no capacity to lease them.
     #[doc(hidden)]
     pub fn error_at_time_out(&self) -> Option<OpError> {
         self.lacks_room.then_some(OpError::TooManyDeliveries)
     }
 
-    /// Lets the new call reset its consumer's idle time, if that is long and there is no entry.
+    /// Allows this new call to reset its consumer's idle time, if the consumer has long been idle and there is no
+    /// entry.
     #[doc(hidden)]
     #[must_use]
     pub fn with_refresh(self) -> Self {
         Self { refresh: Refresh::Allowed, ..self }
     }
 
-    /// Whether the attempt under way only does that, so that its result does not matter.
+    /// Whether the current attempt only resets the consumer's idle time, in which case its result is ignored.
     #[doc(hidden)]
     pub fn is_refreshing(&self) -> bool {
         self.refresh == Refresh::UnderWay
     }
 
-    /// Takes the answer to an attempt that was not postponed.
+    /// Interprets the result of an attempt, and updates the call's state. The attempt must not have been postponed.
     pub fn on_answer(&mut self, answer: &Answer) -> Finding {
         let probe = if self.is_refreshing() { Some(Probe::Empty) } else { Probe::of(answer) };
         self.lacks_room = probe == Some(Probe::NoRoom);
-        // As in Redis, a call that sleeps ignores a key that has got another type.
+        // As in Redis, a call that is already blocked ignores a key whose type has changed.
         let is_last_probe = std::mem::take(&mut self.is_last_probe);
         let is_nothing =
             |reply: &[u8]| is_null(reply) || (is_last_probe && reply.starts_with(b"-WRONGTYPE"));

@@ -1,4 +1,4 @@
-//! Commands that wait for data: `row` has what their rows say, and `call` what a node does with that.
+//! Blocking commands. `row` has their metadata in the command table, and `call` has the state of one blocked call.
 
 pub(crate) mod call;
 pub(crate) mod row;

@@ -1,10 +1,11 @@
-//! How a row says that its command may wait for data, as `BLPOP` and `XREAD … BLOCK` do.
+//! The metadata of blocking commands, such as `BLPOP` and `XREAD … BLOCK`.
 //!
-//! The state machine never waits: the function of such a command tries once, and replies null if it
-//! finds nothing. The client's node waits, and tries again when one of the keys changes.
+//! The state machine never blocks. The handler of such a command makes one attempt, and replies with null if it finds
+//! no data. The client's node does the waiting, and tries again when one of the keys changes.
 //!
-//! A call that may wait can also be sent as a read, even if its command writes. It is then a *probe*,
-//! which tells whether a try would find anything. So a client that waits in vain writes no log.
+//! A blocking call can also be sent as a read, even if its command is a write. It is then a *probe*, which only reports
+//! whether executing the command would find data. A blocked client can therefore check for data without adding a log
+//! entry.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -19,8 +20,10 @@ use crate::operation::{Answer, OpError};
 /// The field [`Spec::waiting`](crate::commands::Spec::waiting).
 #[derive(Debug)]
 pub struct Waiting {
-    /// Reads a call's arguments, which begin with the command's name. Returns `None` if the call
-    /// does not wait, or if any argument is wrong: the command's function then reports the error.
+    /// Parses a call's arguments, which begin with the command's name.
+    ///
+    /// Returns `None` if the call does not block, or if an argument is invalid, in which case the command's handler
+    /// reports the error.
     pub(crate) parse: fn(&[Bytes]) -> Option<Wait>,
     pub(crate) source: Source,
 }
@@ -30,45 +33,50 @@ pub struct Waiting {
 pub(crate) enum Source {
     /// The elements of a list or a sorted set. `len` counts those of one key.
     Elements { kind: Kind, len: fn(&Database<'_>, &[u8]) -> Result<usize, OpError> },
-    /// The entries of streams. `probe` gets all arguments. If the command only reads, its function
-    /// runs first, and `probe` is called only if that finds nothing.
+    /// The entries of streams. `probe` receives all arguments. For a read-only command, the handler runs first, and
+    /// `probe` is called only if the handler finds nothing.
     Stream {
         probe: fn(&Database<'_>, &[Bytes]) -> Result<Probe, CommandError>,
-        /// The id that an argument names, if it names one.
+        /// Parses an argument as an entry id. Returns `None` if it is not an explicit id.
         parse_id: fn(&[u8]) -> Option<u128>,
         /// The last id of the stream at a key, if there is one.
         last_id: fn(&Database<'_>, &[u8]) -> Option<u128>,
     },
 }
 
-/// How one call waits.
+/// The parsed blocking arguments of one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
-    /// `None` is for ever.
+    /// `None` means that the call blocks indefinitely.
     pub(crate) timeout: Option<Duration>,
     /// The positions of the keys that the call waits for.
     pub(crate) keys: Range<usize>,
-    /// How many elements the call takes away at most; 0 if it only reads.
+    /// The maximum number of elements that the call removes; 0 if it only reads.
     pub(crate) takes: usize,
     /// The position of the consumer group's name.
     pub(crate) group: Option<usize>,
 }
 
-/// The result of a probe, or of a try that has no reply.
+/// The result of a probe, or of an execution that produced no reply for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Probe {
-    /// A try would find nothing.
+    /// Executing the command would find no data.
     Empty,
-    /// Like `Empty`, and the call must go on with these arguments, in which each `$` has become an id.
+    /// Like `Empty`, but the call must continue with these arguments, in which each `$` is replaced by a fixed id.
     Pinned(Vec<Bytes>),
-    /// A try would find something.
+    /// Executing the command would find data.
     Ready,
-    /// A try would change the state even if it found nothing, so it must not wait for its turn.
+    /// Executing the command would change the state even if it found no data, so the call must not queue behind other
+    /// blocked calls.
     Due,
-    /// A try has found elements, but no room for their delivery. A clerk of release 0.2.0 takes its answer
-    /// for `Pinned` arguments that do not fit, and so waits on.
+    /// The command found elements, but the store has no capacity for another lease on them.
+    ///
+    /// A client of release 0.2.0 decodes this result as `Pinned` with the wrong number of arguments. It ignores them
+    /// and keeps waiting.
     NoRoom,
-    /// Like `Empty`, and a try would reset the long idle time of the call's consumer. Such a clerk waits on too.
+    /// Like `Empty`, but the call's consumer has long been idle, and executing the command would reset its idle time.
+    ///
+    /// A client of release 0.2.0 keeps waiting, for the same reason as with `NoRoom`.
     Idle,
 }
 
@@ -86,7 +94,7 @@ impl From<Probe> for Answer {
 }
 
 impl Probe {
-    /// The probe that has this answer, unless the answer is a reply or an error.
+    /// Decodes a probe result. Returns `None` if `answer` is an ordinary reply or an error.
     pub(crate) fn of(answer: &Answer) -> Option<Self> {
         match answer {
             Answer::Nil => Some(Self::Empty),
@@ -103,7 +111,7 @@ impl Probe {
 }
 
 impl Waiting {
-    /// Looks whether a try of the call would find anything.
+    /// Checks whether executing the call would find data.
     pub(crate) fn probe(
         &self,
         data: &Database<'_>,
@@ -135,13 +143,15 @@ pub struct AwaitedKey {
 }
 
 impl AwaitedKey {
-    /// The number by which [`Activity`](crate::Activity) names the key. Other keys may share it.
+    /// The key's position, by which [`Activity`](crate::Activity) identifies it. Other keys may have the same one.
     pub fn position(&self) -> u64 {
         KeyRef::of(self.db, &self.key).position
     }
 
-    /// How many elements the key has for the calls that wait. For a stream it is 1 if they should
-    /// look again: the consumers of a group must also learn that their stream is gone.
+    /// The number of elements that the key has for blocked calls.
+    ///
+    /// For a stream, it is 1 if the calls should check again, and otherwise 0. It is always 1 for a consumer group,
+    /// because its consumers must also find out when their stream has been deleted.
     pub fn supply(&self, keyspace: &Keyspace) -> usize {
         let data = self.database_in(keyspace);
         match self.source {
@@ -153,25 +163,25 @@ impl AwaitedKey {
         }
     }
 
-    /// The id of a stream's entry after which this one call reads, if it has named one.
+    /// The stream entry id after which this particular call reads, if the call gave one.
     #[doc(hidden)]
     pub fn after_id(&self) -> Option<u128> {
         self.after_id
     }
 
-    /// The highest id that the stream may have, if the calls wait for one and it exists.
+    /// The last id of the stream, which no entry exceeds. `None` unless the calls wait for a stream and it exists.
     #[doc(hidden)]
     pub fn last_id(&self, keyspace: &Keyspace) -> Option<u128> {
         let Source::Stream { last_id, .. } = self.source else { return None };
         last_id(&self.database_in(keyspace), &self.key)
     }
 
-    /// Whether the calls are those of a consumer group.
+    /// Whether the calls read as members of a consumer group.
     pub fn has_group(&self) -> bool {
         self.group.is_some()
     }
 
-    /// Whether [`supply`](Self::supply) counts elements that are there.
+    /// Whether [`supply`](Self::supply) is an exact count of elements. For a stream it is only a hint.
     pub fn is_supply_exact(&self) -> bool {
         self.kind() != Kind::Stream
     }

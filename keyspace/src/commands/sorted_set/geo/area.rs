@@ -34,7 +34,7 @@ pub(super) struct Area {
 }
 
 impl Area {
-    /// The metres from the centre to `position`, if that lies within.
+    /// The distance in metres from the centre to `position`, or `None` if it is outside the area.
     pub(super) fn metres_to(self, position: Position) -> Option<f64> {
         match self.shape {
             Shape::Circle { radius } => {
@@ -49,7 +49,7 @@ impl Area {
         }
     }
 
-    /// Ranges that have each score within the area once.
+    /// Disjoint score ranges that together cover the area.
     pub(super) fn scores(self) -> Vec<Range<u64>> {
         let Position { longitude, latitude } = self.centre;
         let [longitudes, latitudes] = self.bounds();
@@ -94,7 +94,7 @@ impl Area {
         };
         let northward = (half_height / EARTH_METRES).to_degrees() + MARGIN_DEGREES;
 
-        // A metre is the most degrees at the latitude that is nearest to a pole.
+        // A metre spans the most degrees of longitude at the latitude nearest to a pole.
         let polar = (latitude.abs() + northward).clamp(0.0, LATITUDE_MAX).to_radians();
         let sine =
             libm::sin((half_width / EARTH_METRES / 2.0).clamp(0.0, FRAC_PI_2)) / libm::cos(polar);

@@ -1,7 +1,7 @@
 //! A position on the earth, its score, and distances.
 //!
-//! Each axis is cut into 2^26 parts. A score has the bits of both parts in turn, that of the longitude first. So the
-//! scores with the same first bits make a rectangle, a *cell*.
+//! A score is a geohash. Each axis is divided into 2^26 intervals, and the score interleaves the bits of the two
+//! interval numbers, longitude first. All scores with a common bit prefix therefore form a rectangle, called a *cell*.
 
 #![expect(
     clippy::cast_precision_loss,
