@@ -1,8 +1,8 @@
 //! The calls in flight, and the stages that each passes from its request to its reply.
 //!
-//! The delivery thread owns this table. Every call has exactly one deadline, at which
-//! [`Calls::next_due`] moves it on. The methods are given the time, and neither wait nor run a
-//! handler, so their tests need no threads.
+//! The delivery thread owns this table. Every call has exactly one deadline, at which [`Calls::next_due`] advances it
+//! to its next stage. The methods take the current time as an argument, and never block or run a handler, so they can
+//! be tested without threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -97,7 +97,7 @@ impl Calls {
         self.deadlines.first().map(|&(deadline, _)| deadline)
     }
 
-    /// Moves on the calls whose deadlines have passed, until one of them needs an action.
+    /// Advances the calls whose deadlines have passed, and stops at the first one that needs an action.
     pub(crate) fn next_due(&mut self, state: &mut State, now: Instant) -> Option<Action> {
         loop {
             let &(_, id) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
@@ -148,7 +148,7 @@ impl Calls {
         now: Instant,
         update: impl FnOnce(&mut AtServer),
     ) {
-        // A call that failed its liveness check is gone, though its handler went on.
+        // A call that failed its liveness check has already been removed, although its handler kept running.
         let Some(mut call) = self.remove(id) else { return };
         let Stage::AtServer(at_server) = &mut call.stage else {
             unreachable!("a server answers {id:?}, which is not at a server");

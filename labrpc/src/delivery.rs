@@ -15,8 +15,8 @@ use crate::state::Shared;
 use crate::topology::Topology;
 use crate::workers::Workers;
 
-/// An idle worker ends after this time. It is longer than the pause between two heartbeats, so an
-/// idle cluster keeps its workers.
+/// An idle worker thread exits after this time. It is longer than the heartbeat interval, so an idle cluster keeps its
+/// workers.
 const WORKER_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// The delivery thread's own state.
@@ -45,7 +45,7 @@ impl Delivery {
         let topology = std::mem::take(&mut state.topology);
         drop(state);
 
-        // After a panic, requests may still be in the channel. No more can come now.
+        // After a panic, the channel may still hold requests. No more can arrive, because `is_stopped` is set.
         for message in self.messages.try_iter() {
             if let Message::Request(call) = message {
                 self.calls.add(call);

@@ -1,6 +1,6 @@
-//! The fate of a call: its delays and losses, drawn from the fault settings when the call starts.
+//! The *fate* of a call: its delays and losses, chosen at random from the fault settings when the call starts.
 //!
-//! Every probability and every random delay of the network is a constant of this file.
+//! All of the network's probabilities and delay bounds are constants in this file.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(crate) struct Faults {
     pub(crate) reliable: bool,
     /// A call that reaches no server takes seconds to fail, not milliseconds.
     pub(crate) long_delays: bool,
-    /// Two replies in three are held back, and so overtaken.
+    /// Two replies in three are delayed, so that later replies can overtake them.
     pub(crate) long_reordering: bool,
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn draw(faults: Faults, random: &mut SplitMix64) -> Fate {
     fate
 }
 
-/// Draws the time after which a call fails that reaches no server.
+/// Chooses how long a call takes to fail if it reaches no server.
 pub(crate) fn unreachable_delay(faults: Faults, random: &mut SplitMix64) -> Duration {
     let ms_max = if faults.long_delays { UNREACHABLE_LONG_MS_MAX } else { UNREACHABLE_MS_MAX };
     Duration::from_millis(up_to(ms_max, random))

@@ -1,7 +1,7 @@
 //! The labs' simulated network: it carries the calls of `oarlock-rpc` over channels within one
 //! process, and loses, delays and reorders messages on demand.
 //!
-//! # The parts
+//! # Components
 //!
 //! - A **client end** ([`ClientEnd`]) makes calls. It has a name, is connected *once* to the name of
 //!   a server, and is **disabled** at first. Disabling an end cuts one direction between two peers.
@@ -17,11 +17,10 @@
 //! | [long delays](Network::set_long_delays) | a call that reaches no server takes up to 7 s to fail |
 //! | [long reordering](Network::set_long_reordering) | two replies in three arrive up to 2.2 s late |
 //!
-//! All are off at first. A call's **fate** (its delays and losses) is drawn when the call starts,
-//! from the network's seed and the calls before it. Changing a setting does not affect calls in
-//! flight.
+//! All faults are off initially. A call's **fate** (its delays and losses) is chosen at random when the call starts,
+//! and depends on the network's seed and the earlier calls. Changing a setting does not affect calls in flight.
 //!
-//! # The way of a call
+//! # The path of a call
 //!
 //! ```text
 //! client end ──request──▶ channel ──▶ delivery thread ──▶ handler
@@ -38,9 +37,9 @@
 //! 4. The delivery thread holds the reply for its delay, and then runs the caller's completion, which
 //!    must not block. Handlers and completions must not rely on any order.
 //!
-//! While the server works on a call, the network makes a **liveness check** every 100 ms, and once
-//! more when the server replies. If the end is disabled by then, or the server was deleted or
-//! replaced, the call fails. The handler still runs to its end, and its effects stay.
+//! While the server is handling a call, the network makes a **liveness check** every 100 ms, and once more when the
+//! server replies. If the end has been disabled, or the server has been deleted or replaced, the call fails. The
+//! handler still runs to completion, and its effects are not undone.
 //!
 //! # Misuse
 //!

@@ -1,8 +1,8 @@
 //! The threads that run handlers which may block.
 //!
-//! The course's network starts a goroutine for each request. A thread costs more to start, so a
-//! worker that has finished one job waits on a channel for the next. If no worker is waiting, a new
-//! one starts: a job never queues behind a blocked one.
+//! The course's Go network starts a goroutine for each request. Threads are more expensive to start, so a worker that
+//! has finished a job waits on a channel for the next one. If no worker is idle, a new one is started, so that a job
+//! never queues behind a blocked handler.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Simulated time. It stands still while any thread can run, and then jumps to the next deadline.
-//! Some explorations also let it jump early.
+//! Simulated time for interleaving tests. It stands still while any thread can run, and then jumps to the next
+//! deadline.
+//!
+//! Some schedules also let it jump while other threads can still run.
 //!
 //! A dedicated thread, the *clock*, advances the time; `scheduler.rs` runs it last. The clock parks
 //! while no thread waits for a deadline, so a thread that is never woken shows up as a deadlock.
@@ -20,7 +22,8 @@ pub(crate) struct Waiter {
     pub(crate) notified: AtomicBool,
 }
 
-/// The time of one execution. All its threads run on one thread of the operating system.
+/// The simulated time of one execution, which is one run of a test under one schedule. All its threads share one OS
+/// thread.
 #[derive(Default)]
 struct Time {
     elapsed: Cell<Duration>,
@@ -70,7 +73,7 @@ pub(crate) fn end(clock: JoinHandle<()>) {
     clock.join().expect("the clock does not panic");
 }
 
-/// A deadline this far away never comes; only a notification ends such a wait.
+/// A deadline at least this far away is treated as infinite, so only a notification ends the wait.
 const NEVER: Duration = Duration::from_secs(3600);
 
 /// Registers a thread that is about to wait until `deadline`.

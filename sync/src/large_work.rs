@@ -24,13 +24,13 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::simulated_process::ProcessLocal;
 
-/// A kept permit passes on after this time, because the snapshot may never be written.
+/// Another thread may take over a kept permit after this time, because the snapshot may never be written.
 const KEEP_MAX: Duration = Duration::from_secs(30);
 
-/// Work waits for a transfer for this long at most, because the other side may hang.
+/// The longest time that a new holder of the permit waits for transfers, because the other side may hang.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
 
-/// A shorter message is no transfer. The entries of a log are shorter.
+/// The minimum size of a message that counts as a `Transfer`. Log entries are smaller than this.
 pub const TRANSFER_BYTES_MIN: usize = 16 << 20;
 
 static PERMIT: ProcessLocal<Permit> = ProcessLocal::new(Permit::new);
@@ -46,12 +46,11 @@ thread_local! {
 enum Stage {
     Without,
     Working,
-    /// The permit may have passed on since.
+    /// The thread kept the permit after its work. Another thread may have taken it over since then.
     Keeping,
 }
 
-/// While a scope lives, its thread can take the permit. Scopes nest, and the end of the outermost
-/// one returns the permit.
+/// A guard that allows its thread to take the permit. Scopes nest, and dropping the outermost one releases the permit.
 #[derive(Debug)]
 pub struct Scope(PhantomData<*const ()>);
 
@@ -79,14 +78,14 @@ impl Drop for Scope {
     }
 }
 
-/// A long message that is being sent or received, until this value is dropped.
+/// A guard that marks a large message as being sent or received, until it is dropped.
 pub struct Transfer {
     permit: &'static Permit,
     deadline: Instant,
 }
 
 impl Transfer {
-    /// The transfer of a message of `bytes`, if that is long. Never waits.
+    /// Registers the transfer of a message of `bytes`, or returns `None` if the message is small. Never blocks.
     pub fn of(bytes: usize) -> Option<Self> {
         (bytes >= TRANSFER_BYTES_MIN).then(|| PERMIT.begin_transfer(Instant::now() + TRANSFER_MAX))
     }
@@ -107,13 +106,13 @@ pub fn set_free_bytes(bytes: usize) {
     FREE_BYTES.set(Some(bytes));
 }
 
-/// What [`set_free_bytes`] has given this thread.
+/// The limit that [`set_free_bytes`] has set for this thread.
 pub fn free_bytes() -> Option<usize> {
     FREE_BYTES.get()
 }
 
-/// Says that this thread's present work takes `bytes`. Waits for the permit if that is more than
-/// [is free](set_free_bytes), and the thread is in a [`Scope`].
+/// Declares that this thread's current work uses `bytes` of memory. Waits for the permit if that exceeds
+/// [the thread's limit](set_free_bytes) and the thread is in a [`Scope`].
 #[inline]
 pub fn need(bytes: usize) {
     if free_bytes().is_some_and(|free| bytes > free) && SCOPES.get() > 0 {
@@ -121,8 +120,10 @@ pub fn need(bytes: usize) {
     }
 }
 
-/// Ends a piece of work. If this thread has the permit, it returns the permit unless `keeps` gives
-/// true. `keeps` is told whether the thread has kept the permit from earlier work.
+/// Ends a piece of work, and releases the permit if this thread holds it, unless `keeps` returns true.
+///
+/// The argument of `keeps` says whether the thread had already kept the permit after earlier work. Once the time limit
+/// for keeping it has passed, the permit is released without calling `keeps`.
 pub fn finish(keeps: impl FnOnce(bool) -> bool) {
     if STAGE.get() != Stage::Without {
         let is_kept = PERMIT.finish(thread::current().id(), KEEP_MAX, keeps);
@@ -155,7 +156,8 @@ struct State {
 struct Holder {
     thread: ThreadId,
     is_working: bool,
-    /// Set once the thread has kept the permit after some work.
+    /// When the thread's right to keep the permit expires. It is set when the thread first keeps it, and never
+    /// extended.
     kept_until: Option<Instant>,
 }
 

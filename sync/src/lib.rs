@@ -4,7 +4,7 @@
 //! feature `interleavings` replaces them with equivalents under a scheduler that picks the next
 //! thread, so that tests can explore the interleavings of the shipped code: see `model`.
 //!
-//! Names that this documentation hides are for Oarlock's other crates, and not for users.
+//! Items hidden from this documentation are for Oarlock's other crates, and are not a public API.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -59,8 +59,8 @@ pub fn deadline_in(timeout: std::time::Duration) -> std::time::Instant {
     now() + timeout.min(LONG)
 }
 
-/// Whether the mutant with this description is active. Only tests under `interleavings` activate
-/// one, to show that they detect it.
+/// Whether the deliberate bug (mutant) with this description is active. Only tests with the feature `interleavings`
+/// activate one, to show that they detect it.
 #[cfg(not(feature = "interleavings"))]
 #[inline]
 #[doc(hidden)]

@@ -41,22 +41,23 @@ thread_local! {
     static EARLY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the mutant with this description is active.
+/// Whether the deliberate bug (mutant) with this description is active.
 pub fn planted(mistake: &str) -> bool {
     PLANTED.get() == Some(mistake)
 }
 
-/// How much simulated time has passed in this execution: none, as long as a thread could run.
+/// The simulated time that has passed in this execution. Unless deadlines come early, it advances only when no thread
+/// can run.
 pub fn elapsed() -> Duration {
     clock::elapsed()
 }
 
-/// Whether this execution is one in which deadlines may come though a thread could run.
+/// Whether, in this execution, a deadline may expire while some thread can still run.
 pub fn deadlines_come_early() -> bool {
     EARLY.get()
 }
 
-/// Lets another thread run, as a call to the system would.
+/// Yields to another thread, as a system call might.
 pub fn pause() {
     shuttle::thread::yield_now();
 }

@@ -93,7 +93,7 @@ impl Condvar {
         }
     }
 
-    /// Gives the lock back, sleeps until notified, and takes it again.
+    /// Releases the lock, sleeps until notified, and reacquires the lock.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         self.sleep(guard, None);
     }
@@ -110,7 +110,7 @@ impl Condvar {
         WaitTimeoutResult(!self.sleep(guard, Some(deadline)))
     }
 
-    /// Returns whether a notification ended it.
+    /// Waits, and returns whether a notification ended the wait rather than the deadline.
     fn sleep<T>(&self, guard: &mut MutexGuard<'_, T>, deadline: Option<Instant>) -> bool {
         // Allow a switch of threads between the check of the predicate and the wait, so that a
         // notification sent without the mutex can be missed.

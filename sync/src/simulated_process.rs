@@ -38,7 +38,8 @@ impl SimulatedProcess {
     }
 }
 
-/// Lets the simulated time pass that `steps` of a script take. Does nothing in a real process, where it has passed.
+/// Advances simulated time by the duration of `steps` script steps. Does nothing in a real process, where executing
+/// them took real time.
 #[inline]
 pub fn pass_time_for(steps: u64) {
     if let Some(process) = SimulatedProcess::current() {

@@ -12,13 +12,13 @@ use std::time::Instant;
 pub enum Stage {
     /// The client's bytes were read.
     Read,
-    /// It is in the leader's log.
+    /// The write was appended to the leader's log.
     Submitted,
-    /// The log writer took it.
+    /// The log writer took the entry from its queue.
     Taken,
     /// It is on this peer's disk.
     Synced,
-    /// The message for a follower is made.
+    /// The leader built the message that carries the entry to a follower.
     Sent,
     /// A follower has it in its log.
     Received,
@@ -28,7 +28,7 @@ pub enum Stage {
     Committed,
     /// It is applied.
     Applied,
-    /// The answer is written to the client's socket.
+    /// The reply was written to the client's socket.
     Answered,
 }
 

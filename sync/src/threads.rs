@@ -1,12 +1,12 @@
-//! The one way to start a thread, and the one rule for its end.
+//! Starts all threads of the product, and defines what happens when one of them fails.
 //!
-//! A thread is either [needed](Thread::needed) by its node, or [optional](Thread::optional), as the
-//! thread of one connection or one request is. A needed thread that panics, or whose body returns an
-//! error, is *lost*: its [`ThreadSupervisor`] stops the node, and keeps the thread's name. An optional
-//! thread ends alone.
+//! A thread is either [needed](Thread::needed) by its node, or [optional](Thread::optional), like a thread that serves
+//! one connection or request. If a needed thread panics, or its body returns an error, it is *lost*: its
+//! [`ThreadSupervisor`] stops the node and records the thread's name. The failure of an optional thread does not stop
+//! the node.
 //!
-//! A new thread inherits the supervisor and the [log scope](crate::log_scope) of the thread that
-//! starts it. Clippy forbids the standard library's ways to start a thread in the product.
+//! A new thread inherits the supervisor and the [log scope](crate::log_scope) of the thread that starts it. A Clippy
+//! rule forbids product code to start threads through the standard library directly.
 #![allow(clippy::disallowed_methods, reason = "this is the module that starts threads")]
 
 #[cfg(debug_assertions)]
@@ -23,7 +23,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-// The scheduler runs all its threads on one thread of the system.
+// The test scheduler runs all its threads on one OS thread, so they need its version of thread-local storage.
 #[cfg(feature = "interleavings")]
 use shuttle::thread_local;
 
@@ -42,8 +42,8 @@ thread_local! {
     static NEEDED_AS: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// A running thread. Dropping this value [stops](Self::stopped_by) the thread and joins it, unless
-/// the thread itself drops it.
+/// A handle to a running thread. Dropping it [stops](Self::stopped_by) and joins the thread. If the thread drops its
+/// own handle, it is not joined.
 #[must_use = "dropping a thread waits for its end; `spawn_detached` does not"]
 pub struct Thread<T = ()> {
     /// `None` once the thread is joined or detached.
@@ -63,16 +63,15 @@ impl Thread {
         Builder { name: name.into(), is_needed: true, stack_bytes: None }
     }
 
-    /// Prepares a thread whose panic concerns only one connection, one request, or the thread that
-    /// joins it.
+    /// Prepares a thread whose panic affects only one connection, one request, or the thread that joins it.
     pub fn optional(name: impl Into<String>) -> Builder {
         Builder { name: name.into(), is_needed: false, stack_bytes: None }
     }
 
     /// Like [`std::thread::scope`], for [`Builder::spawn_scoped`].
     ///
-    /// If `work` panics on a needed thread, the node stops before the scope waits for its threads,
-    /// which may run until then.
+    /// If `work` panics on a needed thread, the node is stopped before the scope joins its threads. The order matters,
+    /// because those threads may keep running until the node stops.
     pub fn scope<'env, T>(work: impl for<'scope> FnOnce(&'scope Scope<'scope, 'env>) -> T) -> T {
         thread::scope(|scope| reporting_panic(|| work(scope)))
     }
@@ -83,8 +82,9 @@ impl Thread {
         report_loss(format!("failed: {cause}"));
     }
 
-    /// A place at which a test can make the calling thread panic, if it is a needed one. The caller
-    /// must hold no lock. Without debug assertions this does nothing.
+    /// A fault injection point, at which a test can make the calling thread panic if it is a needed one.
+    ///
+    /// The caller must hold no lock. Without debug assertions, this does nothing.
     #[inline]
     pub fn checkpoint() {
         #[cfg(debug_assertions)]
@@ -125,8 +125,8 @@ impl<T> Thread<T> {
         self.end().expect("a thread does not wait for its own result")
     }
 
-    /// Like dropping the thread, but returns its panic, unless the owner of its supervisor
-    /// [reports](ThreadSupervisor::reporting) that.
+    /// Stops and joins the thread, and returns its panic, if any. Returns `None` if the owner of the thread's
+    /// supervisor already [reports](ThreadSupervisor::reporting) that panic.
     pub fn finish(mut self) -> Option<Panic> {
         self.end()?.err().filter(|_| !self.is_reported)
     }
@@ -149,7 +149,7 @@ impl<T> Thread<T> {
 
 impl<T> Drop for Thread<T> {
     fn drop(&mut self) {
-        // The panic hook has shown a panic, and the supervisor knows that of a needed thread.
+        // The panic can be discarded: the panic hook has printed it, and a needed thread has told its supervisor.
         if self.is_joined_on_drop {
             drop(self.end());
         }
@@ -264,7 +264,7 @@ impl Drop for SetOnDrop {
     }
 }
 
-/// Runs `work`. If it panics, reports the calling thread as lost, and lets the panic go on.
+/// Runs `work`. If it panics, reports the calling thread as lost, and resumes unwinding.
 fn reporting_panic<T>(work: impl FnOnce() -> T) -> T {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);

@@ -1,7 +1,7 @@
 //! Lets a test make a needed thread of a real process panic. Only builds with debug assertions have
 //! this module.
 //!
-//! The test and the process speak through files in the folder that `OARLOCK_THREAD_FAULTS` names:
+//! The test and the process communicate through files in the folder named by `OARLOCK_THREAD_FAULTS`:
 //!
 //! | file | made by | meaning |
 //! |---|---|---|

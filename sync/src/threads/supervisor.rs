@@ -1,8 +1,8 @@
-//! Stops a node that has lost a needed thread.
+//! Stops a node when one of its needed threads panics or fails.
 //!
-//! Each node has one supervisor, and a process may run several nodes. The outermost part of a node
-//! makes the supervisor, and enters it while the other parts start. So a part that is used alone has
-//! a supervisor of its own.
+//! Each node has one supervisor, and a process may run several nodes. The outermost component of a node creates the
+//! supervisor, and enters it while it starts the other components, so that their threads inherit it. A component that
+//! is used on its own therefore has its own supervisor.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
-// This lock is never held across a switch of the scheduler's threads.
+// A real mutex is safe under the test scheduler too, because this one is never held across a thread switch.
 use parking_lot::Mutex;
 #[cfg(feature = "interleavings")]
 use shuttle::thread_local;
@@ -38,7 +38,7 @@ impl LostThread {
 impl fmt::Display for LostThread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, group, end } = self;
-        // Most nodes have only the first group, and never speak of it.
+        // Most nodes have only group 1, so messages do not mention it.
         match group {
             Some(group @ 2..) => write!(f, "thread {name} of group {group} {end}"),
             _ => write!(f, "thread {name} {end}"),
@@ -48,10 +48,10 @@ impl fmt::Display for LostThread {
 
 impl std::error::Error for LostThread {}
 
-/// A part of a node that must stop when the node loses a thread.
+/// A component of a node that must stop when the node loses a needed thread.
 pub trait LossHandler: Send + Sync {
-    /// Stops this part. It is called at most once, usually on the lost thread, so it must not wait
-    /// for a thread that may wait for the lost one.
+    /// Stops this component. It is called at most once, usually on the failed thread itself. To avoid a deadlock, it
+    /// must not wait for any thread that may be waiting for the failed one.
     fn on_loss(&self, lost: &LostThread);
 }
 
@@ -90,8 +90,8 @@ impl ThreadSupervisor {
         Entered { outer, stays_on_its_thread: PhantomData }
     }
 
-    /// Tells `handler` of the first lost thread, as long as the handler lives. If a thread is lost
-    /// already, the handler is told at once.
+    /// Registers `handler` to be called when the first thread is lost, unless the handler has been dropped by then. If
+    /// a thread has already been lost, it is called immediately.
     pub fn stop_on_loss(&self, handler: &Arc<impl LossHandler + 'static>) {
         let mut state = self.0.state.lock();
         if let Some(lost) = state.lost.clone() {
@@ -127,7 +127,7 @@ impl ThreadSupervisor {
     }
 }
 
-/// Dropping this guard takes the thread back to the supervisor that it had before.
+/// Dropping this guard restores the thread's previous supervisor.
 #[must_use = "the thread leaves the supervisor when this is dropped"]
 pub struct Entered {
     outer: Option<ThreadSupervisor>,
