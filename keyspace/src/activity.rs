@@ -1,5 +1,6 @@
-//! Notes which keys an entry of the log has written, so that a node can wake the clients that wait
-//! for them. A write that can end no wait may be left out. The notes are no part of the state.
+//! Records which keys a log entry has written, so that a node can wake the clients that are blocked on them.
+//!
+//! A write that cannot unblock any client may be omitted. These records are not part of the replicated state.
 
 pub(crate) mod changes;
 pub(crate) mod script_calls;
@@ -11,7 +12,7 @@ use self::changes::{Change, Changes};
 use self::script_calls::ScriptCalls;
 use crate::key::{DATABASES, Key, Kind, Value};
 
-/// Which pops may note a delivery, from the least room to the most.
+/// The remaining capacity for leases, which determines which pops may record one. Ordered from least to most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Room {
     None,
@@ -23,21 +24,21 @@ pub(crate) enum Room {
 /// What has happened to the keys since the last [`reset`](Self::reset).
 #[derive(Debug, Default)]
 pub struct Activity {
-    /// Whether anything is noted. The owner of the keyspace must then reset the notes regularly.
+    /// Whether activity is recorded. If it is, the owner of the keyspace must call `reset` regularly.
     pub is_on: bool,
-    /// The notes for clients that cache, which have a switch of their own.
+    /// The changes for client-side caching, which are enabled separately.
     pub changes: Changes,
-    /// The notes for monitors, which have a switch of their own too.
+    /// The script calls for `MONITOR`, which are also enabled separately.
     #[doc(hidden)]
     pub script_calls: ScriptCalls,
     positions: Vec<u64>,
-    /// Those of the `positions` that matter to clients that wait.
+    /// The subset of `positions` on which clients may be blocked.
     awaitable: Vec<u64>,
     has_flushed: bool,
     has_news: bool,
-    /// The positions of the keys of pops that wait for room for their deliveries.
+    /// The key positions of the blocking pops that are waiting for lease capacity.
     refused: BTreeSet<u64>,
-    /// The least room that one of these pops has found.
+    /// The lowest capacity at which one of these pops was refused.
     room_at_refusal: Room,
 }
 
@@ -50,8 +51,8 @@ impl Activity {
         &self.positions
     }
 
-    /// Like [`positions`](Self::positions), for the lists, sorted sets and streams alone, also if a
-    /// stream was removed. A position may be repeated.
+    /// Like [`positions`](Self::positions), but only for lists, sorted sets and streams, including deleted streams. A
+    /// position may be repeated.
     pub fn awaitable_positions(&self) -> &[u64] {
         &self.awaitable
     }
@@ -61,12 +62,12 @@ impl Activity {
         self.has_flushed
     }
 
-    /// Whether a write may have ended a wait: it made a list or a sorted set, or changed a stream.
+    /// Whether a write may have unblocked a client: it created a list or a sorted set, or changed a stream.
     pub fn has_news(&self) -> bool {
         self.has_news
     }
 
-    /// Forgets all notes, except which pops wait for room, the `changes` and the scripts' calls.
+    /// Clears the recorded activity, except for the pops that wait for lease capacity, `changes` and `script_calls`.
     pub fn reset(&mut self) {
         self.positions.clear();
         self.awaitable.clear();
@@ -93,12 +94,12 @@ impl Activity {
         }
     }
 
-    /// Notes that `value` is no change to a collection that was there, but a whole new value.
+    /// Records that a key gets an entirely new `value`, as opposed to a change to an existing collection.
     pub(crate) fn note_new_value(&mut self, value: Option<&Value>) {
         self.has_news |= value.is_some_and(|it| matches!(it.kind, Kind::List | Kind::SortedSet));
     }
 
-    /// Notes that a pop of the keys at `positions` needs more than this `room` for its delivery.
+    /// Records that a pop of the keys at `positions` was refused, because its lease needs more capacity than `room`.
     pub(crate) fn note_refusal(&mut self, positions: impl Iterator<Item = u64>, room: Room) {
         if self.is_on {
             self.refused.extend(positions);
@@ -110,7 +111,8 @@ impl Activity {
         !self.refused.is_empty()
     }
 
-    /// Counts the keys of the refused pops as written, if `room` is more than one of them has found.
+    /// Reports the keys of the refused pops as written, which wakes their clients, if `room` is more capacity than one
+    /// of those pops found.
     pub(crate) fn note_room(&mut self, room: Room) {
         if room > self.room_at_refusal {
             self.awaitable.extend(&self.refused);

@@ -25,70 +25,74 @@ use crate::operation::{
 };
 use crate::size_limits::SizeLimits;
 
-/// The steps of a trial: 5 ms.
+/// The script steps allowed in a fast attempt (`Allowance::Trial`), which take about 5 ms.
 const TRIAL_STEPS: u64 = 250_000;
 
-/// The work of a trial's commands. That is enough to read or to change one of the largest values.
+/// The work that the commands of a fast attempt may do. It is enough to read or change a value of `VALUE_BYTES_MAX`.
 const TRIAL_WORK: Cost = Cost { steps: 500_000, bytes: 16 << 20 };
 
-/// The work of a unit in a batch that has ended.
+/// The work that a unit may do after its batch has reached one of the batch limits below.
 const MINIMAL_WORK: Cost = Cost { steps: 500, bytes: 4096 };
 
-/// The room for the answers of a unit in a batch that has ended.
+/// The reply bytes that a unit may produce after its batch has reached one of the batch limits.
 const MINIMAL_ANSWER_BYTES: usize = 4096;
 
-/// A batch ends after this many steps: 50 ms.
+/// The batch limit on steps, about 50 ms. Once a batch has reached it, its remaining units get the minimal allowance.
 const BATCH_STEPS: u64 = 10 * TRIAL_STEPS;
 
-/// A batch also ends once it has taken this much memory,
+/// The batch limit on the memory that commands use.
 const BATCH_WORK_BYTES: usize = 16 << 20;
 
-/// or after answers of this many bytes. With the last unit's they stay within the size of a message.
+/// The batch limit on reply bytes. Even with the replies of the unit that crosses it, they fit into one message.
 const BATCH_ANSWER_BYTES: usize = 8 << 20;
 
-/// An answer is in memory this many times while it is encoded.
+/// The number of copies of a result that are in memory while it is encoded.
 const ANSWER_COPIES: usize = 2;
 
-/// The scripts of a shared budget may take as many steps as this many scripts alone.
+/// All scripts that share a budget may together take this many times the step limit of a single script.
 const SHARED_SCRIPTS: u64 = 4;
 
-/// Each script gets this many steps even if a shared budget has none left. So the short scripts of other
-/// clients do not fail behind endless ones.
+/// Each script gets this many steps even if a shared budget is used up, so that an endless script does not make the
+/// short scripts of other clients in the same request fail.
 const SHARED_STEPS_MIN: u64 = 10_000;
 
-/// Between two of its commands a script may use this fraction of its credit. So an endless loop after a long read
-/// ends well before the credit does.
+/// Between two of its commands, a script may use only its credit divided by this number.
+///
+/// An endless loop that follows a long read is therefore stopped long before it has used all the credit from that read.
 const IDLE_CREDIT_DIVISOR: u64 = 4;
 
-/// The table of the records that a command has seen may take this fraction of the command's memory in addition.
+/// The set of records that a command has already read may use additional memory, up to the command's memory limit
+/// divided by this number.
 const SEEN_DIVISOR: usize = 4;
 
 /// The size of a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Allowance {
-    /// For all operations of a request that is no batch.
+    /// One budget for all operations of a request that is not a batch.
     Shared,
-    /// For a unit of a batch that takes a turn: the limits that clients know.
+    /// The full limits, whose errors clients see. It is for a unit in a batch that has the slow-command slot, and for
+    /// an operation that cannot be postponed.
     Full,
-    /// For a unit of any other batch: a few milliseconds, which are enough for nearly all commands.
+    /// The fast attempt of a unit in an ordinary batch: a few milliseconds, which is enough for nearly all commands.
     Trial,
-    /// For a unit of a batch that has ended: enough for a command on small values, and for no script.
+    /// For a unit in a batch that has reached its limits: enough for a command on small values, but not for a script.
     Minimal,
 }
 
-/// The room and the work that a request, or a unit of a batch, has left.
+/// The reply bytes and the work that a request, or a unit of a batch, may still use. A *unit* is one command or one
+/// transaction.
 ///
-/// A command charges through a shared reference, so that it can do so while it borrows stored values.
+/// The counters are in cells, so that a command can charge its budget while it borrows stored values.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     pub(crate) allowance: Allowance,
     /// How many more bytes the answers may have.
     pub(crate) answer_bytes_left: Cell<usize>,
-    /// The cost of the commands' work so far, also of those that scripts have called.
+    /// The cost of the work done so far, including that of the commands that scripts have called.
     pub(crate) spent: Cell<Cost>,
     /// The steps that scripts have taken.
     pub(crate) script_steps: u64,
-    /// Whether a script has ended, or could not begin, for want of steps.
+    /// Whether a script was aborted, or could not start, because no steps were left.
     pub(crate) is_out_of_steps: bool,
     answer_bytes_max: usize,
     work_max: Cell<Cost>,
@@ -126,7 +130,7 @@ impl Spent {
         self.answer_bytes += budget.answer_bytes();
     }
 
-    /// Whether the batch has done enough, so that further units get the minimal allowance.
+    /// Whether the batch has reached one of its limits, so that its remaining units get the minimal allowance.
     pub(crate) fn ends_batch(&self) -> bool {
         self.steps >= BATCH_STEPS
             || self.work_bytes >= BATCH_WORK_BYTES
@@ -183,13 +187,16 @@ impl Budget {
         }
     }
 
-    /// The same budget, for a unit that follows those which have `spent` so much.
+    /// Returns this budget, with the memory that the earlier units of the batch have `spent` recorded in it.
     pub(crate) fn after(self, spent: &Spent) -> Self {
         Self { earlier_memory_bytes: spent.work_bytes + ANSWER_COPIES * spent.answer_bytes, ..self }
     }
 
-    /// The most steps that the next script may take, if one script alone may take `steps_max`. The bound rises
-    /// with the credit, and with the steps that the script has `taken` up to its latest command.
+    /// The step limit of the next or currently running script. `steps_max` is the limit of a single script without
+    /// credit.
+    ///
+    /// Credit raises the limit, but only gradually: `taken` is the number of steps that the script had taken at its
+    /// latest command, and the usable credit is at most that plus a fraction of the credit (see `IDLE_CREDIT_DIVISOR`).
     #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts take steps"))]
     pub(crate) fn steps_left(&self, steps_max: u64, taken: u64) -> u64 {
         let (total, least) = match self.allowance {
@@ -209,14 +216,15 @@ impl Budget {
         (SizeLimits::FLOOR.script_bytes + self.credit().bytes).min(self.limits.script_bytes)
     }
 
-    /// Lets the budget earn up to `steps_max` from now on, if its level gives credit.
+    /// Starts earning credit, up to `steps_max` steps. Does nothing if the feature level has no credit.
     pub(crate) fn begin_earning(&mut self, steps_max: u64) {
         let steps_max = steps_max as usize;
         let earning = || Earning { seen: RefCell::default(), credit: Cell::default(), steps_max };
         self.earning = self.rules.gives_credit.then(earning).map(Box::new);
     }
 
-    /// Earns the credit for the `amount` in the record at `position`, unless the command has seen that record.
+    /// Earns credit for the `amount` of data in the record at `position`, unless the command has already read or
+    /// written that record.
     #[inline]
     pub(crate) fn earn_once(&self, position: u64, amount: impl FnOnce() -> Amount) {
         if let Some(earning) = &self.earning
@@ -226,7 +234,7 @@ impl Budget {
         }
     }
 
-    /// Notes that the command has written the record at `position`, which then earns nothing.
+    /// Records that the command has written the record at `position`, so that reading it afterwards earns no credit.
     pub(crate) fn note_written(&self, position: u64) {
         self.earn_once(position, || Amount::NOTHING);
     }
@@ -248,7 +256,7 @@ impl Budget {
         self.earning.as_ref().map_or_else(Cost::default, |earning| earning.credit.get())
     }
 
-    /// Takes back the charge for `bytes` of memory that the command has freed.
+    /// Refunds the charge for `bytes` of memory that the command has freed.
     pub(crate) fn release(&self, bytes: usize) {
         if self.rules.works_in_bulk {
             self.spent.update(|spent| Cost { bytes: spent.bytes - bytes, ..spent });
@@ -271,7 +279,7 @@ impl Budget {
         self.spent.get()
     }
 
-    /// The `earlier` sums together with the charges and the limits of this budget.
+    /// Adds this budget's charges and limits to the `earlier` sums.
     pub(crate) fn added_to(&self, earlier: Charges) -> Charges {
         let add = |sum: u64, more: usize| sum.wrapping_add(more as u64);
         Charges {
@@ -284,17 +292,17 @@ impl Budget {
         }
     }
 
-    /// A part of a random seed. It differs between the units of a batch, and grows with `used`: a
-    /// measure of what the same budget has paid for so far.
+    /// A component of a random seed, which differs between the units of a batch. `used` measures what has been charged
+    /// to this budget so far, so that the seed also changes within a unit.
     pub(crate) fn seed(&self, used: u64) -> u64 {
         const USED_BITS: u32 = 40;
         used + ((self.position as u64) << USED_BITS)
     }
 
-    /// Charges the fixed price of an operation: one empty item of an answer.
+    /// Charges the fixed cost of an operation, which is that of one empty item in a result.
     ///
-    /// The function behind a typed operation calls this before it has any effect. So an operation
-    /// fails as a whole if the request has no room left for its answer.
+    /// The function that implements a typed operation calls this before it changes anything. So if the request has no
+    /// space left for the operation's result, the operation fails without any effect.
     pub(crate) fn charge_operation(&self) -> Result<(), OpError> {
         self.charge_answer(0)
     }
@@ -309,9 +317,10 @@ impl Budget {
         Ok(())
     }
 
-    /// Charges the room and the time for copying `len` bytes of a value into a reply.
+    /// Charges the reply space and the time for copying `len` bytes of a value into a reply.
     pub(crate) fn charge_reply(&self, len: usize) -> Result<(), OpError> {
-        // A front end keeps room for the floor of a value only, unless its request takes a turn.
+        // A front end reserves memory for a value of only `VALUE_BYTES_MAX`, unless its request has the slow-command
+        // slot. A larger value must therefore fail the fast attempt.
         if len > VALUE_BYTES_MAX && self.allowance == Allowance::Trial && self.rules.gives_credit {
             return Err(OpError::AnswerTooLarge);
         }
@@ -334,8 +343,9 @@ impl Budget {
         Ok(())
     }
 
-    /// Charges for `work` even if that exceeds a limit, so that the next [`charge`](Self::charge)
-    /// fails. It is for writes: a command must not stop between two of them.
+    /// Charges for `work` even if that exceeds a limit, in which case the next [`charge`](Self::charge) fails.
+    ///
+    /// Writes use this, because a command that failed between two writes would leave its change half done.
     pub(crate) fn count(&self, work: Work) {
         self.spent.set(self.spent_with(work));
         self.wait_for_memory();
@@ -346,7 +356,7 @@ impl Budget {
         self.check(self.spent())
     }
 
-    /// Fails if the request may begin no further scan.
+    /// Fails if too many steps have been spent to start another scan.
     pub(crate) fn check_scan_allowed(&self) -> Result<(), OpError> {
         if self.spent().steps >= self.rules.scan_begin_steps_max + self.credit().steps {
             return Err(self.exceeded(OpError::TooManySteps));

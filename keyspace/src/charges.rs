@@ -1,6 +1,7 @@
-//! The sums of what budgets were charged and what they allowed. They are no part of the state.
+//! Running totals of what was charged to budgets, and of their limits. They are not part of the replicated state.
 //!
-//! A reply shows a price only when a limit is near. So the tests that pin a level read these sums.
+//! A changed cost affects a reply only when a command is close to a limit. So the tests that check that a feature level
+//! is unchanged compare these totals.
 
 /// The sums over all budgets of the log's requests, since the keyspace was made or restored. They wrap around.
 #[derive(Clone, Copy, Debug, Default)]

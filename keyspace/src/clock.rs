@@ -38,7 +38,7 @@ const ABSOLUTE_BEGIN: u64 = 3 << 62;
 /// Absolute deadlines lie before this Unix time, in the year 2248.
 pub(crate) const ABSOLUTE_MILLIS_END: u64 = 1 << 43;
 
-/// The absolute deadline for a Unix time in milliseconds, unless that is too far ahead.
+/// Encodes a Unix time in milliseconds as an absolute deadline. Returns `None` if it is too far in the future.
 pub(crate) fn absolute_deadline(unix_millis: u64) -> Option<u64> {
     (unix_millis < ABSOLUTE_MILLIS_END).then(|| ABSOLUTE_BEGIN + unix_millis)
 }
@@ -52,17 +52,20 @@ pub(crate) fn unix_time_in(deadline: u64) -> Option<u64> {
 /// The clock of the replicated state. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
-    /// The term of the last stamp; 0 before the first stamp.
+    /// The term of the last timestamp, or 0 before the first one.
     pub term: u64,
-    /// The state's time. It is never negative.
+    /// The time on the replicated clock. It is never negative.
     pub micros: i64,
-    /// The state's time minus the monotonic time of the leader of `term`.
+    /// The replicated time minus the monotonic time of the leader of `term`.
     pub leader_offset: i64,
-    /// Unix time minus the state's time.
+    /// Unix time minus the replicated time.
     pub unix_offset: i64,
 }
 
-/// A node's observation of the state's clock. Of two readings, the greater one tells more.
+/// A node's observation of the replicated clock.
+///
+/// Readings are ordered so that the greater one is more informative: it is of a later timestamp, or proves that more
+/// time has passed since the same one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reading {
     /// The clock's term at that moment.
@@ -73,7 +76,7 @@ pub struct Reading {
     pub age: i64,
 }
 
-/// A leader's time, in an entry of the log. The `NodeClock` of `oarlock-kvserver` makes stamps.
+/// The timestamp that a leader puts into a log entry. The `NodeClock` of `oarlock-kvserver` creates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// The leader's term.
@@ -82,10 +85,10 @@ pub struct Stamp {
     /// The leader's monotonic time.
     #[doc(hidden)]
     pub monotonic: i64,
-    /// The best reading of the state's clock that the leader knows of.
+    /// The most informative reading of the replicated clock that the leader knows of.
     #[doc(hidden)]
     pub last: Reading,
-    /// The wall time of the nodes, which no single clock has pushed forward.
+    /// The cluster's wall-clock time. A single node whose clock is ahead cannot advance it.
     #[doc(hidden)]
     pub wall: i64,
     /// By how much the state's Unix time may differ from `wall` without being corrected.
@@ -94,13 +97,14 @@ pub struct Stamp {
 }
 
 impl Clock {
-    /// The clock after `stamp`; `None` if a leader of a later term has moved the clock since.
+    /// Returns the clock after applying `stamp`, or `None` if a leader of a later term has already advanced it.
     pub fn after(self, stamp: &Stamp) -> Option<Self> {
         if stamp.term < self.term {
             return None;
         }
 
-        // The first stamp of a term ties the new leader's monotonic clock to the state's clock.
+        // The first timestamp of a term fixes the offset between the new leader's monotonic clock and the replicated
+        // clock.
         let leader_offset = if stamp.term == self.term {
             self.leader_offset
         } else {
@@ -124,10 +128,11 @@ impl Clock {
         Some(Self { term: stamp.term, micros, leader_offset, unix_offset })
     }
 
-    /// How much time has surely passed since the last stamp, according to a new leader's `reading`.
+    /// A lower bound on the time that has passed since the last timestamp, according to a new leader's `reading`.
     ///
-    /// The new leader may not have applied the last stamp yet. Then its reading is of an earlier stamp,
-    /// and the time between the two stamps has been counted already.
+    /// The new leader may not have applied the last timestamp when it took the reading. The reading then refers to an
+    /// earlier timestamp, and its age includes the time between the two. The clock has already counted that time, so it
+    /// is subtracted, together with a margin for clock drift.
     fn time_surely_passed(self, reading: Reading) -> i64 {
         if reading.term != self.term {
             return 0;
@@ -137,7 +142,7 @@ impl Clock {
         reading.age.saturating_sub(counted).saturating_sub(drift).max(0)
     }
 
-    /// The state's time in milliseconds, the unit of deadlines.
+    /// The replicated time in milliseconds, which is the unit of deadlines.
     pub fn millis(self) -> u64 {
         self.micros.unsigned_abs() / 1000
     }
@@ -152,21 +157,22 @@ impl Clock {
         self.unix_micros() / 1000
     }
 
-    /// The state's time at which `deadline` is due, as things stand.
+    /// The replicated time at which `deadline` is due. For an absolute deadline, this uses the current Unix offset.
     #[inline]
     pub(crate) fn resolve(self, deadline: u64) -> u64 {
-        // Both clocks are rounded apart, so that no deadline that has passed comes again while Unix time slows.
+        // The two clocks are rounded to milliseconds separately. Otherwise a deadline that has passed could move back
+        // into the future while Unix time runs at half speed.
         let due_at =
             |unix_millis: u64| (self.millis() + unix_millis).saturating_sub(self.unix_millis());
         unix_time_in(deadline).map_or(deadline, due_at)
     }
 
-    /// In how many milliseconds `deadline` is due; 0 if it has come.
+    /// The milliseconds until `deadline` is due, or 0 if it is due already.
     pub(crate) fn millis_until(self, deadline: u64) -> u64 {
         self.resolve(deadline).saturating_sub(self.millis())
     }
 
-    /// The state's time for a Unix time in milliseconds.
+    /// Converts a Unix time in milliseconds to a time on the replicated clock.
     pub(crate) fn deadline_at(self, unix_millis: u64) -> u64 {
         unix_millis.saturating_add_signed(-self.unix_offset.div_euclid(1000))
     }
@@ -190,8 +196,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// The state's clock: milliseconds since its first stamp. A key is gone once this time is beyond
-    /// its deadline.
+    /// The replicated time, in milliseconds since the first timestamp. A key has expired once this time is past its
+    /// deadline.
     pub fn millis(&self) -> u64 {
         self.clock.millis()
     }

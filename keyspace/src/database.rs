@@ -1,7 +1,7 @@
-//! One database as a request sees it: at one point of the log, and without the keys that have expired.
+//! One database as a request sees it: at one position in the log, and without the keys that have expired.
 //!
-//! Commands read and write keys through these methods only. The methods keep the limits on keys and
-//! values, and charge the request's budget for the values that they copy and write.
+//! Commands read and write keys only through these methods. The methods enforce the size limits on keys and values, and
+//! charge the request's budget for the values that they copy and write.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -23,10 +23,10 @@ use crate::long_commands::Running;
 use crate::operation::{Condition, Expiry, Op, OpError};
 use crate::reply::{Items, Reply};
 
-/// A value that grows gets this fraction of its length as spare room, for the next `APPEND`.
+/// When a value grows, its length divided by this number is allocated as spare capacity for the next `APPEND`.
 pub(crate) const SPARE_ROOM_DIVISOR: usize = 8;
 
-/// A command earns credit for this much of a value by finding it, and for more only by copying it.
+/// Looking up a key earns credit for at most this many bytes of its value. Only copying the value earns more.
 const PEEK_BYTES: usize = 4096;
 
 /// The access of one request to the keys and values.
@@ -38,15 +38,16 @@ pub struct Database<'a> {
     pub(crate) db: u8,
     /// The index of the request's entry; 0 in a read.
     pub(crate) index: u64,
-    /// The time that clients are told.
+    /// The time that is reported to clients.
     ///
-    /// In a read this is the leader's time, which is ahead of the keyspace's clock. Even then the
-    /// keyspace's clock alone decides whether a key has expired: the next leader's time may be behind
-    /// this one's, and no expired key may come back.
+    /// In a read this is the leader's time, which is ahead of the keyspace's clock. Even so, only the keyspace's clock
+    /// decides whether a key has expired. The next leader's time may be behind this leader's, and a key that had
+    /// expired by the leader's time could then reappear.
     pub(crate) clock: Clock,
     pub(crate) budget: Budget,
-    /// The keys whose values this request has changed in place since its latest savepoint. The next
-    /// such change needs no copy, at any peer.
+    /// The keys whose values this request has changed in place since its latest savepoint.
+    ///
+    /// No replica needs to copy such a value to change it again, so the request is not charged for a copy.
     edited: BTreeSet<Key>,
     /// The work of freeing the chunks that this request has written, counted in chunks.
     pub(crate) garbage_work: usize,
@@ -55,7 +56,8 @@ pub struct Database<'a> {
     pub(crate) is_brief: bool,
     /// Whether the use of a key protects it from eviction.
     pub(crate) notes_uses: bool,
-    /// By how many bytes a string may be padded in a store with a limit, and the error beyond that.
+    /// In a store with a size limit: how many bytes of zero padding a command may add to a string, and the error if it
+    /// needs more.
     pub(crate) padding_room: Option<(u64, OpError)>,
 }
 
@@ -79,7 +81,7 @@ impl<'a> Database<'a> {
         Self::new(Access::Read(keyspace), 0, None, clock)
     }
 
-    /// Lets a batch postpone each command that needs more than a few microseconds, or a few KiB.
+    /// Makes a batch postpone every command that needs more than a few microseconds or a few KiB.
     #[doc(hidden)]
     #[must_use]
     pub fn briefly(self) -> Self {
@@ -110,13 +112,13 @@ impl<'a> Database<'a> {
         }
     }
 
-    /// Begins `unit` as a command that may work for long.
+    /// Starts `unit` as a slow command: it can earn credit, and other threads can see that it is running.
     pub(crate) fn begin_long<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> Running {
         self.budget.begin_earning(self.keyspace().settings().backlog_max_steps());
         self.keyspace().long_commands.begin(unit)
     }
 
-    /// Adds the budget, whose operations have ended, to the keyspace's [`Charges`](crate::Charges).
+    /// Adds the charges of the current budget to the keyspace's [`Charges`](crate::Charges), after its operations end.
     pub(crate) fn note_charges(&mut self) {
         if let Access::Write(keyspace) = &mut self.access {
             keyspace.charges = self.budget.added_to(keyspace.charges);
@@ -169,14 +171,17 @@ impl Database<'_> {
         self.find(&self.key(key))
     }
 
-    /// Like [`value`](Self::value), for a key that has its position.
+    /// Like [`value`](Self::value), for a key whose position has already been computed.
     pub(crate) fn find(&self, key: &Key) -> Option<Value<&[u8]>> {
         let value = self.keyspace().get(key)?;
         self.budget.earn_once(key.position(), || Amount::key(value.bytes.len().min(PEEK_BYTES)));
         Some(value)
     }
 
-    /// Earns the credit for all `len` bytes of the value of `key`. The inverse of a key's position stands for them.
+    /// Earns credit for copying all `len` bytes of the value of `key`.
+    ///
+    /// The lookup has already earned credit under the key's position, so the copy is recorded under the bitwise inverse
+    /// of that position.
     pub(crate) fn earn_for_copy(&self, key: &[u8], len: usize) {
         if len > PEEK_BYTES {
             self.budget.earn_once(!self.key(key).position(), || Amount { elements: 0, bytes: len });
@@ -198,7 +203,7 @@ impl Database<'_> {
         self.find(&key).inspect(|_| self.note_use(&key))
     }
 
-    /// Protects `key` from eviction, unless the client touches no keys.
+    /// Records a use of `key` for the eviction policy, unless the client has set `CLIENT NO-TOUCH`.
     pub(crate) fn note_use(&self, key: &Key) {
         if self.notes_uses {
             self.keyspace().usage.note(key);
@@ -292,7 +297,8 @@ impl Database<'_> {
             Expiry::Keep => self.value(key)?.deadline,
             Expiry::AfterMillis(millis) => {
                 let deadline = self.clock.millis().saturating_add(millis);
-                // Only a clerk can give so long a time, of 400 million years.
+                // A time to live this long (400 million years) would be mistaken for an absolute deadline. Only a clerk
+                // can send one.
                 Some(if unix_time_in(deadline).is_some() { u64::MAX } else { deadline })
             }
             Expiry::AtUnixMillis(millis) => Some(self.deadline_at(millis)),
@@ -327,8 +333,8 @@ impl Database<'_> {
         self.write(key, value);
     }
 
-    /// Sets the value and the expiry of `key`. A time that has come already deletes the key instead,
-    /// with the notification `del`. Returns whether the key was set.
+    /// Sets the value and the expiry of `key`, and returns whether it did. If the expiry time has already been reached,
+    /// deletes the key instead, with the notification `del`.
     pub(crate) fn set(
         &mut self,
         key: &[u8],
@@ -451,7 +457,7 @@ impl Database<'_> {
         self.count_messages(|keyspace| keyspace.notify(class, event, db, key));
     }
 
-    /// Counts the notifications that `notify` makes.
+    /// Calls `notify`, and charges the budget for the notifications that it publishes.
     fn count_messages(&mut self, notify: impl FnOnce(&mut Keyspace)) {
         let earlier = self.keyspace().messages.len();
         notify(self.keyspace_mut());
@@ -462,8 +468,8 @@ impl Database<'_> {
         }
     }
 
-    /// Ends a request. It frees as many chunks of deleted collections as it has written, so that no
-    /// client makes garbage faster than it is collected.
+    /// Called at the end of a request. Frees as many chunks of deleted collections as the request has written, so that
+    /// no client can produce garbage faster than it is collected.
     pub(crate) fn collect_garbage(&mut self) {
         let limit = mem::take(&mut self.garbage_work);
         if let Some(keyspace) = self.writable() {
@@ -477,7 +483,9 @@ impl Database<'_> {
             && deadline.is_some_and(|deadline| self.clock.millis_until(deadline) == 0)
     }
 
-    /// How much of the `len` bytes of the value of `key` any peer may have to copy to change them.
+    /// How many of the `len` bytes of the value of `key` are charged as copied when it is changed.
+    ///
+    /// Whether a replica really copies them depends on which table holds the key, so the charge assumes the worst case.
     fn bytes_to_copy(&self, key: &Key, len: usize) -> usize {
         if self.edited.contains(key) { 0 } else { len }
     }
@@ -488,7 +496,7 @@ impl Database<'_> {
         let is_rewritten = self.edited.contains(key);
         let mut bytes = self.keyspace_mut().tree.take_bytes(key, is_rewritten);
 
-        // A vector would double by itself, and so take much more memory than was charged.
+        // Left to itself, a `Vec` would double its capacity, and so use much more memory than was charged.
         if len > bytes.capacity() {
             bytes.reserve_exact(len - bytes.len() + bytes.len() / SPARE_ROOM_DIVISOR);
         }
@@ -502,7 +510,7 @@ impl Database<'_> {
         self.write(key, value);
     }
 
-    /// Counts the records that list `value`, if it has expiring fields or an absolute deadline.
+    /// Charges for the expiry index records that `value` needs if it has expiring fields or an absolute deadline.
     pub(crate) fn count_listings(&self, key: &Key, value: &Value) {
         for _ in Listing::of(value.borrowed()).deadlines() {
             self.budget.count(Work::Deadline { key_len: key.bytes().len() });
@@ -535,13 +543,15 @@ impl Database<'_> {
         Some(self.writable()?.begin())
     }
 
-    /// Whether a roll-back has the value that `key` had at the latest savepoint, and needs no later one.
+    /// Whether the undo log already has the value that `key` had at the latest savepoint, so that a rollback does not
+    /// need the current one.
     pub(crate) fn is_rewritten(&self, key: &Key) -> bool {
         self.keyspace().tree.can_roll_back() && self.edited.contains(key)
     }
 
-    /// Prepares the next write to `key`, a collection or a chunk. A script may change one very often,
-    /// so only its first version is kept for a roll-back. Returns whether the present one is kept.
+    /// Prepares the next write to `key`, which is a collection or a chunk. Returns whether its current value is kept.
+    ///
+    /// A script may change the same record very often, so only the first version is kept for a rollback.
     pub(crate) fn begin_rewrite(&mut self, key: &Key) -> bool {
         let is_rewritten = self.keyspace().tree.can_roll_back() && !self.edited.insert(key.clone());
         if is_rewritten {

@@ -1,4 +1,4 @@
-//! Numbers of variable length, beside the other fields that snapshots are made of.
+//! Variable-length integers, and the other field encodings that snapshots use.
 
 pub use oarlock_codec::fields::{Input, length};
 

@@ -1,7 +1,7 @@
-//! The messages that an entry of the log publishes: those of `PUBLISH`, and keyspace notifications.
+//! The pub/sub messages that a log entry publishes: those of `PUBLISH`, and keyspace notifications.
 //!
-//! Every peer makes the same messages as it applies an entry, and hands them to its own subscribers.
-//! They are no part of the state. A script or a transaction that is rolled back takes its messages back.
+//! Every replica produces the same messages when it applies an entry, and passes them to its own subscribers. They are
+//! not part of the replicated state. Rolling back a script or a transaction also discards its messages.
 
 use serde::{Deserialize, Serialize};
 

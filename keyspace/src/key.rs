@@ -11,8 +11,8 @@
 //! contiguous range of every table, and so is each of its slots. The deadlines of a database are
 //! another range, earliest first.
 //!
-//! A position also serves as the cursor of `SCAN`. The Redis protocol has room for one number only,
-//! and this number means the same at every peer and after a restart, whichever keys come and go.
+//! A position also serves as the cursor of `SCAN`, which the Redis protocol limits to a single number. Such a cursor is
+//! valid on every replica and after a restart, and stays valid when keys are added or removed.
 
 use std::ops::{Range, RangeInclusive};
 

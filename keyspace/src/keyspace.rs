@@ -1,13 +1,13 @@
 //! All databases, with the clock by which their keys expire.
 //!
-//! A key with a deadline has a second record, its *deadline record*, and these records are sorted by
-//! deadline (`key`). They are part of the tree, so they are in every snapshot, and a restart does not
-//! rebuild them.
-//! The records of absolute deadlines lie at the end, and `listings` has their order.
+//! A key with a deadline has a second record, its *deadline record*. These records are sorted by deadline (see `key`),
+//! and so form the expiry index. They are stored in the tree like any other record, so every snapshot contains them,
+//! and a restart does not have to rebuild them. The records of absolute deadlines sort after all others, and `listings`
+//! orders those deadlines.
 //!
-//! A key is gone for all operations as soon as the clock is beyond its deadline. Its two records are
-//! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys. It
-//! also frees some chunks of deleted collections.
+//! Every operation treats a key as missing as soon as the clock is past its deadline. Its two records are removed
+//! later: each log entry that advances the clock [sweeps](Keyspace::sweep) some expired keys, and also frees some
+//! chunks of deleted collections.
 
 pub(crate) mod fullness;
 mod listings;
@@ -41,7 +41,8 @@ use crate::tree::lsm::{self, LsmTree};
 use crate::tree::totals::{Total, Totals};
 use crate::watches::{self, Watches};
 
-/// A sweep holds an expired key in its own list, in two tombstones, for a move, and in two messages.
+/// The copies of an expired key's name that a sweep may hold: one in its own list, two in tombstones, one for a slot
+/// migration, and two in notifications.
 const SWEPT_KEY_COPIES: usize = 6;
 
 /// What a keyspace must know if it belongs to one of several groups.
@@ -49,12 +50,12 @@ const SWEPT_KEY_COPIES: usize = 6;
 pub struct Sharding {
     /// Whether there are several groups.
     pub is_on: bool,
-    /// Added to the log index that clients are told. So the fencing numbers of a lock keep growing
-    /// when the lock moves here from a group with a longer log.
+    /// Added to the log index that is reported to clients, so that a lock's fencing tokens keep increasing when the
+    /// lock migrates here from a group with a longer log.
     pub index_offset: u64,
-    /// With several groups: how many slots this one owns, or has keys of while they move.
+    /// With several groups: the number of slots that this group owns, or holds keys of during a migration.
     pub slots_held: u16,
-    /// The slots of which this group has only some records, because they arrive or are being deleted.
+    /// The slots for which this group has only some of the records, because it is receiving or deleting them.
     pub foreign_slots: Vec<Range<u16>>,
 }
 
@@ -65,7 +66,7 @@ pub struct Keyspace {
     pub tree: LsmTree,
     /// The time by which keys expire.
     pub clock: Clock,
-    /// The keyspace's place among several groups.
+    /// The slots that this keyspace holds, if there are several groups.
     pub(crate) sharding: Sharding,
     /// The number of the keyspace's group.
     pub(crate) group: u64,
@@ -73,7 +74,7 @@ pub struct Keyspace {
     released_slots: Vec<Range<u16>>,
     /// Which keys were written lately.
     pub activity: Activity,
-    /// Which long command is being executed.
+    /// Tells other threads which slow command is being executed.
     #[doc(hidden)]
     pub long_commands: Arc<LongCommands>,
     /// What the requests have cost.
@@ -94,10 +95,10 @@ pub struct Keyspace {
     expired_count: u64,
     /// Whether the last sweep stopped at its limit.
     is_sweep_cut_short: bool,
-    /// For each database, a position that none of its deadline records lies before. It only shortens
-    /// the search, so it may differ between peers.
+    /// For each database, a lower bound on the positions of its deadline records. It only shortens the search, so it
+    /// may differ between replicas.
     first_deadline_position: [u64; DATABASES as usize],
-    /// Likewise, a time that no delivery's deadline lies before.
+    /// A lower bound on the deadlines of all leases, which likewise only shortens a search.
     pub(crate) first_delivery_deadline: u64,
 }
 
@@ -117,7 +118,7 @@ impl Keyspace {
         Self { tree, clock, watches, ..Self::default() }
     }
 
-    /// A keyspace that has no records, but the totals of `records`: for the head of their section.
+    /// An empty keyspace that has the totals of `records`. It serves to write the head of a section with those records.
     #[doc(hidden)]
     pub fn with_totals_of<'a>(records: impl Iterator<Item = Record<'a>>) -> Self {
         Self { tree: LsmTree::new(Vec::new(), Totals::of(records)), ..Self::default() }
@@ -164,7 +165,7 @@ impl Keyspace {
         !is_spared
     }
 
-    /// Sets or deletes a key. The chunks of the old value become garbage, unless the new one has them.
+    /// Sets or deletes a key. The chunks of the old value become garbage, unless the new value refers to the same ones.
     pub(crate) fn write(&mut self, key: Key, value: Option<Value>) {
         self.activity.note_new_value(value.as_ref());
         let kept = value.as_ref().and_then(|value| value.borrowed().collection_number());
@@ -174,15 +175,17 @@ impl Keyspace {
         }
     }
 
-    /// Sets or deletes a key, and keeps its deadline record in step. Returns the number of the old
-    /// value's chunks, which the caller is then responsible for.
+    /// Sets or deletes a key, and updates its deadline record.
+    ///
+    /// If the old value had chunks, returns its collection number. The caller must then reuse or discard those chunks.
     pub(crate) fn write_keeping_chunks(&mut self, key: &Key, value: Option<Value>) -> Option<u64> {
         let db = key.space();
         self.note_written(key);
         self.watches.remove(key.position());
         self.activity.note_write(key, value.as_ref());
 
-        // The tree looks for the old value only while it counts.
+        // The tree looks up the old value only while counting is on. That value is needed if it may have a deadline or
+        // chunks to clean up.
         let new_deadline = value.as_ref().and_then(|value| value.deadline);
         let listing = value.as_ref().map(|value| Listing::of(value.borrowed())).unwrap_or_default();
         if new_deadline.is_some()
@@ -213,14 +216,14 @@ impl Keyspace {
         old.collection_number
     }
 
-    /// Sets or deletes one of the store's own records, whose counts are always exact.
+    /// Sets or deletes an internal record. This turns counting on, so the counts of such records are always exact.
     pub(crate) fn write_own(&mut self, key: &Key, value: Option<Value>) {
         self.note_written(key);
         self.tree.set_counting(true);
         self.tree.put(key, value);
     }
 
-    /// The number in one of the spaces that hold one at most.
+    /// Reads the number that is stored in `space`, which must be one of the spaces that hold at most a single number.
     pub(crate) fn number_in(&self, space: u8) -> Option<u64> {
         if self.tree.counted()[space].records == 0 {
             return None;
@@ -240,11 +243,11 @@ impl Keyspace {
         self.tree.write_count + self.settings.changes()
     }
 
-    /// The index that a key remembers when the entry at `index` changes it.
+    /// The log index to store in a key as its last modification, when the entry at `index` changes it.
     pub(crate) fn index_to_note(&self, index: u64) -> u64 {
-        // A snapshot of version 4 does not say which entry changed a key, and each peer may have taken
-        // its snapshot at another index. All such snapshots end before the first stamp. So a write
-        // before that stamp notes no index either, and the peers end up with equal states.
+        // A snapshot of version 4 does not record which entry last changed a key, so its keys load without an index.
+        // Replicas may have taken such snapshots at different indexes, but all of them end before the first timestamp.
+        // Storing no index for any write before that timestamp therefore gives all replicas the same state.
         let is_before_first_stamp = self.clock.term == 0;
         if is_before_first_stamp { 0 } else { index }
     }
@@ -325,8 +328,8 @@ impl Keyspace {
         }
     }
 
-    /// Publishes `new` if `key`, which is written next, does not exist. If it has expired and no sweep
-    /// has removed it yet, `expired` goes first.
+    /// Publishes the event `new` if `key`, which the caller is about to write, does not exist. If the key has expired
+    /// but has not been swept yet, `expired` is published first.
     pub(crate) fn notify_if_new(&mut self, key: &Key) {
         if !self.settings.notifications().is_on() {
             return;
@@ -358,16 +361,17 @@ impl Keyspace {
         &self.settings
     }
 
-    /// Takes over the settings of the first group, unless this group has them or later ones already,
-    /// or its level is too low for them.
+    /// Adopts the settings of group 1, unless this group's are at least as new, or its feature level is too low for
+    /// them.
     pub fn adopt_settings(&mut self, settings: Settings) {
         if settings.is_newer_than(&self.settings) && settings.are_valid_at(self.level) {
             self.settings = settings;
         }
     }
 
-    /// At the first group: tells for each group how many slots it had before the present moves, or will have after them.
-    /// Without moves, `slots_by_group` is empty.
+    /// In group 1, records for each group how many slots it had before the current migrations, or will have after them.
+    ///
+    /// `slots_by_group` is empty if no slots are migrating.
     #[doc(hidden)]
     pub fn set_slots_in_motion(&mut self, slots_by_group: BTreeMap<u64, u16>) {
         if self.level.rules().keeps_shares_in_motion {
@@ -419,8 +423,9 @@ impl Keyspace {
 
 /// Expiry.
 impl Keyspace {
-    /// Begins or ends a pause, in which no further key expires although the clock goes on. So the renewal of a lock
-    /// still finds that lock after it has waited for a long command.
+    /// Pauses or resumes expiry. During a pause, the clock advances but no further key expires.
+    ///
+    /// A command that renews a lock therefore still finds the lock after it has waited behind a slow command.
     #[doc(hidden)]
     pub fn set_expiry_paused(&mut self, is_paused: bool) {
         if is_paused != self.is_expiry_paused() {
@@ -433,13 +438,13 @@ impl Keyspace {
         self.number_in(EXPIRY_PAUSE).is_some()
     }
 
-    /// The keys with an earlier deadline have expired.
+    /// The cut-off time for expiry: keys with an earlier deadline have expired. It does not advance during a pause.
     pub(crate) fn expiry_millis(&self) -> u64 {
         self.number_in(EXPIRY_PAUSE).unwrap_or(self.clock.millis())
     }
 
-    /// Removes the records of up to `limit` expired keys, and returns of how many keys it did. Then it
-    /// frees about as many chunks of deleted collections.
+    /// Removes the records of up to `limit` expired keys, and returns the number of keys. It also frees about `limit`
+    /// chunks of deleted collections.
     pub fn sweep(&mut self, limit: usize) -> usize {
         let mut swept = 0;
         for db in 0..DATABASES {
@@ -532,7 +537,7 @@ impl Keyspace {
         Timing { clock: self.clock, next_deadline }
     }
 
-    /// A time before which no delivery is due; `None` if none is pending.
+    /// A lower bound on the time at which the next lease expires, or `None` if there are no leases.
     pub(crate) fn next_delivery_deadline(&self) -> Option<u64> {
         (self.pending_deliveries().records > 0).then_some(self.first_delivery_deadline)
     }
@@ -560,8 +565,8 @@ impl Keyspace {
 
     /// A number that stays the same until a watched key is written, expires or is flushed.
     ///
-    /// Only a write removes the key's mark. So the token also says whether the key exists, which
-    /// shows an expiry or a flush.
+    /// Only a write removes the key's mark; an expiry or a flush does not. To detect those, the token also includes
+    /// whether the key exists.
     pub(crate) fn watch_token(&self, db: u8, key: &[u8]) -> Option<i64> {
         let key = Key::new(db, key, None);
         let mark = self.watches.mark(key.position())?;

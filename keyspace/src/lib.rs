@@ -1,8 +1,8 @@
 //! The data of Oarlock's key-value store, and the Redis commands on it.
 //!
-//! This crate is pure and deterministic: the same operations in the same order give the same answers
-//! and the same data at every peer. It has no thread, socket, session or rule of Raft, and it reads no
-//! clock. `oarlock-kvserver` replicates it, and re-exports the types that programs need.
+//! This crate is deterministic: the same operations in the same order produce the same results and the same data on
+//! every replica. It has no threads or sockets, knows nothing about sessions or Raft, and never reads a real clock.
+//! `oarlock-kvserver` replicates it, and re-exports the types that programs need.
 //!
 //! From the bottom up:
 //! - `key` defines the records and their order, and `tree` stores them.
@@ -10,13 +10,13 @@
 //!   [`Settings`]. `snapshot` writes and reads it.
 //! - [`Database`] is one database as a request sees it, within that request's budget.
 //! - `collection` keeps lists, hashes, sets, sorted sets and streams in trees of records.
-//! - `commands` has the Redis commands, by data type. Their `reply` is encoded here, too.
-//! - `users` are among the settings, and have rights to commands, keys and channels.
-//! - `libraries` of functions are among the settings too.
+//! - `commands` implements the Redis commands, grouped by data type, and `reply` encodes their replies.
+//! - `users` implements access control lists (ACLs): permissions for commands, keys and channels.
+//! - `libraries` holds the Redis function libraries. Like the users, they are stored with the settings.
 //! - `eviction` chooses and removes keys when the data exceeds `maxmemory`.
-//! - `deliveries` keeps what a pop has taken until its client has received it.
-//! - `rdb_file` reads and writes the files of Redis.
-//! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
+//! - `deliveries` keeps a popped element under a lease until its client has received it.
+//! - `rdb_file` reads and writes Redis's RDB files.
+//! - [`execute`] runs the operations ([`Op`]) of one request, according to the keyspace's feature level ([`Level`]).
 //!
 //! ```
 //! use oarlock_keyspace::{Answer, Database, Keyspace, Op, Protocol, execute};
@@ -32,7 +32,7 @@
 //! assert_eq!(*answers, [Answer::Reply(":7\r\n".into()), Answer::Bytes("7".into())]);
 //! ```
 //!
-//! Names that this documentation hides are for Oarlock's other crates, and not for users.
+//! Items that are hidden from this documentation exist for Oarlock's other crates, and are not a public API.
 
 #![warn(clippy::disallowed_methods)]
 

@@ -1,4 +1,4 @@
-//! When a sweep must look at a key, besides at the deadline in its deadline record (`keyspace::listings`).
+//! The times, other than its deadline record's, at which the expiry sweep must examine a key (`keyspace::listings`).
 
 use crate::clock::unix_time_in;
 use crate::collection::field_times::FieldTimes;

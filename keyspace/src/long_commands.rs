@@ -1,4 +1,4 @@
-//! Tells other threads which long command a keyspace is executing. This is no part of the state.
+//! Tells other threads which slow command a keyspace is executing. This is not part of the replicated state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

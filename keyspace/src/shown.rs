@@ -1,4 +1,4 @@
-//! Operations as a person reads them: as Redis commands, without passwords.
+//! Formats operations for people to read: as Redis commands, with passwords removed.
 
 use std::borrow::Cow;
 use std::fmt;

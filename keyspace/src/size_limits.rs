@@ -1,8 +1,8 @@
-//! The limits that follow the machines: the largest value, request, reply, script heap and command.
+//! The limits that scale with the members' memory: the largest value, request, reply, script heap and command.
 //!
-//! Each has a *floor*, which a node of 512 MiB survives, and grows with the memory that the smallest member has
-//! beyond that. The leader writes that memory into the [settings](crate::Settings), so all peers go by the same
-//! limits. The numbers here belong to the level.
+//! Each has a minimum (*floor*) that is safe for a node with 512 MiB, and grows with the memory that the smallest
+//! member has beyond that. The leader records that amount of memory in the [settings](crate::Settings), so all replicas
+//! use the same limits. The numbers here are part of the feature level.
 
 use crate::operation::{
     ANSWER_BYTES_MAX, ELEMENT_BYTES_MAX, OpError, UNIT_WORK_BYTES_MAX, VALUE_BYTES_MAX,

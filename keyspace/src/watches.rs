@@ -4,16 +4,17 @@
 //! the key removes the mark. So a key that still has the same mark has not been written, even if it
 //! was absent before and is absent now.
 //!
-//! Marks belong to no client, and no client removes one. Marks that have not been watched for a long
-//! time are dropped instead, and their transactions fail as if the key had changed.
+//! A mark is shared by all clients that watch its key, and `UNWATCH` does not remove it. To bound their number, marks
+//! that have not been watched for a long time are dropped. A transaction that depends on a dropped mark fails as if the
+//! key had changed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::encoding::{Input, put_varint};
 
-/// A mark lasts for at least this many further watches of any keys. So there are at most twice as
-/// many marks.
+/// A mark is kept for at least this many later watches, of any keys. Old marks are dropped at the same interval, so
+/// there are at most about twice this many.
 const MARK_LIFETIME: u64 = 1 << 16;
 
 /// The marks, by the position of their key.
@@ -63,7 +64,7 @@ impl Watches {
         }
     }
 
-    /// Notes from now on the marks that writes remove.
+    /// Begins a savepoint: the marks that writes remove are recorded, so that a rollback can restore them.
     pub(crate) fn begin(&mut self) -> Savepoint {
         let savepoint = Savepoint(self.removed.as_ref().map(Vec::len));
         self.removed.get_or_insert_default();
@@ -83,7 +84,7 @@ impl Watches {
         }
     }
 
-    /// Removes the marks at `positions`, and numbers further watches from `first` at least.
+    /// Removes the marks at `positions`, and ensures that later watches get numbers above `first`.
     pub(crate) fn reset(&mut self, positions: Range<u64>, first: u64) {
         self.marks.retain(|position, _| !positions.contains(position));
         self.count = self.count.max(first);

@@ -1,4 +1,4 @@
-//! Notes the commands that the scripts of an entry call, for `MONITOR`.
+//! Records the commands that the scripts of a log entry call, for `MONITOR`.
 
 use std::mem;
 

@@ -10,10 +10,10 @@ use std::collections::HashSet;
 
 use crate::level::prices::Cost;
 
-/// An element pays for about eight commands of a script, and for four records.
+/// The credit for one element. It covers about eight commands of a script, and four records.
 const PER_ELEMENT: Cost = Cost { steps: 2000, bytes: 1024 };
 
-/// A byte pays for being parsed, and for being passed on and stored a few times.
+/// The credit for one byte. It covers parsing the byte, and passing it on and storing it a few times.
 const PER_BYTE: Cost = Cost { steps: 3, bytes: 4 };
 
 /// The most memory that the table takes for one record.
@@ -47,7 +47,7 @@ impl Amount {
 pub(super) struct Seen(HashSet<u64>);
 
 impl Seen {
-    /// Notes a record, and returns whether it is new. No record is new once the table takes `bytes_max`.
+    /// Adds a record, and returns whether it is new. Once the set has reached `bytes_max`, no record counts as new.
     pub(super) fn insert(&mut self, position: u64, bytes_max: usize) -> bool {
         self.0.len() < bytes_max / SEEN_BYTES && self.0.insert(position)
     }

@@ -1,7 +1,7 @@
-//! The chunks of an open collection: those in the keyspace, below the changes of the present command.
+//! The chunks of an open collection: those in the keyspace, overlaid with the current command's changes.
 //!
-//! Reading and changing chunks is counted on the command's budget. It never fails, so that a tree is
-//! not left half changed. The tree checks the budget before each of its operations instead.
+//! Reading or changing a chunk is charged to the command's budget, but never fails, because that would leave a tree
+//! half changed. Instead, the tree checks the budget before each of its operations.
 
 use std::collections::BTreeMap;
 

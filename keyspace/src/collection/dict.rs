@@ -1,8 +1,8 @@
 //! A dictionary of fields and their values: a hash, a set, or the members of a sorted set.
 //!
-//! A small dictionary is a sequence in the order of insertion, as in Redis. A larger one is sorted by
-//! the hash of each field, which stands in front of the field in its key. That hash also serves as the
-//! cursor of a scan, which so means the same at every peer, whichever fields come and go.
+//! A small dictionary keeps its fields in insertion order, as in Redis. A larger one is sorted by the hash of each
+//! field: an element's key is that hash followed by the field. The hash also serves as the scan cursor, so a cursor is
+//! valid on every replica, and stays valid when fields are added or removed.
 //!
 //! ```text
 //! u8  1 if it is sorted by hash, else 0

@@ -1,6 +1,7 @@
-//! When the fields of a hash expire, as far as the keyspace must know it without opening the hash.
+//! A summary of a hash's field expiry times, which the keyspace can read without opening the hash.
 //!
-//! The body of a hash with expiring fields begins with these bytes. No dictionary begins with a 2 or a 3.
+//! The body of a hash with expiring fields begins with the bytes below. They are recognisable because no dictionary
+//! begins with a 2 or a 3.
 //!
 //! ```text
 //! u8   2; or 3 if the hash has times of both kinds
@@ -12,8 +13,9 @@
 //! i64  after a 3: the earliest absolute time
 //! ```
 //!
-//! Each group has a clock of its own. So a move changes the origin, and no chunk.
-//! An absolute deadline does not count from the origin. Its time is a Unix time plus 2^62, and so follows all others.
+//! Field times are relative to the origin because each group has its own clock. Migrating a hash to another group then
+//! changes only the origin, and none of the chunks. An absolute deadline is not relative to the origin: it is stored as
+//! a Unix time plus 2^62, and so sorts after all relative times.
 
 use crate::clock::{Clock, absolute_deadline, unix_time_in};
 use crate::collection::header::Header;

@@ -1,8 +1,8 @@
-//! The garbage list: the deleted collections whose chunks have not all been freed yet, and the chunks that were cut
-//! off from living ones.
+//! The garbage list: deleted collections that still have chunks to free, and chunks that were trimmed from live
+//! collections.
 //!
-//! Deleting a key must take no longer for a million elements than for one. So it only adds a record to
-//! the space [`GARBAGE`], and later entries of the log free the chunks, a few each.
+//! Deleting a key must take no longer for a million elements than for one. So it only adds a record to the space
+//! [`GARBAGE`], and each later log entry frees a few of the chunks.
 //!
 //! ```text
 //! position: 6 bits space, 14 bits slot, the low 44 bits of the collection's number
@@ -10,7 +10,8 @@
 //! value:    u64 the position from which on it may still have chunks
 //! ```
 //!
-//! A record of chunks that were cut off has the same position. A collection never uses their numbers again.
+//! A record for trimmed chunks has the same position. Freeing them later is safe, because a collection never reuses
+//! their numbers.
 //!
 //! ```text
 //! key:      as above, u64 the number of the first chunk, big-endian

@@ -37,8 +37,8 @@
 //! - `node`: the bytes of a leaf or a branch.
 //! - `btree`: finds, inserts and removes elements, by rank or by key.
 //! - `dict`: a tree of fields and values, for hashes, sets and the members of sorted sets.
-//! - `open`: a collection of some type, as a command has it.
-//! - `reset_marks`: which jobs of a queue have returned because their client has reset its connection.
+//! - `open`: a collection of any type, while a command has it open.
+//! - `reset_marks`: records which jobs of a queue were redelivered because their client reset its connection.
 //! - `save`: writes, copies and renames collections.
 //! - `check`: finds chunks that are missing or have leaked.
 //!

@@ -1,4 +1,4 @@
-//! A collection as one command has it: opened from its key, and changed apart from the keyspace.
+//! A collection that a command has opened. The command's changes are private until it saves them to the keyspace.
 
 use crate::collection::chunks::{Changes, Chunks};
 use crate::collection::header::Header;

@@ -17,7 +17,7 @@ use siphasher::sip::SipHasher13;
 /// A key keeps only this many of its latest marks.
 const MARKS_MAX: usize = 64;
 
-/// A hash of the elements of one delivery. Its lowest bit is set if they are several.
+/// A hash of the elements of one lease. Its lowest bit is set if there are several elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ResetMark(pub(crate) [u8; 8]);
 
@@ -44,7 +44,7 @@ impl ResetMark {
 pub(crate) struct ResetMarks(Vec<ResetMark>);
 
 impl ResetMarks {
-    /// Takes all that is left of a key's value.
+    /// Reads the marks, which fill the remainder of a key's value.
     pub(crate) fn take(input: &mut &[u8]) -> Self {
         let (marks, _) = std::mem::take(input).as_chunks();
         Self(marks.iter().copied().map(ResetMark).collect())
@@ -86,7 +86,7 @@ impl ResetMarks {
         self.0.is_empty()
     }
 
-    /// Notes that a pop has taken `elements`. Returns whether they had returned from a reset.
+    /// Records that a pop has taken `elements`. Returns whether they had been returned to the key after a reset.
     pub(crate) fn on_pop(&mut self, elements: impl Iterator<Item = impl AsRef<[u8]>>) -> bool {
         if self.is_empty() {
             return false;
@@ -97,7 +97,8 @@ impl ResetMarks {
             self.0.remove(position);
             return true;
         }
-        // Only two single elements with different marks are sure to be different elements.
+        // A mark must not outlive its elements. If it or the pop covers several elements, the two may overlap although
+        // their hashes differ, so the mark is dropped.
         self.0.retain(|mark| mark.is_of_one_element() && popped.is_of_one_element());
         false
     }

@@ -1,4 +1,4 @@
-//! Notes the delivery of what a pop has taken, and drops deliveries for a flush.
+//! Records the lease for the elements that a pop has taken, and drops leases when a database is flushed.
 
 use super::pending::CONFIRM_WITHIN_MILLIS;
 use super::record::{Noting, Origin, Source, keys_of};
@@ -9,14 +9,15 @@ use crate::level::prices::Work;
 use crate::operation::{Expiry, OpError, Receipt, Terms};
 
 impl Database<'_> {
-    /// Whether this command is to note a delivery if it pops.
+    /// Whether the current command must record a lease if it pops.
     pub(crate) fn wants_delivery(&self) -> bool {
         self.noting == Noting::Wanted
     }
 
-    /// Notes the delivery of `elements` from `key`, if this command is to note one. A pop calls this
-    /// just before it saves the key, with the elements in the order in which it has taken them. It
-    /// `follows_reset` if the key had a mark for them.
+    /// Records a lease on `elements` from `key`, if the current command must record one.
+    ///
+    /// A pop calls this just before it saves the key, and passes the elements in the order in which it took them.
+    /// `follows_reset` says whether the key had a reset mark for them.
     pub(crate) fn deliver(
         &mut self,
         key: &[u8],

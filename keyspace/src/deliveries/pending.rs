@@ -1,4 +1,4 @@
-//! The deliveries that no node has confirmed yet.
+//! The pending leases (*deliveries*): those that no node has acknowledged yet.
 
 use super::record::{Source, database_of, keys_of, with_mark};
 use crate::collection::ResetMark;
@@ -6,14 +6,16 @@ use crate::key::{DELIVERIES, DELIVERY_GRACE, Key, Kind, Record, Value, space_beg
 use crate::keyspace::Keyspace;
 use crate::operation::{Receipt, Settlement};
 
-/// The time that a node has to confirm a delivery.
+/// The duration of a lease. If no node settles it within this time, its elements return to their key.
 pub(super) const CONFIRM_WITHIN_MILLIS: u64 = 10_000;
 
-/// The deadline of a delivery that was handed back.
+/// The deadline of a lease that was handed back (nacked), which makes it overdue at once.
 const HANDED_BACK: u64 = 0;
 
-/// An overdue delivery takes along those that are due within this time. A node that died has left
-/// deliveries of slightly different ages, and their elements keep their order only if they return together.
+/// When a lease expires, the leases that would expire within this time expire with it.
+///
+/// A node that crashes leaves leases of slightly different ages, and their elements keep their order only if they are
+/// returned together.
 const TAKEN_ALONG_MILLIS: u64 = 1000;
 
 impl Keyspace {
@@ -25,8 +27,8 @@ impl Keyspace {
         self.write_own(key, value);
     }
 
-    /// Gives all pending deliveries their full time again. No node can confirm one while the answer to its pop
-    /// waits behind a long command.
+    /// Restarts the timeout of all pending leases, because no node can confirm a lease while the reply to its pop waits
+    /// behind a slow command.
     #[doc(hidden)]
     pub fn prolong_deliveries(&mut self) {
         self.set_number_in(DELIVERY_GRACE, Some(self.clock.millis() + CONFIRM_WITHIN_MILLIS));
@@ -34,7 +36,7 @@ impl Keyspace {
 
     /// Ends or prolongs the delivery of `receipt`. Returns whether it was still pending.
     pub(crate) fn settle(&mut self, receipt: Receipt, settlement: Settlement) -> bool {
-        // The last records of a delivery return first, so no record follows a missing one.
+        // The records of a lease are returned last to first, so those that remain are always a prefix.
         let is_pending = |key: &Key| self.tree.get(key).is_some();
         let keys: Vec<Key> = keys_of(receipt).take_while(is_pending).collect();
         if settlement == Settlement::Reset {
@@ -59,7 +61,7 @@ impl Keyspace {
         values.map(|value| Source::decode(value.bytes).0.key)
     }
 
-    /// Puts the mark of a whole delivery into the first of its records, which returns last.
+    /// Stores the reset mark for a whole lease in its first record, which is the last to be returned.
     fn mark_as_reset(&mut self, keys: &[Key]) {
         let Some(first) = keys.first() else { return };
         let value_of = |key| self.tree.get(key).unwrap_or_default().bytes;
@@ -68,7 +70,7 @@ impl Keyspace {
         self.write_delivery(first, Some(Value::new(Kind::String, marked, Some(HANDED_BACK))));
     }
 
-    /// A prolongation that was sent again may arrive after the hand-back, and must not undo that.
+    /// Extends a lease, unless it was handed back: a retried extension may arrive after the nack, and must not undo it.
     fn prolong(&mut self, key: &Key) {
         if self.tree.get(key).is_some_and(|value| value.deadline != Some(HANDED_BACK)) {
             self.set_delivery_deadline(key, self.clock.millis() + CONFIRM_WITHIN_MILLIS);
@@ -87,7 +89,7 @@ impl Keyspace {
         of_database.map(|record| record.key.to_key()).collect()
     }
 
-    /// The keys of the deliveries that must return now. Those of one slot are oldest first.
+    /// The record keys of the leases whose elements must be returned now. Within a slot, the oldest comes first.
     pub(super) fn overdue_deliveries(&mut self) -> Vec<Key> {
         let now = self.clock.millis();
         if self.next_delivery_deadline().is_none() {

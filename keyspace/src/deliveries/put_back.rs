@@ -1,8 +1,8 @@
-//! Returns the elements of overdue deliveries to their keys.
+//! Returns the elements of expired leases to their keys.
 //!
-//! The newest delivery returns first, and its last element first, so a list gets its old order back.
-//! Elements return to the name that they came from, whatever has happened to that key since. Only a key
-//! of another type drops them. `maxmemory` refuses none.
+//! Leases are processed newest first, and the elements of each in reverse order, so a list regains its original order.
+//! Elements return to the key name that they were popped from, whatever has happened to that key since. They are
+//! dropped only if the key now holds another type. `maxmemory` never prevents their return.
 
 use super::record::{Origin, Source, database_of, split_mark};
 use crate::budget::Budget;
@@ -33,7 +33,8 @@ impl Keyspace {
             work += elements.len() + value.len() / BYTES_PER_ELEMENT;
             self.write_delivery(&key, None);
 
-            // The limits may have fallen since the pop. Only the key's type may fail the return.
+            // The limits may have been lowered since the pop, so none apply. Only a key of the wrong type may prevent
+            // the return.
             let mut data = Database::writing(self, index, None);
             data.budget = Budget::unlimited();
             data.db = database_of(key.bytes());
@@ -59,7 +60,7 @@ fn put_back(
         Origin::SortedSet => add_absent(data, key, elements, mark)?,
     }
 
-    // A key that was meant to expire must not come back for ever.
+    // If the return recreates a key that had an expiry, restore that expiry. Otherwise the key would live forever.
     if let Some(millis) = millis_to_live.filter(|_| is_new) {
         let relative = Expiry::AfterMillis(millis.max(1));
         data.expire(key, unix_time_in(millis).map_or(relative, Expiry::AtUnixMillis))?;

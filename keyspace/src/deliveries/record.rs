@@ -11,8 +11,8 @@
 //! deadline:  when the elements return
 //! ```
 //!
-//! A pop of many elements writes several records with consecutive numbers. The numbers come from the
-//! counter of collections, so within a slot they ascend, also when the slot moves to another group.
+//! A pop of many elements writes several records with consecutive numbers. The numbers come from the same counter as
+//! collection numbers, so they keep ascending within a slot, even when the slot migrates to another group.
 
 use std::iter;
 

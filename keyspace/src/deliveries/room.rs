@@ -15,8 +15,10 @@ use crate::operation::{
 };
 
 impl Keyspace {
-    /// If pops have found no room for their deliveries and there is more now, notes their keys in the
-    /// [`activity`](Self::activity). The owner calls this after each entry.
+    /// If pops were refused for lack of lease capacity and there is more now, records their keys in the
+    /// [`activity`](Self::activity).
+    ///
+    /// The owner of the keyspace calls this after each log entry.
     pub fn note_room_for_deliveries(&mut self) {
         if self.activity.has_refusals() {
             let room = self.room_for_deliveries();
@@ -26,7 +28,7 @@ impl Keyspace {
 
     fn room_for_deliveries(&self) -> Room {
         let pending = self.pending_deliveries();
-        // One long job must not take the room of all others.
+        // The limit grows with the maximum value size, so that one large job cannot use up the capacity for all others.
         let further_bytes = self.settings().size_limits().value_bytes - VALUE_BYTES_MAX;
         let bytes = pending.bytes.saturating_sub(further_bytes as u64);
         if pending.records >= DELIVERIES_MAX || bytes >= DELIVERY_BYTES_MAX {
@@ -40,8 +42,8 @@ impl Keyspace {
 }
 
 impl Database<'_> {
-    /// Fails if this command is to note a delivery, and there is no room for elements of these `lens`.
-    /// A pop calls this before it takes them.
+    /// Fails if the current command must record a lease, and there is no capacity for elements of these `lens`. A pop
+    /// calls this before it takes them.
     pub(crate) fn check_room_for_delivery(
         &self,
         lens: impl Iterator<Item = Result<usize, OpError>>,
@@ -59,7 +61,7 @@ impl Database<'_> {
         }
     }
 
-    /// Notes that a pop which waits for `keys` has found no room.
+    /// Records that a blocking pop on `keys` was refused for lack of lease capacity.
     pub(crate) fn await_room_for_delivery(&mut self, keys: &[Bytes]) {
         let db = self.db;
         let room = self.keyspace().room_for_deliveries();
@@ -68,7 +70,10 @@ impl Database<'_> {
     }
 }
 
-/// A receipt can name the records of a reply up to that limit's floor. A long element is one record.
+/// Fails if the lease could have more records than a receipt can count.
+///
+/// A receipt is sized for a reply of `ANSWER_BYTES_MAX`, but the reply limit may be higher. A long element takes only
+/// one record, so it counts as at most `RECORD_BYTES`.
 fn check_fits_receipt(lens: impl Iterator<Item = Result<usize, OpError>>) -> Result<(), OpError> {
     const RECORD_BYTES: usize = 4096;
 

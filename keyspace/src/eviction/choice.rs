@@ -1,4 +1,4 @@
-//! The keys that a leader has chosen, and what their entry does at every peer.
+//! The log entry that lists the keys that the leader has chosen to evict, and its effect on every replica.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,37 +7,40 @@ use crate::events::EventClass;
 use crate::key::{DATABASES, DEADLINES, FULL_SINCE, Key, Value};
 use crate::keyspace::Keyspace;
 
-/// Eviction goes below the limit by this fraction, so that not every write needs an entry of its own.
+/// Eviction aims below the limit, by the limit divided by this number, so that not every write needs an eviction entry.
 const MARGIN_DIVISOR: u64 = 256;
 const MARGIN_BYTES_MAX: u64 = 256 << 10;
 
-/// A key that was written since the choice stays, unless the data exceeds its limit by this fraction.
+/// A key that was written after the leader chose it is not evicted, unless the data exceeds its limit by more than the
+/// limit divided by this number.
 const TOLERANCE_DIVISOR: u64 = 8;
 
-/// An entry frees this many chunks, and one more for each so many bytes that it is meant to free.
+/// An eviction entry may free this many garbage chunks, plus one for every `BYTES_PER_CHUNK` that it aims to free, up
+/// to `CHUNKS_MAX`.
 const CHUNKS_MIN: usize = 1024;
 const BYTES_PER_CHUNK: u64 = 256;
 const CHUNKS_MAX: usize = 16 << 10;
 
-/// The table of uses may take about this fraction of a member's memory.
+/// The key usage table may take about the smallest member's memory divided by this number.
 const USAGE_MEMORY_DIVISOR: u64 = 64;
 
-/// The content of one entry.
+/// The content of an eviction entry in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Choice {
-    /// The keys that may go, in their order. Each has the index of the entry that had changed it last.
+    /// The keys that may be evicted, in eviction order. Each comes with the index of the entry that last changed it,
+    /// which reveals whether it was written after the choice.
     pub(super) victims: Vec<(Key, u64)>,
     /// How much the leader wants to free.
     pub(super) bytes: u64,
-    /// Whether these were all keys that the policy allows.
+    /// Whether the victims are all the keys that the policy allows to be evicted.
     pub(super) is_exhaustive: bool,
-    /// Whether the data grows faster than the largest choices free it.
+    /// Whether the data grows faster than eviction can free it.
     pub(super) is_outrun: bool,
 }
 
 impl Choice {
-    /// A choice that no [`Chooser`](super::Chooser) has made. Tests pin what an entry does with it, so that the
-    /// leader's way to choose can change.
+    /// Builds a choice without a [`Chooser`](super::Chooser). Tests use it to check the effect of an eviction entry
+    /// independently of how the leader chooses.
     pub fn new(victims: Vec<(Key, u64)>, bytes: u64, is_exhaustive: bool, is_outrun: bool) -> Self {
         Self { victims, bytes, is_exhaustive, is_outrun }
     }
@@ -58,7 +61,7 @@ impl Keyspace {
         Some((self.data_bytes(), limit))
     }
 
-    /// Lets the table of uses follow the policy and the number of keys.
+    /// Adapts the key usage table to the eviction policy and the number of keys.
     #[doc(hidden)]
     pub fn fit_usage(&mut self) {
         let order = self.settings.eviction_policy().map(|policy| policy.order);
@@ -83,7 +86,7 @@ impl Keyspace {
         let mut evicted = 0;
         for (bytes_max, takes_rewritten) in [(target_of(limit), false), (tolerated, true)] {
             for (key, changed) in &choice.victims {
-                // Garbage counts as data until it is freed, and no key must go for that.
+                // Garbage counts as data until it is freed, and no live key should be evicted to make up for it.
                 if self.data_bytes() <= bytes_max || self.has_garbage() {
                     break;
                 }
@@ -97,7 +100,8 @@ impl Keyspace {
             }
         }
 
-        // New keys with an expiry must not let the other keys grow for ever.
+        // Mark the store as full if eviction cannot keep it within the limit. Under a `volatile-*` policy, a steady
+        // supply of evictable keys would otherwise let the keys without an expiry grow without bound.
         let is_full = policy.is_volatile && choice.is_exhaustive && self.data_bytes() > limit;
         let is_overrun = choice.is_outrun && self.data_bytes() > ceiling_of(limit);
         if (is_overrun || (is_full && !self.has_garbage())) && self.number_in(FULL_SINCE).is_none()
@@ -136,7 +140,7 @@ pub(super) fn target_of(limit: u64) -> u64 {
     limit - MARGIN_BYTES_MAX.min(limit / MARGIN_DIVISOR)
 }
 
-/// The size above which writes are refused if they outrun eviction. Back-pressure stops Redis clients earlier.
+/// The size above which writes are refused if they outpace eviction. Back-pressure slows Redis clients before that.
 fn ceiling_of(limit: u64) -> u64 {
     /// The entries that are in flight may hold this much.
     const SLACK_BYTES: u64 = 64 << 20;

@@ -1,8 +1,9 @@
 //! Chooses the keys to evict from a sample, at the leader.
 //!
-//! Most of the sample follows a *hand* that goes round each database, so every key gets its turn. Keys with one hash
-//! tag lie together and may all be in use, so short runs at random positions are added. A policy for keys with an
-//! expiry also samples their deadline records, since those keys may be rare.
+//! Most of the sample comes from a cursor (*hand*, as in the clock algorithm) that cycles through each database, so
+//! every key is eventually considered. Keys with the same hash tag are adjacent and may all be in use, so short runs
+//! from random positions are added. The `volatile-*` policies also sample the deadline records, because keys with an
+//! expiry may be rare.
 
 use std::collections::BTreeMap;
 
@@ -15,22 +16,25 @@ use crate::key::{
 };
 use crate::keyspace::Keyspace;
 
-/// A hand passes this many keys for each one that is to go.
+/// A hand samples this many keys for each key to be evicted.
 const SAMPLES_PER_VICTIM: u64 = 8;
 
 const RANDOM_RUNS: u64 = 16;
 
-/// The sample is for at least and at most so many keys to go. Reads wait while a choice is made or applied.
+/// The bounds on the number of victims for which a sample is sized. There is an upper bound because reads wait while a
+/// choice is made or applied.
 const VICTIMS_MIN: u64 = 32;
 const VICTIMS_MAX: u64 = 1024;
 
-/// One choice has this many keys of a backlog, as after the limit was lowered. It has more if the data grows faster.
+/// Each choice aims to evict up to this many keys of an existing excess, such as one left by lowering the limit. It
+/// evicts more if the data is also growing.
 const BACKLOG_VICTIMS: u64 = 512;
 
 /// The most bytes of keys in one entry.
 const KEY_BYTES_MAX: usize = 1 << 20;
 
-/// A low guess. A key too many in a choice does no harm, because its entry stops at the limit.
+/// A low estimate of a chunk's size. Choosing too many keys does no harm, because the entry stops evicting at the
+/// limit.
 const BYTES_PER_CHUNK: u64 = 512;
 
 /// What a leader remembers from one choice to the next.
@@ -39,17 +43,17 @@ pub struct Chooser {
     /// For each space, the position at which the next sample begins.
     hands: BTreeMap<u8, u64>,
     draws: u64,
-    /// The size that the last choice was to leave.
+    /// The data size that was expected after the last choice.
     expected_bytes: Option<u64>,
-    /// The size that the last choice found, if it could not free all that it wanted.
+    /// The data size at the last choice, if that choice could not free as much as it aimed for.
     bytes_at_shortfall: Option<u64>,
 }
 
-/// A key of the sample. The least goes first.
+/// A key of the sample. Candidates are evicted in ascending order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate<'a> {
     usage: Use,
-    /// Decides where the usage does not.
+    /// Breaks ties between keys with equal usage.
     rank: u64,
     key: KeyRef<'a>,
     changed: u64,
@@ -57,7 +61,7 @@ struct Candidate<'a> {
 }
 
 impl Chooser {
-    /// The next entry for `keyspace`; `None` if it needs none, or the sample has no key that may go.
+    /// Chooses the next keys to evict. Returns `None` if no eviction is needed, or the sample has no evictable key.
     pub fn choose(&mut self, keyspace: &Keyspace) -> Option<Choice> {
         let policy = keyspace.settings().eviction_policy().filter(|_| keyspace.needs_eviction())?;
         let data_bytes = keyspace.data_bytes();
@@ -90,7 +94,7 @@ impl Chooser {
         (!victims.is_empty()).then_some(Choice { victims, bytes, is_exhaustive, is_outrun })
     }
 
-    /// A sample from which `wanted` keys can go, in the order of the policy.
+    /// A sample that is large enough to choose `wanted` victims from, sorted in eviction order.
     fn sample<'a>(
         &mut self,
         keyspace: &'a Keyspace,
@@ -143,7 +147,7 @@ impl Chooser {
         candidates
     }
 
-    /// The next `count` records of `space`, which begins again after its last one.
+    /// The next `count` records of `space`, wrapping around at its end.
     fn turn_hand<'a>(&mut self, keyspace: &'a Keyspace, space: u8, count: u64) -> Vec<Record<'a>> {
         let hand = self.hands.entry(space).or_insert(space_begin(space));
         let round =

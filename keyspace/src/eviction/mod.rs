@@ -5,10 +5,10 @@
 //! not refused meanwhile, so the data exceeds its limit for about two round trips. The front end delays clients that
 //! write faster than keys can be evicted.
 //!
-//! - `policy`: which keys may go, and in which order.
-//! - `usage`: when and how often this peer has seen each key used. It is no part of the state.
-//! - `choice`: the content of an entry, and its effect on the state.
-//! - `chooser`: makes a choice from a sample of the keys.
+//! - `policy`: which keys may be evicted, and in which order.
+//! - `usage`: how recently and how often this replica has seen each key used. It is not replicated.
+//! - `choice`: the chosen keys as a log entry holds them, and the effect of that entry.
+//! - `chooser`: chooses the keys to evict from a sample.
 
 mod choice;
 mod chooser;

@@ -1,7 +1,8 @@
-//! When and how often keys were used. Peers differ in this, so no entry's result may depend on it.
+//! Tracks how recently and how often keys were used. This differs between replicas, so no entry's result may depend on
+//! it.
 //!
-//! The table has buckets of a few cells, and a full bucket forgets the key that it values least. Time is the count of
-//! uses. Two threads may overwrite each other's note, which only makes a choice slightly worse.
+//! The table consists of buckets of a few cells each, and a full bucket drops its least valuable key. Time is measured
+//! by counting uses. Two threads may overwrite each other's update, which only makes eviction slightly less accurate.
 //!
 //! ```text
 //! cell:  20 bits of the key's position, 6 bits frequency, 38 bits time; 0 if it is free

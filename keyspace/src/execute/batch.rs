@@ -72,7 +72,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
 struct BatchRun<'a, 'b, B> {
     context: &'a mut Context<'b>,
     ops: &'a [Op<B>],
-    /// The keys of so many operations have been fetched ahead.
+    /// The number of operations, from the start of `ops`, whose keys have been prefetched.
     fetched: usize,
     takes_turn: bool,
     /// The sum over all units so far, including those that were postponed.
@@ -106,7 +106,8 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         }
     }
 
-    /// Fetches the strings that the next operations name. Collections are few, and mostly in the cache already.
+    /// Prefetches the string keys of the next operations. Collections are not prefetched, because they are few and
+    /// usually in the CPU cache already.
     fn fetch_ahead(&mut self) {
         let next = self.ops[self.answers.len()..].iter().take(KEYS_AHEAD);
         self.fetched = self.answers.len() + next.len();
@@ -120,7 +121,10 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         self.context.data.keyspace().tree.fetch_ahead(0, next.filter_map(position_of).collect());
     }
 
-    /// A typed error names the floor of its limit. So if the last answer is one, it becomes a reply.
+    /// If the last result is a typed error about a size limit, replaces it with an error reply that states the current
+    /// limit.
+    ///
+    /// The fixed message of a typed error can only state the limit's minimum.
     fn name_present_limit(&mut self) {
         if let Some(answer) = self.answers.last_mut()
             && let Answer::Error(error) = *answer
@@ -131,7 +135,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         }
     }
 
-    /// Executes a unit and appends its answers, or says why the unit is postponed.
+    /// Executes a unit and appends its results. Returns an error with the reason if the unit is postponed.
     fn execute_or_postpone(&mut self, unit: &[Op<B>]) -> Result<(), OpError> {
         let allowance = self.allowance_for(unit);
         let first = self.answers.len();
@@ -160,7 +164,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
             long.end(true);
         }
 
-        // Only with the full allowance is the unit's error its final answer.
+        // With the full allowance there is no larger budget to retry with, so a single command's error is final.
         if allowance == Allowance::Full && !is_transaction {
             return Ok(());
         }

@@ -1,9 +1,10 @@
 //! Enforces the store's size limit on a *unit*: a command, a script or a transaction.
 //!
-//! The unit is executed first, and the sizes before and after are compared, which requires reading no value. A unit
-//! that has not made the data larger always succeeds. Otherwise the data must stay within the limit, plus the part of
-//! the reserve that the unit's [`Claim`] allows, or the unit is rolled back. Pops and deletions are never checked, so
-//! they always work in a full store.
+//! The unit is executed first, and the sizes before and after are compared, which requires reading no value. If the
+//! unit has made the data larger, the data must stay within the limit, plus the part of the reserve that the unit's
+//! [`Claim`] allows, or the unit is rolled back. Any other unit succeeds, with one exception: far above the disk limit,
+//! a producer's write is refused unless it shrinks the data. Pops and deletions are never checked, so they always work
+//! in a full store.
 
 use crate::bytes::Bytes;
 use crate::commands::effects::{Effects, may_grow};
@@ -12,13 +13,13 @@ use crate::keyspace::Savepoint;
 use crate::keyspace::fullness::{Claim, Fullness, Sizes};
 use crate::operation::{Op, OpError};
 
-/// The most that the store keeps for an argument besides its bytes, as for a member of a sorted set.
+/// The most bytes that the store adds to an argument when it stores it, for example as a member of a sorted set.
 const ARGUMENT_OVERHEAD_BYTES: u64 = 32;
 
-/// The store may keep an argument this often: a key stands in its record, and in those of its deadlines.
+/// The most copies of an argument that may be stored: a key's name is in its own record and in its deadline records.
 const ARGUMENT_COPIES_MAX: u64 = 3;
 
-/// A unit that is being executed, and may be rolled back for lack of room.
+/// The state kept while a unit is executed that may have to be rolled back because the store is full.
 #[must_use = "a probation has a savepoint"]
 pub(super) struct Probation {
     fullness: Fullness,
@@ -27,7 +28,7 @@ pub(super) struct Probation {
 }
 
 impl Probation {
-    /// Prepares `context` for `unit`. Returns `None` if the unit stands whatever it does.
+    /// Prepares `context` for `unit`. Returns `None` if the unit cannot need a rollback, and so needs no check.
     pub(super) fn begin<B: AsRef<[u8]>>(context: &mut Context<'_>, unit: &[Op<B>]) -> Option<Self> {
         context.data.padding_room = None;
         let keyspace = context.data.writable()?;
@@ -40,7 +41,8 @@ impl Probation {
         let growth_max =
             unit.iter().map(|op| growth_bytes_max(context, op)).fold(0, u64::saturating_add);
 
-        // A savepoint would make each change of a long string copy it. Only its padding can exceed its arguments.
+        // Avoid a savepoint where possible, because it makes each change to a long string copy that string. Only zero
+        // padding can grow a string by more than the command's arguments, and `padding_room` limits that in advance.
         let is_safe = growth_max == 0 || (unit.len() == 1 && growth_max <= room.0);
         if is_safe {
             context.data.padding_room = Some(room);
@@ -50,7 +52,7 @@ impl Probation {
         Some(Self { fullness, before, savepoint: context.data.begin() })
     }
 
-    /// Lets `unit` stand, or rolls it back and returns its error.
+    /// Commits `unit`, or rolls it back and returns its error.
     pub(super) fn end<B: AsRef<[u8]>>(
         self,
         context: &mut Context<'_>,
@@ -70,7 +72,7 @@ impl Probation {
         for (hash, source) in context.effects.take().unwrap_or_default().new_scripts {
             scripting::keep_evaluated(&mut context.data, &hash, &source);
         }
-        // A clerk of an earlier release knows only one of the errors.
+        // Clerks of earlier releases cannot decode `DisksAreFull`.
         Some(if context.is_of_front_end { error } else { OpError::OutOfMemory })
     }
 }
@@ -93,14 +95,14 @@ fn growth_bytes_max<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>) -> u64 {
     }
 }
 
-/// Whether the command may copy from another key, unpack a payload, or note what it reads of a stream.
+/// Whether the command may copy from another key, unpack a payload, or record the stream entries that it reads.
 fn adds_more_than_its_arguments(command: &DataCommand, arguments: &[Bytes]) -> bool {
     command.keys_in(arguments).nth(1).is_some()
         || command.name.starts_with("restore")
         || matches!(command.name, "move" | "xautoclaim" | "xreadgroup")
 }
 
-/// `None` if the unit has only removed.
+/// The share of the reserve that `unit` may use, judged by its effects. `None` if it has only removed data.
 fn claim_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Claim> {
     let effects = context.effects.as_ref()?;
     if !effects.has_added {
@@ -113,7 +115,8 @@ fn claim_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Cla
         })
     };
     let is_on_listed_keys = !effects.has_added_elsewhere;
-    // Deleted data must stop counting at once, and the size of the garbage is not known.
+    // Deleting data must make space available at once, but deleted collections count until their chunks are freed, and
+    // their size is unknown. So any unit may use the consumers' reserve while there is garbage.
     let may_be_garbage = context.data.keyspace().has_garbage();
 
     Some(if effects.is_of_consumer() {

@@ -1,9 +1,11 @@
 //! Executes the operations of one request, in order.
 //!
-//! An operation is a Redis command with its arguments, or one of the library's `typed` operations.
-//! Both end in the functions of [`commands`](crate::commands). `batch` keeps apart the clients that
-//! share a request. `growth` undoes what a full store has no room for. `scope` tells a router which keys and groups an
-//! operation needs.
+//! An operation is either a Redis command with its arguments, or one of the library's `typed` operations. Both are
+//! implemented by the functions in [`commands`](crate::commands).
+//!
+//! - `batch` isolates the clients that share a request from each other.
+//! - `growth` rolls back a command that adds more data than a full store allows.
+//! - `scope` tells a router which keys and groups an operation needs.
 
 mod batch;
 mod growth;
@@ -44,8 +46,8 @@ pub enum Unsupported {
 
 /// Checks that this build executes `ops` as every other build does.
 ///
-/// If the check fails for an entry of the log, the peer must stop. To answer with an error instead
-/// would let its state differ from that of the other peers.
+/// If the check fails for a log entry, the replica must stop. Replying with an error instead would make its state
+/// diverge from that of the replicas that can execute the entry.
 pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported> {
     if let [Op::RaiseLevel { level, release }] = ops {
         level.check_known(release.as_ref())?;
@@ -193,7 +195,7 @@ fn execute_in_order<B: AsRef<[u8]>>(
     true
 }
 
-/// Lets one of a unit's `answers` say that its client is a consumer.
+/// Marks the first successful reply among a unit's `answers`, to tell the front end that the client is a consumer.
 fn mark_as_taken(answers: &mut [Answer]) {
     for answer in answers {
         if let Answer::Reply(reply) = answer
@@ -244,9 +246,10 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     }
 }
 
-/// The data that `op` brings with it.
+/// The amount of data in the arguments of `op`, for which it earns credit.
 fn amount_of<B: AsRef<[u8]>>(op: &Op<B>) -> Amount {
-    /// Further arguments of a script count by their bytes alone. Otherwise it could buy steps with empty ones.
+    /// A script's arguments beyond this number earn credit only for their bytes. Otherwise a client could raise the
+    /// script's step limit by passing empty arguments.
     const SCRIPT_WORDS_MAX: usize = 32;
 
     let len = |bytes: &B| bytes.as_ref().len();
@@ -288,14 +291,14 @@ fn answer_command(
             return Ok(Answer::Reply(encoded.into()));
         }
         Ok(reply) => reply,
-        // These errors stay typed, so that a batch can postpone the command, and the front end can
-        // send a read again if the answers of other operations left no room for it.
+        // These errors stay typed, so that a batch can postpone the command. The front end can also retry a read if the
+        // results of other operations left no space for its reply.
         Err(CommandError::Store(error)) if error.is_over_budget() => return Err(error),
         Err(error) => error.worded_by(context.data.rules(), &context.data.budget.limits).into(),
     };
     let encoded = reply.encode(context.protocol);
 
-    // In the end only the reply counts, not the values that the command has read to make it.
+    // Only the final reply is charged, not the values that the command read in order to build it.
     let budget = &context.data.budget;
     budget.answer_bytes_left.set(room_before);
     match budget.charge_answer(encoded.len()) {
@@ -307,7 +310,7 @@ fn answer_command(
     Ok(Answer::Reply(encoded.into()))
 }
 
-/// What a command has come to, if it has not failed.
+/// The outcome of a command that has not failed.
 enum Outcome {
     Reply(Reply),
     Probe(Probe),
@@ -349,7 +352,7 @@ fn run_command(
     result.map(Outcome::Reply)
 }
 
-/// Whether the settings ask for a delivery of what `command` pops. A script's pops have none.
+/// Whether the settings ask for a lease on what `command` pops. Pops within a script never have one.
 fn is_redelivered(data: &Database<'_>, command: &DataCommand) -> bool {
     matches!(command.group, Group::List | Group::SortedSet)
         && data.keyspace().settings().redelivers(command.has(Flag::Blocking))

@@ -12,29 +12,31 @@ use crate::key::{DATA_WHEN_FULL, DISK_LIMIT, FULL_SINCE, PIECES, SCRIPTS, SLOTS}
 use crate::operation::OpError;
 use crate::tree::totals::RECORD_HEAD_BYTES;
 
-/// A full store frees this many chunks of deleted collections before a command.
+/// A full store frees this many chunks of deleted collections before it checks a command against its limits.
 const FREED_CHUNKS: usize = 256;
 
 /// A command that begins below `maxmemory` may end this far above it, however small that limit is.
 const CROSSING_BYTES_MIN: u64 = 128 << 10;
 
-/// A smaller store has the reserve of one of this size.
+/// The reserve is a percentage of the limit. A lower limit than this counts as this size, so that a small store has a
+/// usable reserve.
 const BASE_BYTES_MIN: u64 = 1 << 20;
 
-/// The part of the reserve that a command or transaction may use.
+/// The role of a command or transaction, which determines how much of the reserve it may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
-    /// It adds nothing to a full store. If it begins below a limit, it may end a little above.
+    /// May add no data to a full store. If it starts below a limit, it may end slightly above it.
     Producer,
     Consumer,
-    /// It takes elements itself. A part is kept for that, so the store can be emptied whatever consumers add.
+    /// Removes elements itself. Part of the reserve is kept for this role, so that the store can be drained however
+    /// much consumers have added.
     Taker,
-    /// It adds no data: it moves or claims elements, renames a key, or gives it a deadline.
+    /// Adds no new data: it moves or claims elements, renames a key, or sets an expiry.
     Mover,
 }
 
 impl Claim {
-    /// The size at which the claim ends, in a reserve above `maxmemory` that begins at `bytes`.
+    /// The size up to which this role may grow the data, if the reserve above `maxmemory` begins at `bytes`.
     fn end_above(self, bytes: u64) -> u64 {
         let percent = match self {
             Self::Producer => 2,
@@ -45,7 +47,7 @@ impl Claim {
         plus_percent(bytes, percent)
     }
 
-    /// The same above the disk limit. Merges need the rest of the disk.
+    /// Like `end_above`, for the disk limit. This reserve is smaller, because compaction needs the rest of the disk.
     fn end_on_disks_above(self, bytes: u64) -> u64 {
         match self {
             Self::Producer | Self::Consumer => self.end_above(bytes),
@@ -59,15 +61,18 @@ fn plus_percent(bytes: u64, percent: u64) -> u64 {
     bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
 }
 
-/// Where the reserve above the `limit` of memory begins, for a store that became full at `bytes`. A producer that crosses the limit
-/// does not move it.
+/// Where the reserve above the memory `limit` begins, for a store that became full at a size of `bytes`.
+///
+/// That is normally the limit itself, even if a producer has overshot it slightly. If the store is further above the
+/// limit than a producer could have taken it, the reserve begins at `bytes`.
 fn base_of(limit: u64, bytes: u64) -> u64 {
     let crossed_bytes =
         Claim::Producer.end_above(limit).max(limit.saturating_add(CROSSING_BYTES_MIN));
     if bytes > crossed_bytes { bytes } else { limit }
 }
 
-/// The sizes that the two limits are for.
+/// The sizes that are compared with the limits: `state_bytes` with the disk limit, and `content_bytes` with
+/// `maxmemory`.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_field_names, reason = "a name ends with its unit")]
 pub(crate) struct Sizes {
@@ -77,19 +82,19 @@ pub(crate) struct Sizes {
     scripts_bytes: u64,
 }
 
-/// The limits that the next command or transaction must keep.
+/// The size limits that apply to the next command or transaction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fullness {
     /// The error for producers, if the data has exceeded a limit.
     pub(crate) exceeded: Option<OpError>,
     /// Where the reserve above the disk limit begins, if there is that limit.
     state_base: Option<u64>,
-    /// Where the reserve above `maxmemory` begins, unless eviction makes room.
+    /// Where the reserve above `maxmemory` begins. `None` if there is no such limit, or if eviction will free space.
     data_base: Option<u64>,
 }
 
 impl Fullness {
-    /// How many bytes a producer may add to a store of these `sizes`, and its error beyond that.
+    /// How many bytes a producer may add to a store of these `sizes`, and the error that it gets if it adds more.
     pub(crate) fn room_of_producers(self, sizes: Sizes) -> (u64, OpError) {
         let on_disks = self.state_end(Claim::Producer).saturating_sub(sizes.state_bytes);
         let in_memory = self.data_end(Claim::Producer).saturating_sub(sizes.content_bytes);
@@ -112,7 +117,8 @@ impl Fullness {
 }
 
 impl Keyspace {
-    /// The size of all records above which commands may not add to them, if the disks are small enough for one.
+    /// The total size of all records above which the store is full. `None` if the disks are large enough to need no
+    /// limit.
     #[doc(hidden)]
     pub fn disk_limit(&self) -> Option<u64> {
         self.number_in(DISK_LIMIT)
@@ -124,13 +130,13 @@ impl Keyspace {
         self.set_number_in(DISK_LIMIT, bytes);
     }
 
-    /// The size that counts for the disk limit. It is exact only while the tree counts.
+    /// The size that is compared with the disk limit. It is exact only while the tree's counting is on.
     #[doc(hidden)]
     pub fn state_bytes(&self) -> u64 {
         self.tree.counted().record_bytes() - self.tree.counted()[PIECES].bytes
     }
 
-    /// The size of all that clients store: keys, values and functions. It is exact only while the tree counts.
+    /// The size of what clients store: keys, values and functions. It is exact only while the tree's counting is on.
     pub(crate) fn content_bytes(&self) -> u64 {
         self.tree.counted().data_bytes() + self.settings.libraries().bytes() as u64
     }
@@ -149,7 +155,8 @@ impl Keyspace {
         self.settings.maxmemory() > 0 || self.tree.counted()[DISK_LIMIT].records > 0
     }
 
-    /// The limits for the next command; `None` if it may add any amount. With a result, the tree counts.
+    /// The limits for the next command, or `None` if it may add any amount. If there are limits, this turns on the
+    /// tree's counting.
     pub(crate) fn fullness(&mut self) -> Option<Fullness> {
         if !self.is_limited() && self.tree.counted()[FULL_SINCE].records == 0 {
             return None;
@@ -158,7 +165,8 @@ impl Keyspace {
         let (state_bytes, data_bytes) =
             self.sizes_when_full(exceeded.is_some()).unwrap_or_default();
 
-        // The disk limit moves, and the reserve must not fall below what consumers have used of it.
+        // The disk limit changes over time. If it falls, the reserve must not move down with it, because consumers may
+        // already have used part of the reserve.
         let state_base = self.disk_limit().map(|limit| limit.max(state_bytes));
         let is_binding =
             |share: &u64| !self.will_make_room(*share) || self.exceeds_maxmemory(*share);
@@ -169,8 +177,11 @@ impl Keyspace {
         state_base.or(data_base).map(|_| Fullness { exceeded, state_base, data_base })
     }
 
-    /// The error for a unit with this `claim`, which has just been executed. It began with `fullness`, and with the
-    /// sizes `before`. Its `written_chunks` may replace as many that are garbage now.
+    /// Checks a unit that has just been executed, and returns an error if it has added more data than its `claim`
+    /// allows.
+    ///
+    /// `fullness` and `before` are the limits and sizes from before the unit. The chunks that it wrote may replace
+    /// chunks that are now garbage, so `written_chunks` additional ones are freed before the unit is refused.
     pub(crate) fn refusal(
         &mut self,
         fullness: Fullness,
@@ -183,7 +194,8 @@ impl Keyspace {
             error = self.judge(fullness, claim, before);
         }
 
-        // A consumer that crosses a limit has used the reserve, and does not move its beginning.
+        // A consumer that crosses a limit is already using the reserve. Record the sizes from before it ran, so that
+        // its growth does not raise the start of the reserve.
         let may_have_crossed = error.is_none() && fullness.exceeded.is_none();
         if may_have_crossed && claim != Claim::Producer && self.exceeded_limit().is_some() {
             self.note_sizes_when_full(Some((before.state_bytes, before.content_bytes)));
@@ -196,9 +208,10 @@ impl Keyspace {
         let has_more_content = after.content_bytes > before.content_bytes;
         let has_more_state =
             after.state_bytes - after.scripts_bytes > before.state_bytes - before.scripts_bytes;
-        // A new deadline for a value of the same size is no new data.
+        // A unit that grows the records but not the content, for example by setting an expiry, adds no new data.
         let state_claim = if has_more_content { claim } else { Claim::Mover };
-        // Replaced values lower the disk limit until a merge drops them. Deletions need the room that is left.
+        // Overwritten values stay on disk, and lower the disk limit, until compaction drops them. Far above the limit,
+        // a producer may therefore not even overwrite a value: deletions need the remaining space.
         let is_far_above = self
             .disk_limit()
             .is_some_and(|limit| after.state_bytes > Claim::Mover.end_on_disks_above(limit));
@@ -223,7 +236,8 @@ impl Keyspace {
         }
     }
 
-    /// Notes whether the store `is_full`, and returns the smallest sizes of its state and its content since it became so.
+    /// Records whether the store `is_full`. If it is, returns the smallest state size and content size since it became
+    /// full.
     fn sizes_when_full(&mut self, is_full: bool) -> Option<(u64, u64)> {
         let noted = self.number_in(FULL_SINCE).zip(self.number_in(DATA_WHEN_FULL));
         let sizes = is_full.then(|| {
@@ -231,7 +245,7 @@ impl Keyspace {
             (state_bytes.min(self.state_bytes()), content_bytes.min(self.content_bytes()))
         });
 
-        // Level 3 has noted only the first size.
+        // Level 3 recorded only the state size, so that record may exist without the other.
         if sizes != noted || (!is_full && self.number_in(FULL_SINCE).is_some()) {
             self.note_sizes_when_full(sizes);
         }
@@ -254,7 +268,8 @@ impl Keyspace {
         self.exceeded_limit()
     }
 
-    /// The error for the limit that the data exceeds. Without a limit the tree need not count, which makes a replay faster.
+    /// The error for the limit that the data exceeds, if any. This turns on the tree's counting only if there is a
+    /// limit, because replaying the log is faster without it.
     pub(crate) fn exceeded_limit(&mut self) -> Option<OpError> {
         if let Some(limit) = self.disk_limit() {
             self.tree.set_counting(true);
@@ -272,8 +287,10 @@ impl Keyspace {
             || self.settings.libraries().exceed(self.settings.maxmemory())
     }
 
-    /// One of several groups has a share of `maxmemory` for each of its slots, since that limit is for the data of
-    /// all groups together. While slots move, those count that it had before, and those that it will have.
+    /// This group's share of `maxmemory`, or `None` if that is not set.
+    ///
+    /// The limit applies to all groups together, so each group gets a share in proportion to its slots. During a
+    /// migration, both the slots that it had before and those that it will have afterwards count.
     pub(crate) fn share_of_maxmemory(&self) -> Option<u64> {
         let limit = self.settings.maxmemory();
         let slots = || self.sharding.slots_held.max(self.settings.slots_in_motion(self.group));

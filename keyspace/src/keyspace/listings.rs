@@ -1,7 +1,10 @@
-//! Two lists that say when a sweep must look at a key. One has the hashes by the earliest relative deadline of a field.
-//! The other has all keys by their earliest absolute deadline, which may be that of a field.
+//! Two additional expiry indexes, which tell the sweep when to examine a key.
 //!
-//! A record of a list only says when to look. So it may outlive its key, as after `FLUSHDB`.
+//! One orders hashes by the earliest relative deadline of their fields. The other orders all keys by their earliest
+//! absolute deadline, which may be that of a field.
+//!
+//! An index record (*listing*) only prompts the sweep to examine the key. So it is harmless if the record outlives its
+//! key, as it may after `FLUSHDB`.
 
 use super::Keyspace;
 use crate::events::EventClass;

@@ -42,8 +42,8 @@ pub struct MovingValue<B = Bytes> {
     pub kind: Kind,
     /// The bytes, or one piece of them.
     pub bytes: B,
-    /// The remaining time to live, rounded up, since the two groups have different clocks. An absolute deadline
-    /// travels as it is.
+    /// The remaining time to live, rounded up. It is relative because the two groups have different clocks. An absolute
+    /// deadline is sent unchanged.
     pub millis_left: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ pub struct MovingRecord {
     pub key: Key,
     /// `None` deletes the record.
     pub value: Option<MovingValue>,
-    /// Whether the bytes are a further piece of the value that the record has.
+    /// Whether the bytes are a continuation, to be appended to the record's current value.
     pub is_continued: bool,
 }
 
@@ -119,15 +119,18 @@ impl Keyspace {
         self.as_moving(key.borrowed(), self.tree.get(key)?)
     }
 
-    /// The first `piece` of a value as it travels. Like a key's, the times of fields count from now, and are rounded up.
+    /// Converts the first `piece` of a value for migration. Like a key's expiry, the expiry times of hash fields are
+    /// made relative to the current time, and rounded up.
     #[doc(hidden)]
     pub fn first_moving_piece(&self, kind: Kind, piece: &[u8]) -> Bytes {
         let shifted = FieldTimes::shift(kind, piece, 1 - self.clock.millis().cast_signed());
         shifted.map_or_else(|| piece.into(), Bytes::from)
     }
 
-    /// An expired string is left to the sweep, unless its expiry waits. An expired collection moves like
-    /// a live one, since its key and its chunks must go together.
+    /// The form in which a record migrates, or `None` if it stays behind.
+    ///
+    /// An expired string is left to the sweep, unless its expiry is deferred (see `expiry_waits`). An expired
+    /// collection migrates like a live one, because its key and its chunks must stay together.
     fn as_moving<'a>(
         &self,
         key: KeyRef<'_>,
@@ -155,8 +158,9 @@ impl Keyspace {
         (!stays).then_some(MovingValue { kind, bytes, millis_left })
     }
 
-    /// Writes one record, for the entry at `index`. It frees no chunk and publishes nothing.
-    /// `maxmemory` never refuses it, since the other group deletes its copy.
+    /// Writes one migrated record, for the entry at `index`. This frees no chunks and publishes no notifications.
+    ///
+    /// `maxmemory` never refuses the record, because the other group deletes its copy.
     #[doc(hidden)]
     pub fn install(&mut self, index: u64, record: MovingRecord) {
         let MovingRecord { key, value, is_continued } = record;
@@ -181,7 +185,7 @@ impl Keyspace {
 
         if key.is_of_client() {
             let changed = self.index_to_note(index);
-            // A key that moves keeps its value, and so may stay in the caches of clients.
+            // Migration does not change a key's value, so clients' caches need no invalidation for this write.
             let notes_changes = std::mem::take(&mut self.activity.changes.is_on);
             self.write_keeping_chunks(&key, value.map(|value| Value { changed, ..value }));
             self.activity.changes.is_on = notes_changes;
@@ -235,13 +239,13 @@ impl Keyspace {
 
 /// Foreign slots.
 impl Keyspace {
-    /// The keyspace's place among several groups.
+    /// The slots that this keyspace holds, if there are several groups.
     #[doc(hidden)]
     pub fn sharding(&self) -> &Sharding {
         &self.sharding
     }
 
-    /// Tells the keyspace its place among several groups.
+    /// Tells the keyspace which slots it holds.
     #[doc(hidden)]
     pub fn set_sharding(&mut self, sharding: Sharding) {
         // Deliveries that have arrived may be overdue.
@@ -274,7 +278,7 @@ impl Keyspace {
         self.sharding.foreign_slots.iter().chain(released).find(|slots| slots.contains(&slot))
     }
 
-    /// Whether an expired key of this `kind` stays in `slot` until the move is over.
+    /// Whether deleting an expired key of this `kind` in `slot` is deferred until the migration is over.
     fn expiry_waits(&self, slot: u16, kind: Kind) -> bool {
         self.is_foreign(slot) && (kind != Kind::String || self.level.rules().expires_only_at_owner)
     }
@@ -296,7 +300,7 @@ impl Keyspace {
         }
     }
 
-    /// Lists the expired `key` as overdue, if its expiry waits. Returns whether it does.
+    /// Adds the expired `key` to the overdue list if its deletion is deferred, and returns whether it is.
     pub(crate) fn postpone_expiry(&mut self, key: &Key) -> bool {
         let is_postponed = self.is_foreign(key.slot())
             && self.tree.get(key).is_some_and(|value| self.expiry_waits(key.slot(), value.kind));

@@ -1,6 +1,7 @@
-//! The pieces of a request that is too long for one entry of the log.
+//! Stores the pieces of a request that is too large for one log entry.
 //!
-//! The pieces are records, so a snapshot may fall between two of them. A keyspace has those of one request at most.
+//! The pieces are stored as records, so a snapshot taken between two of them includes the earlier ones. A keyspace
+//! holds the pieces of at most one request.
 
 use super::Keyspace;
 use crate::bytes::{Bytes, LogEntry};

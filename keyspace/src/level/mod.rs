@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub use rules::Rules;
 
-/// The level of a replicated state: the version of what its entries do.
+/// The feature level of a replicated state: the version that defines what its log entries do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(u32);
 
@@ -67,7 +67,7 @@ impl Level {
         }
     }
 
-    /// Fails if this build does not know the level. `release` is the text that came with it.
+    /// Fails if this build does not know the level. `release` is the release name that the entry or snapshot carries.
     pub fn check_known(self, release: &[u8]) -> Result<(), UnknownLevel> {
         if self.first_release().is_some() {
             return Ok(());
@@ -99,7 +99,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// An entry or a snapshot is of a level that this build does not know.
+/// A log entry or snapshot has a feature level that this build does not know.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the data is of level {level}, and this build knows levels up to {}; run Oarlock {release} or later",
@@ -114,7 +114,7 @@ pub struct UnknownLevel {
 }
 
 impl UnknownLevel {
-    /// Whether `message` includes the text of this error. A peer that stops keeps only a text.
+    /// Whether `message` contains the text of this error. A Raft peer that stops keeps only the text of the cause.
     pub fn is_reported_in(message: &str) -> bool {
         message.contains(", and this build knows levels up to ")
     }

@@ -1,7 +1,7 @@
 //! Level 1: what release 0.1.0 does differently from the highest level.
 //!
-//! Logs of that release must replay to what was answered, so no value here may change.
-//! `kvserver/tests/replay` pins the answers, prices and states of this level.
+//! Replaying a log of that release must reproduce the results that its clients received, so no value here may change.
+//! `kvserver/tests/replay` checks the results, costs and states of this level.
 
 use super::prices::{Call, Cost, Work};
 use super::rules::Rules;

@@ -1,11 +1,11 @@
-//! The price of each kind of work that a command does.
+//! The cost (*price*) of each kind of work that a command does.
 //!
-//! A price decides whether a command or a script exceeds its limit. So it depends only on numbers
-//! that are the same at every peer, and never on the table in which a peer has a key.
+//! Costs decide whether a command or script exceeds its limit. So a cost may depend only on numbers that are the same
+//! on every replica, and never on which table holds a key.
 //!
-//! Work that is bounded by the length of the command itself, such as the search for each of its
-//! keys, has no price here. A request has a limited length, and a script pays for each argument.
-//! `cargo bench -p oarlock-keyspace --features scripts` compares the prices with the true costs.
+//! Work that is bounded by the length of the command itself, such as looking up each of its keys, is not charged here,
+//! because the length of a request is limited, and a script is charged for each argument.
+//! `cargo bench -p oarlock-keyspace --features scripts` compares these costs with measured ones.
 
 /// Some work of a command. All lengths are in bytes.
 #[derive(Clone, Copy, Debug)]

@@ -1,12 +1,13 @@
-//! Everything in which levels differ, except for their commands, with the values of the highest level.
+//! The behaviour that differs between feature levels, apart from their sets of commands. `RULES` has the values of the
+//! highest level.
 //!
-//! Code reads a field here instead of comparing levels. To change what an entry does, add a field,
-//! and give each released level its old value in that level's file.
+//! Code reads a field of `Rules` instead of comparing level numbers. To change what a log entry does, add a field, and
+//! set it to the old value in the file of each released level.
 
 use super::prices::{self, Call, Cost, Work};
 use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 
-/// The prices, limits and behaviours of one [`Level`](super::Level).
+/// The costs, limits and behaviours of one [`Level`](super::Level).
 #[derive(Debug)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is one difference between levels")]
@@ -17,64 +18,74 @@ pub struct Rules {
     pub writes_blocks: bool,
     /// Whether keys can hold other types than strings.
     pub(crate) has_collections: bool,
-    /// The results, prices and limits of Lua.
+    /// The version of the Lua interpreter's results, costs and limits.
     #[cfg(feature = "scripts")]
     pub(crate) script_dialect: oarlock_lua::Dialect,
-    /// The most bytes of answers that all sessions remember, whatever their own limit is. They are in
-    /// the memory of every peer, and in every snapshot.
+    /// The maximum total size of the results that sessions keep for deduplication, regardless of their configured
+    /// limit.
+    ///
+    /// These results are in the memory of every replica, and in every snapshot.
     pub session_bytes_max: usize,
-    /// The price of a command's work.
+    /// Computes the cost of a command's work.
     pub(crate) cost_of: fn(Work) -> Cost,
     /// The steps that a script pays for the work of one command.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
     pub(crate) steps_of: fn(Call) -> usize,
-    /// The most work that a request, or a unit of a batch, may do without credit. Small members lower it.
+    /// The most work that a request, or a unit of a batch, may do without credit. The memory limit is lower if the
+    /// smallest member has little memory.
     pub(crate) work_max: Cost,
-    /// A scan fails beyond this many steps of one budget.
+    /// A scan fails once its budget has spent more than this many steps.
     pub(crate) scan_steps_max: usize,
-    /// From this many steps of one budget on, no further scan may begin.
+    /// No further scan may start once the budget has spent this many steps.
     pub(crate) scan_begin_steps_max: usize,
     /// Whether a rollback also restores the marks of watched keys.
     pub(crate) rolls_back_watches: bool,
-    /// Whether keys expire and deliveries return only at the group that serves their slot. Otherwise
-    /// the old group goes on with both after its release, and strings expire in foreign slots too.
+    /// Whether keys and leases expire only in the group that serves their slot.
+    ///
+    /// If not, a group continues to expire both after it has released a slot, and strings also expire in slots that it
+    /// does not own.
     pub expires_only_at_owner: bool,
-    /// Whether a blocking pop says that it has found no room for its delivery. Otherwise it replies as if it
-    /// had found no element.
+    /// Whether a blocking pop reports that there was no capacity for its lease. If not, it replies as if it had found
+    /// no element.
     pub(crate) names_lack_of_room: bool,
-    /// Whether a receipt has the terms of its delivery. Only then does a node report a reset.
+    /// Whether a receipt includes the `Terms` of its lease. A node reports a connection reset only if it does.
     pub(crate) has_terms_of_delivery: bool,
-    /// Whether a full store moves elements, keeps a reserve for workers, and does not count its garbage.
+    /// Whether a full store can be drained: it still moves elements between keys, keeps a reserve for queue workers,
+    /// and does not count garbage towards its size.
     pub(crate) can_be_emptied: bool,
-    /// Whether a full store executes a command, and then looks at what it has done. Otherwise it looks at the words.
+    /// Whether a full store executes a command, and rolls it back if the data grew too much. If not, it decides in
+    /// advance, from the command's name and arguments.
     pub(crate) judges_by_effect: bool,
-    /// Whether a Unix time stays one. Otherwise it becomes a time of the state's clock, which stands during an outage.
+    /// Whether an expiry given as a Unix time is stored as one. If not, it is converted to a time on the replicated
+    /// clock, which stops during an outage.
     pub(crate) keeps_absolute_times: bool,
-    /// Whether the settings have the shares of the groups whose slots move.
+    /// Whether the settings record the shares of `maxmemory` for groups whose slots are migrating.
     pub(crate) keeps_shares_in_motion: bool,
-    /// Whether a long command earns steps and memory from the data that it finds.
+    /// Whether a slow command earns extra steps and memory from the existing data that it reads.
     pub(crate) gives_credit: bool,
     /// Whether long ranges are cut off as whole leaves, and large results are built in pieces.
     pub(crate) works_in_bulk: bool,
-    /// Whether `XREAD` and `XREADGROUP` return fewer entries if the reply has no room for all.
+    /// Whether `XREAD` and `XREADGROUP` return fewer entries if not all of them fit into the reply.
     pub(crate) reads_streams_in_portions: bool,
     /// Whether a probe tells a consumer that its idle time should be reset.
     pub(crate) refreshes_consumers: bool,
-    /// Whether every write to a stream wakes its waiters. Nodes of 0.2.0 wake the next consumer only so.
+    /// Whether every write to a stream wakes the clients that are blocked on it. Nodes of 0.2.0 have no other way to
+    /// wake the next consumer.
     pub(crate) wakes_at_every_write: bool,
-    /// Whether too much work has errors of its own. Otherwise it gets that of too large an answer.
+    /// Whether exceeding the work limit has its own errors. If not, it is reported as `AnswerTooLarge`.
     pub(crate) names_exceeded_work: bool,
     /// Whether the error for an unknown command within a script names the command.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
     pub(crate) names_unknown_command: bool,
-    /// Whether `RESTORE` refuses all other types, and checks a compressed string less strictly.
+    /// Whether `RESTORE` accepts only strings, and checks a compressed string less strictly.
     pub(crate) restores_only_strings: bool,
     /// Whether `RESTORE` reads both forms of a listpack's back-lengths, and a stream of the first version whose
     /// length is wrong.
     pub(crate) restores_all_dialects: bool,
     /// Whether `HSCAN` takes `NOVALUES`, and `XREAD` the id `+`.
     pub(crate) has_options_of_redis_7_4: bool,
-    /// Whether a `BITFIELD` that only gets needs no right to write, and a denied `SORT` names its option.
+    /// Whether a `BITFIELD` with only `GET` operations needs no write permission, and the error for a denied `SORT`
+    /// names the option that was denied.
     pub(crate) checks_rights_by_options: bool,
     /// Whether `RESTORE` takes hashes with expiring fields.
     pub(crate) restores_expiring_fields: bool,
@@ -82,7 +93,7 @@ pub struct Rules {
     pub(crate) can_evict: bool,
     /// Whether the settings may have libraries of functions.
     pub(crate) has_functions: bool,
-    /// Whether several random members come in a random order. Otherwise they come in that of their collection.
+    /// Whether commands that pick several random members return them in random order, rather than in collection order.
     pub(crate) shuffles_picks: bool,
     /// The message for a value that is too long, if it is not that of the `OpError`.
     pub(crate) value_too_long: Option<&'static str>,

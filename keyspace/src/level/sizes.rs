@@ -1,8 +1,8 @@
-//! The bytes for which commands pay when they hold a value of some type in memory.
+//! The bytes that a command is charged for holding a value of each type in memory.
 //!
-//! A price never uses `size_of` of a struct, an enum or a pointer: that depends on the compiler and the
-//! processor, and changes with a type's fields. These are the sizes that the types had in the build of
-//! release 0.2.0, and they are part of every level.
+//! A cost never uses the `size_of` of a struct, enum or pointer, because that depends on the compiler and the
+//! processor, and changes with the type's fields. These constants are the sizes in the build of release 0.2.0, and they
+//! are part of every feature level.
 
 /// A rank, a position or a hash.
 pub(crate) const NUMBER_BYTES: usize = 8;

@@ -1,11 +1,11 @@
 //! Level 3: what release 0.3.0 does differently from the highest level.
 //!
-//! Logs of that release must replay to what was answered, so no value here may change. A rule that is
-//! not named here has its value at the highest level, so a change there must name the old value here.
-//! `kvserver/tests/replay` pins the answers, prices and states of this level.
+//! Replaying a log of that release must reproduce the results that its clients received, so no value here may change. A
+//! rule that is not listed here is inherited from the highest level. If you change it there, add its old value here.
+//! `kvserver/tests/replay` checks the results, costs and states of this level.
 //!
-//! Up to this level a full store refuses a command before it runs (`refusal`), unless its keys or its values look
-//! like those of a worker (`bookkeeping`). Such writes may use the `reserve`.
+//! Up to this level, a full store refuses a command before executing it (`refusal`). The exception is a command whose
+//! keys or values look like those of a queue worker (`bookkeeping`), which may use the `reserve`.
 
 mod bookkeeping;
 pub(crate) mod refusal;

@@ -1,8 +1,8 @@
 //! Level 2: what release 0.2.0 does differently from level 3.
 //!
-//! Logs of that release must replay to what was answered, so no value here may change. A rule that is
-//! not named here has its value at level 3.
-//! `kvserver/tests/replay` pins the answers, prices and states of this level.
+//! Replaying a log of that release must reproduce the results that its clients received, so no value here may change. A
+//! rule that is not listed here has its level 3 value. `kvserver/tests/replay` checks the results, costs and states of
+//! this level.
 
 use super::prices::{self, Cost};
 use super::rules::Rules;

@@ -1,5 +1,5 @@
-//! The answers to operations. Sessions remember them and snapshots hold them, so the order of the
-//! variants must not change.
+//! The results of operations. Sessions store them, and so they are in snapshots. The order of the variants must
+//! therefore not change.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The note that marks a request as the commands of independent clients.
+//! The request metadata that marks a request as a batch of commands from independent clients.
 
 use std::ops::Range;
 
@@ -9,26 +9,28 @@ use crate::operation::{Answer, Op};
 
 /// Says which operations of a request belong to which client.
 ///
-/// A request with this note as its last operation is not one atomic step. Each command, and each
-/// transaction, has limits of its own, and the store may postpone it with
-/// [`Deferred`](crate::OpError::Deferred) or [`NeedsTurn`](crate::OpError::NeedsTurn). The note itself
-/// gets no answer.
+/// A request that has this metadata as its last operation is not atomic as a whole. Each command or transaction has its
+/// own limits, and the store may postpone it with [`Deferred`](crate::OpError::Deferred) or
+/// [`NeedsTurn`](crate::OpError::NeedsTurn). The metadata itself has no result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Batch {
     /// In the order of the operations.
     parts: Vec<Part>,
-    /// Whether the request may work for long. The leader admits such requests one at a time.
+    /// Whether the request asks for the slow-command slot, and so may run for a long time. The leader admits such
+    /// requests one at a time.
     pub takes_turn: bool,
-    /// Whether pops outside transactions note deliveries, as far as the setting `redeliver-pops` asks
-    /// for them. The sender must then [settle](Op::Settle) each, or its elements return to their key.
+    /// Whether pops outside transactions record leases (*deliveries*), where the setting `redeliver-pops` asks for
+    /// them.
+    ///
+    /// The sender must then [settle](Op::Settle) each lease, or its elements return to their key.
     pub notes_deliveries: bool,
 }
 
 /// Consecutive operations of one client: a transaction, or single commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Part {
-    /// The number of operations, below the bits of the client's flags.
+    /// The number of operations. The bits from `FLAGS_SHIFT` upwards hold the client's flags.
     ops: u32,
     is_transaction: bool,
 }
@@ -36,14 +38,14 @@ struct Part {
 /// The lowest bit of a [`Part`]'s flags.
 const FLAGS_SHIFT: u32 = 29;
 
-/// What a front end says of one client. Builds below [`LEVEL`](Self::LEVEL) cannot read a batch with any flag.
+/// A front end's flags for one client. Builds below [`LEVEL`](Self::LEVEL) cannot read a batch with any flag set.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientFlags {
     /// Whether it gets [`Answer::Taken`].
     pub hears_of_takes: bool,
-    /// Whether it has lately taken elements, and so may use the reserve of a full store.
+    /// Whether it has recently popped elements, and so may use the reserve of a full store.
     pub is_consumer: bool,
     /// Whether it has sent `CLIENT NO-TOUCH ON`.
     pub touches_no_keys: bool,
@@ -72,7 +74,7 @@ pub(crate) struct LinkedPart {
     pub(crate) flags: ClientFlags,
 }
 
-/// Stands between two parts of the same client.
+/// A marker between two parts, which says that they belong to the same client.
 const LINK: Part = Part { ops: 0, is_transaction: true };
 
 impl Batch {
@@ -83,10 +85,10 @@ impl Batch {
     #[doc(hidden)]
     pub const LEVEL_OF_LINKS: Level = Level::THREE;
 
-    /// The note for a *trial* of a request that is one atomic step, such as a clerk's.
+    /// The metadata for a fast attempt (*trial*) of an atomic request, such as a clerk's.
     ///
-    /// The store executes the whole request within a few milliseconds, or postpones it. A postponed
-    /// trial leaves no trace in the sessions, so the leader can execute the request in a turn.
+    /// The store either executes the whole request within a few milliseconds, or postpones it. The sessions do not
+    /// record a postponed attempt, so the leader can execute the same request again with the slow-command slot.
     pub fn trial() -> Self {
         Self::default()
     }
@@ -106,8 +108,10 @@ impl Batch {
         self.parts.push(Part { ops: ops as u32 | flags.to_bits(), is_transaction });
     }
 
-    /// Notes that the next `ops` operations are one client's, with `transactions` at these positions among
-    /// them. If the store postpones one of its commands or transactions, it postpones the later ones too.
+    /// Records that the next `ops` operations belong to one client, with `transactions` at the given positions among
+    /// them.
+    ///
+    /// If the store postpones one of that client's commands or transactions, it postpones the later ones too.
     #[doc(hidden)]
     pub fn push_client(&mut self, ops: usize, transactions: &[Range<usize>], flags: ClientFlags) {
         let mut end = 0;
@@ -127,7 +131,7 @@ impl Batch {
         }
     }
 
-    /// Takes the [`ClientFlags`] from all clients.
+    /// Clears the [`ClientFlags`] of all clients.
     #[doc(hidden)]
     pub fn clear_flags(&mut self) {
         for part in &mut self.parts {
@@ -154,7 +158,7 @@ impl Batch {
         })
     }
 
-    /// Like [`parts`](Self::parts), with what links them, and without the links themselves.
+    /// Like [`parts`](Self::parts), but skips the link markers, and says for each part whether one preceded it.
     pub(crate) fn linked_parts(&self) -> impl Iterator<Item = LinkedPart> {
         let mut follows = false;
         self.parts().zip(&self.parts).filter_map(move |((positions, is_transaction), part)| {

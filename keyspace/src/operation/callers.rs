@@ -1,4 +1,4 @@
-//! The note that says on whose behalf a node has admitted the operations of a request.
+//! The request metadata that says on behalf of which users a node has admitted the operations of a request.
 
 use std::iter::repeat_n;
 
@@ -10,8 +10,8 @@ use crate::level::Level;
 
 /// The user of each operation of a request.
 ///
-/// A node checks a command against the users that it knows, and these may be old. So the store that
-/// executes the command checks it again if it has newer ones.
+/// A node checks a command against its own copy of the ACL, which may be stale. So the store that executes the command
+/// checks it again if it has a newer version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Callers {
     /// In the order of the operations.
@@ -22,7 +22,7 @@ pub struct Callers {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Run {
     ops: u32,
-    /// `None` for the operations of the node itself, which need no right.
+    /// `None` for the node's own operations, which need no permission.
     caller: Option<Caller>,
 }
 
@@ -30,28 +30,30 @@ struct Run {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     pub(crate) name: Bytes,
-    /// Tells the user from a later one of the same name.
+    /// Distinguishes the user from a later one with the same name.
     pub(crate) made_at: u64,
-    /// The [changes](crate::Settings::changes) of the settings that the node went by.
+    /// The version ([changes](crate::Settings::changes)) of the settings that the node used.
     pub(crate) settings_changes: u64,
     pub(crate) login: LoginCheck,
     /// Set if the client caches values. It has no effect on the state.
     pub tracker: Option<TrackerId>,
 }
 
-/// What the store must check of a caller's login. A login outlasts its password, as in Redis, so only a
-/// login that no current users have confirmed yet is checked. No password is sent: a node reads the
-/// current users before it accepts one.
+/// What the store must check about a caller's login.
+///
+/// As in Redis, a login stays valid when its password changes. So only a login that has not yet been verified against a
+/// current ACL is checked. Passwords are never sent, because a node reads the current ACL before it accepts one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LoginCheck {
     /// The login is confirmed.
     None,
-    /// The client has given no password, so the user must be on, and need none.
+    /// The client has given no password, so the user must be enabled and must not require one.
     Anonymous,
-    /// The client's certificate names the user, which must be on.
+    /// The client's certificate names the user, which must be enabled.
     Certificate,
-    /// A gateway of a restricted user settles a delivery, whose key that user must have. Logs have this from level 4 on.
+    /// A gateway that runs as a restricted user settles a lease, so that user must have permission to change the
+    /// lease's key. Logs contain this from feature level 4 on.
     Settlement,
 }
 

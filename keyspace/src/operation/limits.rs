@@ -1,5 +1,5 @@
-//! The limits on keys, values and answers. Those of values, answers and work are the floors of the
-//! [`SizeLimits`](crate::SizeLimits).
+//! The limits on keys, values and results. The limits on values, results and work are the minimums of the
+//! [`SizeLimits`](crate::SizeLimits), which grow with the members' memory.
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 << 10;

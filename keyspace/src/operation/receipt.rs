@@ -1,7 +1,7 @@
-//! How a node refers to a delivery: to the elements that a pop has taken for one of its clients.
+//! The receipt by which a node refers to a lease (*delivery*) on the elements that a pop has taken for its client.
 //!
-//! From level 3 on a receipt also has the [`Terms`] of its delivery. Clerks of earlier releases read receipts
-//! and send them back, so the terms lie in bits that those releases leave at 0:
+//! From feature level 3 on, a receipt also contains the lease's [`Terms`]. Clerks of earlier releases decode receipts
+//! and send them back, so the format cannot grow. The terms are stored in bits that those releases leave at 0:
 //!
 //! ```text
 //! slot:     1 bit whether there are terms, 1 bit whether it follows a reset, 14 bits the slot
@@ -23,11 +23,11 @@ const HAS_TERMS: u16 = 1 << 15;
 const FOLLOWS_RESET: u16 = 1 << 14;
 const RECORDS_BITS: u32 = 15;
 
-// A pop takes no more than an answer holds, and two records in a row have more than 4 KiB.
+// A pop takes no more than fits into a reply, and any two consecutive records hold more than 4 KiB together.
 const _: () = assert!(ANSWER_BYTES_MAX / 2048 < 1 << RECORDS_BITS);
 const _: () = assert!(CONFIRMATION_SECONDS_MAX + 1 < 1 << (u32::BITS - RECORDS_BITS));
 
-/// Names one delivery. It stays valid when the delivery's slot moves to another group.
+/// Identifies one lease on popped elements. It stays valid when the lease's slot migrates to another group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     pub(crate) db: u8,
@@ -37,14 +37,14 @@ pub struct Receipt {
     records: u32,
 }
 
-/// How a node is to settle a delivery. The store that executes the pop decides that, since the node's own
-/// settings may be old.
+/// How a node must settle a lease. The store that executes the pop decides this, because the node's own copy of the
+/// settings may be stale.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Terms {
     pub confirmation: Confirmation,
-    /// Whether these very elements have returned from a [`Settlement::Reset`].
+    /// Whether exactly these elements were already returned once by a [`Settlement::Reset`].
     pub follows_reset: bool,
 }
 
@@ -106,7 +106,7 @@ impl Receipt {
     }
 }
 
-/// The answer to a pop that has noted a delivery.
+/// The result of a pop that has recorded a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Delivered {
@@ -116,19 +116,20 @@ pub struct Delivered {
     pub receipt: Receipt,
 }
 
-/// How a delivery ends.
+/// How a node settles a lease on popped elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Settlement {
-    /// The client's machine has received the elements, so the store forgets them.
+    /// An ack: the client's machine has received the elements, so the store deletes the lease.
     Confirm,
-    /// The client may not have received the elements, so they return to their key.
+    /// A nack: the client may not have received the elements, so they return to their key.
     HandBack,
-    /// The delivery does not end yet, and its ten seconds begin anew. Logs have this from level 3 on.
+    /// Extends the lease to ten seconds from now. Logs contain this from feature level 3 on.
     #[doc(hidden)]
     Prolong,
-    /// Like `HandBack`, for a client that has reset its connection after the reply had arrived. The next
-    /// delivery of the elements says so. Logs have this from level 3 on.
+    /// Like `HandBack`, for a client that reset its connection after the reply had arrived.
+    ///
+    /// The receipt of the next lease on these elements reports the reset. Logs contain this from feature level 3 on.
     #[doc(hidden)]
     Reset,
 }

@@ -1,4 +1,4 @@
-//! Where the servers that read our values differ.
+//! The differences between the servers that read the values that we encode.
 
 /// The form in which a value is written.
 #[derive(Clone, Copy, Debug)]

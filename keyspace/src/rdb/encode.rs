@@ -1,4 +1,4 @@
-//! Encodes a collection. Any but a stream becomes the number of its elements, and the elements.
+//! Encodes a collection. Every type except a stream is encoded as the number of its elements, followed by the elements.
 
 use super::dialect::{Dialect, ExpiringFields};
 use super::format::value_type;

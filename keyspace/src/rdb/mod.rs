@@ -1,7 +1,8 @@
 //! Values in the encoding of Redis's RDB files, which `DUMP` and `RESTORE` use too.
 //!
-//! Decoding takes every encoding of Redis 2.6 to 7.4 and Valkey 9, and the streams of Redis 8, and trusts no byte of it. Encoding uses the
-//! plain forms, which all versions of Redis read. Both charge the command's budget as they go.
+//! The decoder accepts every encoding of Redis 2.6 to 7.4 and Valkey 9, and the streams of Redis 8. It treats its input
+//! as untrusted. The encoder uses the plain encodings, which all versions of Redis read. Both charge the command's
+//! budget as they proceed.
 //!
 //! From the bottom up:
 //! - `format`: the numbers of the types and of the encodings, and the error of decoding.

@@ -1,6 +1,7 @@
-//! Takes lengths, strings and numbers from the beginning of untrusted bytes.
+//! Reads lengths, strings and numbers from the front of an untrusted byte slice.
 //!
-//! A count from the input never sizes an allocation. A loop over it ends when the input does.
+//! A count from the input never determines the size of an allocation, and a loop over such a count ends when the input
+//! does.
 
 use std::borrow::Cow;
 

@@ -17,13 +17,13 @@
 
 use std::ops::Range;
 
-/// A state of fewer bytes is always written as a whole. That is quick, and takes the least memory.
+/// A state smaller than this is always written in full, which is quick and uses the least memory.
 const ALWAYS_WHOLE_BYTES: u64 = 64 << 20;
 
 /// A snapshot that merges parts itself leaves at most this many.
 const PARTS_MAX: usize = 6;
 
-/// The most sections of a snapshot. A snapshot that came from a leader has several in one part.
+/// The most sections in a snapshot. A snapshot that was received from a leader has several sections in one part.
 pub(crate) const SECTIONS_MAX: usize = 64;
 
 /// The most sections that a node of level 1 or 2 reads.
@@ -32,35 +32,39 @@ pub(crate) const LEVEL_TWO_SECTIONS_MAX: usize = 10;
 /// From this many sections on, parts are merged whatever their sizes.
 const MANY_SECTIONS: usize = 16;
 
-/// So many parts show that merges in the background fail, or that the persister has none.
+/// This many parts indicate that background merges are failing, or that the persister does not support them.
 const UNMERGED_PARTS_MAX: usize = 56;
 
-/// Parts are merged in the background only if the state is this many times as long as a new part. Merged
-/// parts stay on the disk for two more snapshots, for which larger parts would leave no room.
+/// Parts are merged in the background only if the state is at least this many times as large as a new part.
+///
+/// The inputs of a merge stay on disk for two more snapshots, and with larger parts there would be no space for that.
 const WHOLE_PER_NEW_BYTE_MIN: u64 = 5;
 
-/// A part is merged once the newer ones have this percentage of its length. With more, a search looks into
-/// more parts; with less, a record is written more often.
+/// A part is merged once the newer parts together reach this percentage of its size.
+///
+/// A higher value makes lookups search more parts, and a lower value rewrites each record more often.
 const OUTGROWN_PERCENT: u64 = 150;
 
-/// A part takes at most this fraction of its snapshot and the free space together, unless it is shorter than the minimum.
+/// The size limit of a part is the snapshot's size plus the group's free space, divided by this number. It is at least
+/// `PART_LIMIT_BYTES_MIN`.
 const PARTS_PER_DISK: u64 = 25;
 const PART_LIMIT_BYTES_MIN: u64 = 1 << 20;
 
-/// Parts are sifted once the dead records take this fraction of the free space.
+/// Parts are sifted once the replaced records take more than the free space divided by this number.
 const FREE_PER_DEAD_BYTE: u64 = 8;
 
-/// Sifting must free at least one byte for so many that it writes.
+/// Sifting is worthwhile only if it writes at most this many bytes for each byte that it frees.
 const WRITTEN_PER_FREED_BYTE_MAX: u64 = 8;
 
 /// From this many parts on, sifting also joins short parts that lie between long ones.
 const CROWDED_PARTS: usize = 36;
 
-/// With free space for fewer parts, merges go this many times as fast. They then free more than writers add.
+/// If the free space holds fewer than this many parts of the maximum size, merges run `TIGHT_SPEED` times as fast. They
+/// then free more space than writers use.
 const TIGHT_PARTS: u64 = 8;
 const TIGHT_SPEED: u64 = 4;
 
-/// What a disk has left.
+/// The free disk space, and the size limit for a part that follows from it.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct DiskRoom {
@@ -72,8 +76,8 @@ impl DiskRoom {
     /// The room of a disk that sets no bound.
     pub const UNLIMITED: Self = Self { free_bytes: u64::MAX, part_bytes_max: u64::MAX };
 
-    /// The room of a state with a snapshot of `snapshot_bytes`, which shares `free_bytes` with the states of other groups.
-    /// `own_free_bytes` are its share.
+    /// The space available to a group whose snapshot has `snapshot_bytes`. All groups on the disk share `free_bytes`,
+    /// and `own_free_bytes` is this group's share.
     pub fn new(free_bytes: u64, own_free_bytes: u64, snapshot_bytes: u64) -> Self {
         let part_bytes = own_free_bytes.saturating_add(snapshot_bytes) / PARTS_PER_DISK;
         Self { free_bytes, part_bytes_max: part_bytes.max(PART_LIMIT_BYTES_MIN) }
@@ -103,8 +107,8 @@ impl DiskRoom {
 
 /// Decides how many of the last snapshot's parts the next snapshot keeps.
 ///
-/// `parts` are the lengths of these parts, oldest first. `new` is the length of a part with only the
-/// changes since, and `whole` is the length of a snapshot that keeps no part. All are in bytes.
+/// `parts` has the sizes of those parts, oldest first. `new` is the size of a part that holds only the changes since
+/// that snapshot, and `whole` is the size of a snapshot that keeps no part. All are in bytes.
 pub type Policy = fn(parts: &[u64], new: u64, whole: u64) -> usize;
 
 /// The [`Policy`] of a store whose parts are merged in the background.
@@ -121,27 +125,27 @@ pub fn all_parts_kept(parts: &[u64], _new: u64, _whole: u64) -> usize {
     parts.len()
 }
 
-/// What a merge is chosen by.
+/// The properties of a part that merge planning uses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartSize {
     pub(crate) bytes: u64,
     pub(crate) sections: usize,
-    /// Whether a merge that is under way has the part.
+    /// Whether the part is an input of a running merge.
     pub(crate) is_busy: bool,
 }
 
 /// A merge that is due, with the positions of its parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
-    /// It takes the newest parts, or all. Only a merge of all parts replaces those that are under way.
+    /// Merges the newest parts, or all parts. Only a merge of all parts may replace merges that are running.
     Join(Range<usize>),
-    /// It leaves out the records that later parts have replaced.
+    /// Rewrites the parts without the records that later parts have replaced.
     Sift(Range<usize>),
 }
 
-/// The merge that is due among `parts`, if any is. A snapshot of one part would have `whole` bytes.
+/// Chooses the next merge among `parts`, if one is due. `whole` is the size of the state as a single part.
 ///
-/// `needed_bytes` estimates for each part how much of it is still needed. That takes time, so it is seldom asked.
+/// `needed_bytes` estimates the live bytes in each part. That is expensive, so it is called only if sifting is due.
 pub(crate) fn plan(
     parts: &[PartSize],
     whole: u64,
@@ -182,7 +186,7 @@ fn join(parts: &[PartSize], first: usize) -> Option<Plan> {
     (sections > 1).then_some(Plan::Join(first..parts.len()))
 }
 
-/// The consecutive parts whose sifting gains most, if any is worth it. Their result has at most `fitting_bytes`.
+/// The consecutive parts that are most worth sifting, if any are. The output must fit into `fitting_bytes`.
 fn best_to_sift(
     parts: &[PartSize],
     needed_bytes: &[u64],
@@ -192,7 +196,8 @@ fn best_to_sift(
     let worth_of_a_part = if parts.len() >= CROWDED_PARTS { room.part_bytes_max / 4 } else { 0 };
     let gain_of = |place: &Range<usize>| {
         let written: u64 = needed_bytes[place.clone()].iter().sum();
-        // A received or restored snapshot is one part of any length, which can only shrink.
+        // A received or restored snapshot is a single part that may exceed the limit. Sifting it alone is allowed,
+        // because it can only shrink.
         let is_short = written <= room.part_bytes_max || place.len() == 1;
         let is_free = parts[place.clone()].iter().all(|part| !part.is_busy);
         let freed = bytes_of(&parts[place.clone()]).saturating_sub(written);

@@ -1,7 +1,7 @@
-//! Brings the records of several keys into the processor's cache, before their commands are executed.
+//! Prefetches the records of several keys into the CPU cache, before their commands are executed.
 //!
-//! A lookup among many keys waits for memory three times in a row: for the index, the record and the value. Here each of
-//! these steps is taken for all keys before the next, so their waits overlap. No result depends on it.
+//! A lookup in a large table has three consecutive cache misses: for the index, the record and the value. Prefetching
+//! performs each of these steps for all keys before it starts the next, so the misses overlap. No result depends on it.
 
 use smallvec::SmallVec;
 

@@ -1,11 +1,11 @@
 //! Skips runs of tombstones, so that the next live record is found quickly whatever was deleted.
 //!
-//! A *gap* is a range of positions without a live record. An iteration that has passed many tombstones
-//! in a row notes their gap, and later iterations jump over it. So a process passes each tombstone
+//! A *gap* is a range of positions that contains no live record. An iteration that has passed many consecutive
+//! tombstones records their range as a gap, and later iterations skip it. A process therefore visits each tombstone
 //! about once. A write into a gap splits it.
 //!
-//! A gap is a fact about the keys and not about the tables, so it outlasts snapshots. Peers know
-//! different gaps, and no answer or price depends on them.
+//! A gap describes which keys exist, not which tables hold them, so it stays valid across snapshots. Replicas know
+//! different gaps, so no result or cost may depend on them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,7 +1,7 @@
 //! An ordered map from keys, with a hash index for single keys.
 //!
-//! A search in a large B-tree waits for memory at each level, and a command makes several. So the entries
-//! lie in a list, a hash table finds them by position, and the tree only orders the positions.
+//! A search in a large B-tree has a cache miss at each level, and a command makes several searches. So the entries are
+//! stored in a list, a hash table finds them by position, and the B-tree only keeps the positions in order.
 
 use std::collections::{BTreeMap, hash_map};
 use std::hash::{BuildHasher, Hasher, RandomState};

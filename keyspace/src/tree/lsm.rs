@@ -3,15 +3,16 @@
 //! The newest writes are in a memtable. A snapshot is taken in three steps:
 //!
 //! 1. The applier [freezes](LsmTree::freeze) the memtable, which copies nothing, and begins a new one.
-//! 2. The snapshot thread writes the frozen memtable, with those sections of the last snapshot that are
-//!    not kept. The results of finished merges take the place of their parts.
-//! 3. Once the new snapshot is published, the applier [rebases](LsmTree::rebase_on) the tree on it, and
-//!    drops the tables that it replaces.
+//! 2. The snapshot thread writes the frozen memtable, together with the sections of the last snapshot that the
+//!    compaction policy rewrites. The output of each finished merge replaces its input parts.
+//! 3. Once the new snapshot is published, the applier [rebases](LsmTree::rebase_on) the tree on it, and drops the
+//!    tables that it replaces.
 //!
-//! A [view](LsmTree::view) for a digest freezes a large memtable too, which the next snapshot then takes
-//! along. So the tree takes memory only for the writes since the last snapshot, however large the state
-//! is. No answer, no digest, and no byte of a snapshot that is written as a whole, depends on which table
-//! a key is in.
+//! Taking a [view](LsmTree::view) for a digest also freezes the memtable if that is large, and the next snapshot
+//! includes it. So the tree needs memory only for the writes since the last snapshot, however large the state is.
+//!
+//! Replicas take snapshots at different times, so the same key may be in different tables. Results, digests and the
+//! bytes of a snapshot that is written in full must therefore not depend on which table holds a key.
 
 use std::cell::LazyCell;
 use std::iter;
@@ -38,24 +39,27 @@ use crate::tree::view::TreeView;
 /// take too long, so it is left to the snapshot thread.
 const FREED_AT_ONCE_MAX: usize = 4096;
 
-/// A shorter value is copied, and neither spilled nor shared with a snapshot.
+/// Values of at least this size may be spilled to a file, or shared with a snapshot. Shorter values are always copied.
 const LARGE_VALUE_BYTES: usize = 16 << 10;
 
-/// A spilled value counts as this fraction of its length. So the applier can go on for long while a
-/// large snapshot is written, but cannot outrun the disk for ever.
+/// A value that was spilled to a file counts towards the unsaved bytes with its length divided by this number.
+///
+/// The applier can therefore continue for a long time while a large snapshot is written, but cannot outrun the disk
+/// indefinitely.
 const SPILLED_BYTES_PER_UNSAVED_BYTE: u64 = 16;
 
-/// A view copies a memtable of up to this much memory, which takes a few milliseconds. If it froze each
-/// one, a store with few writes would collect many tables before its next snapshot.
+/// A view copies a memtable of up to this size, which takes a few milliseconds, and freezes a larger one.
+///
+/// If every view froze the memtable, a store with few writes would accumulate many tables before its next snapshot.
 const COPIED_BYTES_MAX: u64 = 4 << 20;
 
 /// All keys and values.
 #[derive(Clone, Debug, Default)]
 pub struct LsmTree {
-    /// It has a tombstone only for a key that `older` has.
+    /// The newest writes. It has a tombstone only for a key that exists in `older`.
     memtable: MemTable,
     older: OlderTables,
-    /// How many of the frozen memtables the snapshot holds that was begun last, until it is published.
+    /// How many of the frozen memtables are in the most recently started snapshot. It is 0 once that is published.
     tables_being_saved: usize,
     /// The totals of the whole tree; while counting is off, those of `older` alone.
     totals: Totals,
@@ -64,11 +68,13 @@ pub struct LsmTree {
     garbage: Vec<Space>,
     /// Present while there is a [`Savepoint`].
     undo_log: Option<UndoLog>,
-    /// The times of the fields in the value whose bytes were taken, until the next write replaces it.
+    /// The field expiry times of the value that `take_value` last took. The next `put` reports them as overwritten,
+    /// because it can no longer read them from that value.
     taken_field_times: Option<FieldTimes>,
-    /// How many records were written since the tree was made. Only its differences are the same at every peer.
+    /// The number of records written since the tree was created. The count differs between replicas, but its increase
+    /// during a command does not.
     pub(crate) write_count: u64,
-    /// What the disk had left before the next snapshot.
+    /// The disk space that was last reported for planning the next snapshot.
     disk_room: Option<DiskRoom>,
     gaps: Gaps,
     memory: Memory,
@@ -83,11 +89,13 @@ struct Memory {
     viewed_bytes: u64,
     /// The memory of the garbage.
     garbage_bytes: u64,
-    /// What the values that were spilled since the last freeze count as.
+    /// The amount that the values spilled since the last freeze add to the unsaved bytes.
     spilled_bytes: u64,
     spill: Option<Arc<dyn Spill>>,
-    /// The next write stores a value that was changed in place, and keeps it in memory if it has at
-    /// most this length. Further changes are likely, and each would have to copy a spilled value back.
+    /// The next write does not spill a value of up to this length, because it stores a value that was modified in
+    /// place.
+    ///
+    /// More modifications are likely, and each would have to copy a spilled value back into memory.
     hot_bytes_max: usize,
 }
 
@@ -112,7 +120,7 @@ struct UndoLog {
     memory_bytes: u64,
 }
 
-/// The other records that belonged to a value which a write has replaced.
+/// Describes the value that a write has replaced, so that the caller can clean up the records that belonged to it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Overwritten {
     pub(crate) deadline: Option<u64>,
@@ -146,7 +154,7 @@ impl LsmTree {
         }
     }
 
-    /// Prepares the lookups of these `positions` in `space`.
+    /// Prefetches the records at these `positions` in `space` into the CPU cache.
     pub(crate) fn fetch_ahead(&self, space: u8, positions: Ahead<u64>) {
         // While counting is off, writes must not read the snapshot from the disk.
         let older = self.older_unless_cleared(space).filter(|_| self.is_counted());
@@ -155,7 +163,7 @@ impl LsmTree {
         fetch_ahead::fetch(positions, iter::once(&self.memtable[space]).chain(frozen), sections);
     }
 
-    /// Sets or deletes a key. Its result tells of the old value only while the tree counts.
+    /// Sets a key, or deletes it if `write` is `None`. The result describes the old value only while counting is on.
     pub(crate) fn put(&mut self, key: &Key, mut write: Write) -> Overwritten {
         self.write_count += 1;
         let hot_bytes_max = take(&mut self.memory.hot_bytes_max);
@@ -205,9 +213,9 @@ impl LsmTree {
 
     /// The bytes of the value of `key`, for a caller that writes the key next.
     ///
-    /// The bytes are moved out of the memtable if they are there and no roll-back can need them.
-    /// Otherwise they are copied. `is_rewritten` promises that the key was written since the latest
-    /// savepoint, so that the undo log has its earlier value already.
+    /// The bytes are moved out of the memtable if they are there and no rollback can need them. Otherwise they are
+    /// copied. With `is_rewritten`, the caller guarantees that the key was written since the latest savepoint, so that
+    /// the undo log already has its earlier value.
     pub(crate) fn take_bytes(&mut self, key: &Key, is_rewritten: bool) -> Vec<u8> {
         self.take_value(key, is_rewritten).into_vec()
     }
@@ -225,7 +233,8 @@ impl LsmTree {
                 self.totals[key.space()].bytes -= bytes.len() as u64;
             }
 
-            // Only a request's first change of a key pays for a copy, so later ones never spill it.
+            // A request is charged for a copy only the first time that it changes a key. Later changes must therefore
+            // not spill the value, which would force another copy.
             let held_bytes = bytes.heap_bytes() as usize;
             self.memory.hot_bytes_max = if is_rewritten { usize::MAX } else { 2 * held_bytes };
             return bytes;
@@ -284,8 +293,8 @@ impl LsmTree {
         sections.try_for_each(|section| section.verify_records(positions))
     }
 
-    /// Like [`iter_from`](Self::iter_from), with tombstones. Peers differ in the tombstones that their
-    /// tables still hold, so no answer and no price may depend on them.
+    /// Like [`iter_from`](Self::iter_from), but includes tombstones. Replicas have different tombstones, so no result
+    /// or cost may depend on them.
     pub(crate) fn iter_with_tombstones_from(
         &self,
         position: u64,
@@ -352,10 +361,11 @@ impl LsmTree {
     }
 }
 
-/// Memory. Peers differ in all of this, so no answer and no price may depend on it.
+/// Memory accounting. All of this differs between replicas, so no result or cost may depend on it.
 impl LsmTree {
-    /// About how much memory the writes that are in no snapshot take, without the entries of the log
-    /// that they point into. Spilled values count a little, too.
+    /// The approximate memory used by the writes that are not yet in a snapshot.
+    ///
+    /// It excludes the log entries that those writes point into, and includes a fraction of the spilled values.
     pub fn unsaved_bytes(&self) -> u64 {
         let Memory { frozen_bytes, viewed_bytes, garbage_bytes, spilled_bytes, .. } = self.memory;
         let undo_bytes = self.undo_log.as_ref().map_or(0, |undo_log| undo_log.memory_bytes);
@@ -401,7 +411,7 @@ impl LsmTree {
             && self.older.part_files().all(|part| part.check(0..part.len()).is_ok())
     }
 
-    /// Says what the disk has left. The next [`freeze`](Self::freeze) keeps its parts and merges within that.
+    /// Reports the available disk space. The next [`freeze`](Self::freeze) plans its parts and merges to fit into it.
     #[doc(hidden)]
     pub fn set_disk_room(&mut self, room: DiskRoom) {
         self.disk_room = Some(room);
@@ -409,8 +419,8 @@ impl LsmTree {
 
     /// Freezes the memtable, and returns the tables from which the next snapshot is written.
     ///
-    /// That snapshot keeps as many parts of `current`, the last one, as `policy` says. The head of its
-    /// new section takes `head_bytes`.
+    /// `policy` decides how many parts of `current`, the last snapshot, are kept. `head_bytes` is the size of the new
+    /// section's head.
     pub fn freeze(
         &mut self,
         current: Option<&Snapshot>,
@@ -423,7 +433,7 @@ impl LsmTree {
         self.memory.frozen_bytes += take(&mut self.memory.viewed_bytes);
         let has_failed = self.tables_being_saved > 0;
         match self.older.frozen.last_mut().and_then(Arc::get_mut) {
-            // Snapshots that fail again and again must not add a table each.
+            // The previous snapshot failed. Extend its table, so that repeated failures do not add one table each.
             Some(newest) if has_failed => newest.extend(memtable),
             _ => self.older.frozen.push(Arc::new(memtable)),
         }
@@ -442,7 +452,7 @@ impl LsmTree {
         self.older.parts.first().is_some_and(|sections| sections[0].has_blocks())
     }
 
-    /// Reads from `snapshot` from now on, which was written of the tables that were frozen last.
+    /// Switches the tree to reading from `snapshot`, which must have been written from the most recently frozen tables.
     ///
     /// Returns the memory that is no longer needed. Freeing it may take long, so the caller leaves that
     /// to another thread.
@@ -476,7 +486,7 @@ impl LsmTree {
 
 /// Views.
 impl LsmTree {
-    /// All records of this moment, for another thread to read while the tree goes on changing.
+    /// A point-in-time view of all records, which another thread can read while the tree continues to change.
     #[doc(hidden)]
     pub fn view(&mut self) -> TreeView {
         self.view_copying(COPIED_BYTES_MAX)
@@ -496,7 +506,7 @@ impl LsmTree {
 
 /// Writes that can be rolled back, within one entry of the log.
 impl LsmTree {
-    /// Notes from now on what each write replaces.
+    /// Begins a savepoint. Until it ends, the undo log records what each write replaces.
     pub(crate) fn begin(&mut self) -> Savepoint {
         let undo_len = self.undo_log.as_ref().map(|undo_log| undo_log.replaced.len());
         self.undo_log.get_or_insert_default();

@@ -1,4 +1,4 @@
-//! Reads several tables as one: in order, each key once, with the last write to it.
+//! Iterates over several tables as if they were one: in key order, and with only the newest write to each key.
 
 use crate::key::Record;
 

@@ -8,17 +8,17 @@
 //! store. The snapshot thread then writes it, while the applier continues with a new memtable. For a large state, that
 //! new part is all that the snapshot writes.
 //!
-//! - `memtable`: the newest writes, in memory, with a `key_map` for each space.
+//! - `memtable`: the newest writes, in memory, with a `key_map` for each space (see `key`).
 //! - [`section`]: older writes, which are read in place from the last snapshot, through an `index`.
-//! - `merge`: reads several tables as one.
-//! - `fetch_ahead`: lets the lookups of several keys wait for memory together.
+//! - `merge`: iterates over several tables as if they were one.
+//! - `fetch_ahead`: prefetches several keys, so that their CPU cache misses overlap.
 //! - `gaps`: skips runs of tombstones.
-//! - `older`: the tables that do not change until the next snapshot.
-//! - [`lsm`]: the tree, which holds all tables together.
-//! - `view`: the records of one moment, for a digest.
+//! - `older`: the immutable tables, which are the frozen memtables and the sections.
+//! - [`lsm`]: the tree, which combines all tables.
+//! - `view`: a point-in-time view of the records, from which a digest is computed.
 //! - [`totals`]: the counts of records and bytes.
-//! - [`compaction`]: decides which parts of a snapshot are written again.
-//! - `part_merge`: merges such parts in the background.
+//! - [`compaction`]: decides which parts of a snapshot are rewritten.
+//! - `part_merge`: merges those parts in the background.
 //! - `sieve`: finds the records that later parts have replaced.
 
 pub mod compaction;

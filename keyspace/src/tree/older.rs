@@ -41,8 +41,8 @@ impl OlderTables {
         in_frozen.or_else(in_sections)?.value
     }
 
-    /// The bytes of the value of `key`, which are `bytes`. They are shared if they are mapped from a
-    /// file, and copied otherwise: they must not keep an entry of the log in memory.
+    /// Returns `bytes`, the value of `key`, as an owned value. Bytes that are mapped from a file are shared. Others are
+    /// copied, so that they do not keep a log entry in memory.
     pub(super) fn share(&self, key: &Key, bytes: &[u8]) -> Bytes {
         let in_frozen = self.frozen_spaces(key.space()).find_map(|table| table.bytes_of(key));
         if let Some(mapped) = in_frozen.filter(|bytes| bytes.is_mapped()) {
@@ -124,10 +124,10 @@ impl OlderTables {
         self.part_files().take(self.kept).cloned().collect()
     }
 
-    /// The merge that should begin among `parts`, if any, and the positions of its parts.
+    /// The merge that should start among `parts`, if any, and the positions of its inputs.
     ///
-    /// `parts` are the kept parts, or the results of their merges. Those in `busy` are being merged. A
-    /// snapshot of one part would take `whole_bytes`.
+    /// `parts` are the kept parts, with finished merges in place of their inputs. The ranges in `busy` are being
+    /// merged. `whole_bytes` is the size of the state as a single part.
     pub fn next_merge(
         &self,
         parts: &[Part],
@@ -135,7 +135,7 @@ impl OlderTables {
         whole_bytes: u64,
     ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
         let sections = self.sections_in(parts);
-        // The result takes the head of the last section, whose level must know blocks.
+        // The output copies the head of the last section, so that head must be of a feature level that has blocks.
         let newest = sections.last()?.last().filter(|it| it.has_blocks())?.clone();
 
         let size = |(nth, it): (usize, &Vec<Section>)| PartSize {
@@ -161,10 +161,11 @@ impl OlderTables {
         ))
     }
 
-    /// The sections before `part` in the last snapshot; `None` if that lacks the part.
+    /// The sections before `part` in the last snapshot, or `None` if that snapshot does not contain the part.
     ///
-    /// The result of a merge must not stand in for its parts here. It has fewer keys, and is dropped if the
-    /// next snapshot fails.
+    /// These sections decide which tombstones are still needed. The output of a finished merge must not replace its
+    /// inputs here: it has fewer keys, and is discarded if the next snapshot fails. A dropped tombstone could then let
+    /// a deleted key reappear from those inputs.
     fn sections_before(&self, part: &Part) -> Option<Vec<Section>> {
         let count = self.part_files().position(|ours| ours.is(part))?;
         Some(self.parts[..count].concat())
@@ -174,7 +175,8 @@ impl OlderTables {
         self.disk_room.unwrap_or(DiskRoom::UNLIMITED)
     }
 
-    /// The sections of each of `parts`. Those that are not among these tables were written by this peer.
+    /// The sections of each of `parts`. A part that these tables do not know was written by this replica, and so is a
+    /// single section.
     pub(super) fn sections_in(&self, parts: &[Part]) -> Vec<Vec<Section>> {
         let sections = |part: &Part| {
             let known = self.parts.iter().find(|sections| sections[0].part.is(part));
@@ -195,7 +197,7 @@ impl OlderTables {
         policy: Policy,
         sections_max: usize,
     ) {
-        // A snapshot from a leader may have so many sections in one part that too few could follow.
+        // A snapshot received from a leader may have so many sections in its one part that too few could be added.
         let has_room = self.parts.first().is_none_or(|first| first.len() + 2 < sections_max);
         let may_keep = has_room && current.is_some_and(|it| self.are_parts_of(it));
         self.kept = if may_keep {
@@ -213,7 +215,7 @@ impl OlderTables {
         }
     }
 
-    /// Whether the sections lie in the very parts of `snapshot`. Only then can storage keep them.
+    /// Whether the sections are in exactly the parts of `snapshot`. Only then can storage keep those parts.
     fn are_parts_of(&self, snapshot: &Snapshot) -> bool {
         let mut pairs = self.part_files().zip(snapshot.parts());
         self.parts.len() == snapshot.parts().len() && pairs.all(|(ours, theirs)| ours.is(theirs))

@@ -1,5 +1,7 @@
-//! Merges consecutive sections of a snapshot into one, a range of positions at a time. The snapshot
-//! thread writes other snapshots in between, so no memory waits for a merge to end.
+//! Merges consecutive sections of a snapshot into one, a range of positions at a time.
+//!
+//! The snapshot thread writes other snapshots between these steps, so freeing memory never has to wait for a merge to
+//! end.
 
 use std::cell::{Cell, OnceCell};
 use std::io::{self, Write};
@@ -18,7 +20,7 @@ pub(super) struct SectionMerge {
     /// The snapshot's newest section, whose head the result gets.
     newest: Section,
     sieve: Sieve,
-    /// It reads this many times as much as it is asked to.
+    /// Each step reads this many times as many bytes as it is asked to.
     speed: u64,
     cleared_spaces: u64,
     /// `None` until the head is written.
@@ -29,7 +31,7 @@ struct Input {
     section: Section,
     /// The spaces that newer inputs have cleared.
     hidden_spaces: u64,
-    /// It stands before the first record that is not merged yet.
+    /// Points to the first record that has not been merged yet.
     cursor: Cell<Cursor>,
 }
 
@@ -46,7 +48,8 @@ impl SectionMerge {
         Self { inputs, newest, sieve, speed, cleared_spaces, writer: None }
     }
 
-    /// Writes a head. Only that of a snapshot's last section counts, and a merged section is never the last.
+    /// Writes a copy of the newest section's head. Its content does not matter: only the head of a snapshot's last
+    /// section is used, and a merged section is never the last.
     fn write_head(&self, out: &mut dyn Write) -> io::Result<SectionWriter> {
         let newest = &self.newest;
         newest.verify_ends()?;
@@ -71,7 +74,8 @@ impl PartMerge for SectionMerge {
                 let used_bytes = ahead.offset - input.cursor.replace(ahead).offset;
                 read_bytes.set(read_bytes.get() + used_bytes as u64);
                 let record = input.section.next_verified(&mut ahead, input.hidden_spaces, damage);
-                // A long record may wait for its place during many steps.
+                // A long record may be read ahead in many steps before its turn comes. Remember that it is verified
+                // already.
                 input.cursor.set(input.cursor.get().verified_as_far_as(ahead));
                 record
             })

@@ -1,29 +1,32 @@
-//! Tells which records of a snapshot's sections are still needed. So a part in the middle of a snapshot can be
-//! written again without its dead records, and a disk needs no room for a second copy of the state.
+//! Decides which records of a snapshot's sections are still needed.
+//!
+//! This lets compaction rewrite a part in the middle of a snapshot without its obsolete records, so the disk needs no
+//! space for a second copy of the state.
 
 use std::io;
 
 use crate::key::{Record, has_space, space_of};
 use crate::tree::section::Section;
 
-/// A section is judged by this many of its records.
+/// The number of records that are sampled to estimate how much of a section is still needed.
 const SAMPLES: u64 = 64;
 
 /// The sections on either side of those that are merged.
 #[derive(Default)]
 pub(super) struct Sieve {
-    /// At least those before the merged ones; `None` keeps every tombstone.
+    /// Includes all sections before the merged ones. `None` if they are unknown, in which case every tombstone is kept.
     pub(super) older: Option<Vec<Section>>,
     pub(super) newer: Vec<Section>,
 }
 
 impl Sieve {
-    /// Whether no section comes before the merged ones, so that nothing needs to be hidden.
+    /// Whether no section precedes the merged ones, so that tombstones have nothing to hide.
     pub(super) fn is_bottom(&self) -> bool {
         self.older.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// Verifies the indexes and filters of the older sections. A damaged one could drop a tombstone that is needed.
+    /// Verifies the indexes and filters of the older sections. A corrupt one could hide an old key, and so cause a
+    /// tombstone that is still needed to be dropped.
     pub(super) fn verify(&self) -> io::Result<()> {
         self.older.iter().flatten().try_for_each(Section::verify_index)
     }

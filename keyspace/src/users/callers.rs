@@ -14,8 +14,9 @@ use crate::keyspace::Keyspace;
 use crate::operation::{Batch, Caller, Callers, LoginCheck, Op, OpError};
 
 impl User {
-    /// This user as the caller of a request, if the store knows such users. The node has it from
-    /// settings with this many changes.
+    /// This user as the caller of a request, or `None` for the rescue user, which the store does not know.
+    ///
+    /// `settings_changes` is the version of the settings from which the node took the user.
     pub fn as_caller(&self, settings_changes: u64, login: LoginCheck) -> Option<Caller> {
         let caller = || Caller {
             name: self.name().into(),
@@ -43,8 +44,11 @@ impl Caller {
 }
 
 impl Keyspace {
-    /// Replaces each of `ops` that its caller may not send any more by an [`Op::Denied`], and a transaction
-    /// as a whole. `batch` says which operations are transactions; those that it does not describe are one.
+    /// Replaces each of `ops` that its caller is no longer permitted to send with an [`Op::Denied`]. A transaction is
+    /// denied as a whole.
+    ///
+    /// `batch` says which operations are transactions. The operations that it does not describe count as one
+    /// transaction.
     #[doc(hidden)]
     pub fn check_callers<'a>(
         &self,
@@ -75,7 +79,8 @@ impl Keyspace {
     }
 
     fn check_caller(&self, caller: &Caller, op: &mut Op) -> Result<(), OpError> {
-        // A client that has got an element must be able to say so, or the element is handed out again.
+        // A client that has received an element must be able to acknowledge it even if it has lost its permissions.
+        // Otherwise the element would be redelivered.
         let is_trusted = matches!(op, Op::Settle { .. }) && caller.login != LoginCheck::Settlement;
         if caller.settings_changes >= self.settings().changes() || is_trusted {
             return Ok(());
@@ -107,7 +112,7 @@ impl Keyspace {
     }
 }
 
-/// The positions of each atomic step among `len` operations, but for single commands.
+/// The positions of each transaction among `len` operations, followed by those that `batch` does not describe.
 fn transactions_of(batch: Option<&Batch>, len: usize) -> impl Iterator<Item = Range<usize>> {
     let described = batch.and_then(|batch| batch.parts().last()).map_or(0, |(part, _)| part.end);
     let rest = described.min(len)..len;

@@ -1,5 +1,5 @@
-//! Whether a user may send an operation. A typed operation needs the rights of the Redis command
-//! that does the same.
+//! Checks whether a user may send an operation. A typed operation needs the permissions of the equivalent Redis
+//! command.
 
 use std::borrow::Cow;
 use std::mem;

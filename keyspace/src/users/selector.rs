@@ -1,4 +1,5 @@
-//! One set of rights. A user may run a command if one of its selectors allows all of it.
+//! One set of permissions. A user may run a command if a single one of its selectors allows the command and all its
+//! keys and channels.
 
 use std::sync::Arc;
 

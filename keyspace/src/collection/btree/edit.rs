@@ -1,10 +1,11 @@
-//! Changes one leaf, and then keeps the nodes above it in shape.
+//! Changes one leaf, and then rebalances the nodes above it.
 //!
-//! - A node that is too long is split in the middle.
-//! - An element for the edge of the tree begins a new leaf if the old one is full, so that queues and
-//!   streams fill their leaves. So does a neighbour of a very long element, which is then not copied.
-//! - An empty node is freed, and one below a quarter of its room joins a neighbour if they fit.
-//! - A replacement that leaves its leaf in shape changes no branch.
+//! - A node that is too large is split in the middle.
+//! - An element added at either end of the tree starts a new leaf if the old one is full, so that queues and streams
+//!   have full leaves. An element added next to a very long one also starts a new leaf, which avoids copying the long
+//!   one.
+//! - An empty node is freed. A node that is less than a quarter full is merged with a neighbour if both fit into one.
+//! - Replacing an element changes no branch, unless its leaf must be split or merged.
 //! - A root with one child is replaced by that child.
 
 use std::ops::Range;

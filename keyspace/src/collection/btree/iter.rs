@@ -1,4 +1,4 @@
-//! Goes through a range of a tree's ranks, from either end, and charges for each element.
+//! Iterates over a range of ranks in either direction, and charges the budget for each element.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Finds the place of a rank or of a key, from the root down to a leaf.
+//! Finds an element by rank or by key, descending from the root to a leaf.
 
 use std::cmp::Ordering;
 

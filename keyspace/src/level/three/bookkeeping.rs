@@ -1,8 +1,10 @@
-//! Knows the keys in which the workers of job queues keep their books. A full store takes writes to these keys
-//! from its reserve. A command that [moves a job on](moves_job_on) needs none: its refusal would lose that job.
+//! Recognises the keys in which job queue workers record their progress. A full store allows writes to them from its
+//! reserve.
 //!
-//! A worker registers, locks its job and records the result with the same commands by which producers add data.
-//! Only the names of the keys, or the fields of a job, tell the two apart. These names belong to the level.
+//! A command that [advances a job](moves_job_on) needs no reserve, because refusing it would lose that job.
+//!
+//! A worker registers itself, locks its job and records the result with the same commands that producers use to add
+//! data. Only the key names, or the fields of a job, distinguish the two. These names are part of the feature level.
 
 use super::reserve::{Full, Reserve};
 use crate::bytes::Bytes;

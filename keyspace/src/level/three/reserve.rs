@@ -1,5 +1,6 @@
-//! The reserve of a full store, for the books of its workers. It begins at the size that the store had when it became
-//! full, which may be far above the limit.
+//! The reserve in which a full store accepts the bookkeeping writes of queue workers.
+//!
+//! It begins at the size that the store had when it became full, which may be far above the limit.
 
 use crate::key::FULL_SINCE;
 use crate::keyspace::Keyspace;

@@ -1,4 +1,4 @@
-//! The bytes that begin a record of an RDB file which is no key.
+//! The opcodes that begin the records of an RDB file other than keys.
 
 /// Valkey's: a slot is being moved to this server. Redis uses the number for modules' data on keys.
 pub(super) const SLOT_IMPORT: u8 = 243;

@@ -1,7 +1,7 @@
-//! The groups of a stream without its entries, as a payload of `RESTORE`.
+//! Encodes a stream's consumer groups, without its entries, as a payload for `RESTORE`.
 //!
-//! A stream that is too large for one `RESTORE` begins with this, and gets its entries by `XADD`.
-//! No other command can set a consumer's times, or make a deleted entry pending.
+//! A stream that is too large for one `RESTORE` is created from this payload, and its entries are then added with
+//! `XADD`. `RESTORE` is needed because no other command can set a consumer's times, or make a deleted entry pending.
 
 use super::part::Part;
 use crate::budget::Budget;

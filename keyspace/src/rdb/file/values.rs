@@ -1,4 +1,4 @@
-//! Finds the end of a value in a file, or takes the value apart.
+//! Skips a value in a file, or splits it into its parts.
 
 use std::io::{Read, Seek};
 

@@ -1,4 +1,4 @@
-//! Takes lengths, strings and numbers from a file, of which only a window is in memory.
+//! Reads lengths, strings and numbers from a file, and keeps only a sliding window of it in memory.
 
 use std::borrow::Cow;
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,8 +1,8 @@
-//! The Bloom filter of a block. It lets a search pass a block that lacks the key, without reading the
+//! The Bloom filter of a block. It lets a lookup skip a block that does not contain the key, without reading the
 //! block's index or records.
 //!
-//! A filter consists of words of 64 bits. Each position sets up to five bits of one word, so a search
-//! reads one word. About one absent position in 200 is taken for present.
+//! A filter consists of 64-bit words. Each position sets up to five bits in a single word, so a lookup reads only one
+//! word. The false positive rate is about 1 in 200.
 
 const POSITIONS_PER_WORD: usize = 4;
 const BITS_PER_POSITION: u32 = 5;

@@ -1,4 +1,4 @@
-//! Searches a section, and reads it through.
+//! Looks up keys in a section, and iterates over its records.
 
 use std::cell::OnceCell;
 use std::io::{self, ErrorKind};
