@@ -19,16 +19,18 @@ pub struct KeyCounts {
     pub expired: u64,
     /// How many scripts are cached.
     pub scripts: u64,
-    /// How many deliveries no node has confirmed yet. A pop of many elements counts several times.
+    /// The number of leases on popped elements that no node has confirmed yet. A pop of many
+    /// elements counts several times.
     pub pending_deliveries: u64,
-    /// How many elements of unconfirmed deliveries this process has returned to their keys.
+    /// How many elements of unconfirmed leases this process has returned to their keys.
     pub returned_elements: u64,
     /// The most bytes that the keys and values have had since this process began.
     pub data_bytes_peak: u64,
     /// How many expired fields of hashes this process has removed. The reports between nodes lack this number.
     #[serde(skip)]
     pub expired_fields: u64,
-    /// How many keys this process has evicted. They lack this one too.
+    /// How many keys this process has evicted. The reports between nodes do not include this
+    /// number.
     #[serde(skip)]
     pub evicted: u64,
 }

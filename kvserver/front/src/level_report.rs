@@ -1,4 +1,5 @@
-//! What a node tells of its version and its levels, and the words for a node that holds the level.
+//! A node's report of its version and feature levels, and the messages that explain which nodes
+//! prevent a higher level.
 
 use oarlock_keyspace::Level;
 use oarlock_raft::PeerId;
@@ -16,7 +17,7 @@ pub struct LevelReport {
     pub version: String,
     /// The highest level that the build knows.
     pub highest: Level,
-    /// The level above which the operator lets the node agree to no raise.
+    /// The highest feature level that the operator allows this node to agree to (`--hold-level`).
     pub hold: Option<Level>,
     /// The level of the node's state.
     pub level: Level,

@@ -14,15 +14,19 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A write is *late* once this time has passed since its front end last knew its client to be connected. A shorter
-/// delay is no more than an election may cause. It is also the shortest pause of the process that counts as one.
+/// A write is *late* once this much time has passed since its front end last knew that its client
+/// was connected.
+///
+/// An election may cause a shorter delay. This is also the shortest gap that counts as a process
+/// pause.
 #[doc(hidden)]
 pub const LATE_AFTER: Duration = Duration::from_secs(2);
 
-/// After a pause, the reading of all that has arrived meanwhile begins within this time.
+/// After a pause, reading of all input that arrived during it starts within this time.
 pub const BACKLOG_READ_WITHIN: Duration = Duration::from_millis(250);
 
-/// A look is recorded only if the last one is this old, so that busy threads do not write to one cache line.
+/// A clock reading is recorded only if the last one is this old, so that busy threads do not
+/// contend for one cache line.
 const RECORDING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The pauses of one node. All its groups share this.
@@ -57,7 +61,8 @@ impl Pauses {
         if since_look() >= RECORDING_INTERVAL {
             let _alone = self.recording.lock();
             let micros = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
-            // The end is stored first, so that a thread which sees the new look sees the pause too.
+            // The end of the pause is stored first, so that a thread that sees the new reading also
+            // sees the pause.
             if since_look() >= LATE_AFTER {
                 self.ended_at.store(micros, Ordering::Release);
             }

@@ -31,8 +31,8 @@ pub struct NodeStatus {
     pub raft_state_bytes: u64,
     /// Whether the disk has room for new entries.
     pub has_room: bool,
-    /// The node's health issue, if it has one: why it cannot take part in its cluster, and the
-    /// cure.
+    /// The node's health issue, if it has one: why it cannot take part in its cluster, and how to
+    /// fix that.
     pub trouble: Option<String>,
     /// The mean duration of the last few writes to the log, including their sync.
     pub write_takes: Duration,
@@ -244,9 +244,11 @@ impl NodeStatus {
         self.voters() / 2 + 1
     }
 
-    /// Whether a request has timed out although a leader works, so that the leader must be busy.
-    /// `in_touch` is a leader that still has the request, or that this node both hears and reaches. A
-    /// voter counts as unreachable if it has not answered for `silent_after`.
+    /// After a request has timed out: whether a working leader exists, so that the cause must be a
+    /// busy leader.
+    ///
+    /// `in_touch` is a leader that still has the request, or that this node both hears and reaches.
+    /// A voter counts as unreachable if it has not replied for `silent_after`.
     #[doc(hidden)]
     pub fn is_leader_busy(&self, in_touch: Option<PeerId>, silent_after: Duration) -> bool {
         if self.trouble.is_some() || self.leader.is_none() {

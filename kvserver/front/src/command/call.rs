@@ -1,7 +1,9 @@
-//! The course of one command, which is the same inside a node and outside.
+//! Executes one command for a Rust program. The logic is the same inside a node and in a remote
+//! client.
 //!
-//! The caller's thread makes every attempt of a blocking command itself, as an ordinary request. A
-//! node only tells it when. So the attempts take effect once, and a caller that has gone takes nothing.
+//! The caller's thread sends every attempt of a blocking command itself, as an ordinary request. A
+//! node only tells it when to retry. So each attempt takes effect at most once, and nothing is
+//! popped for a caller that has gone away.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +17,7 @@ use super::parse::value_of;
 use super::value::Value;
 use crate::resp::front_end_command_of;
 
-/// A time-out of this length, about a century, is as good as none.
+/// A timeout of this length, about a century, is treated as no timeout.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// The way to the store, for one command.
@@ -26,8 +28,11 @@ pub trait Link {
     /// Executes `op` at most once. There is a `batch` only if the store's level knows batches.
     fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error>;
 
-    /// Blocks until the next attempt of `call` is due, after one with this `finding`. Returns `None` at
-    /// `deadline`. The first call joins a node's waiters, and dropping the link leaves them.
+    /// Blocks until the next attempt of `call` is due, given the `finding` of the last attempt.
+    /// Returns `None` at `deadline`.
+    ///
+    /// The first call registers the caller as a blocked client at a node. Dropping the link
+    /// unregisters it.
     fn next_attempt(
         &mut self,
         call: &WaitingCall,
@@ -66,7 +71,7 @@ pub fn run(
     value_of(&answer).map_err(|error| explain(command, error))
 }
 
-/// The row of the command on data that `arguments` are a call of.
+/// Looks up the data command that `arguments` invoke.
 fn resolve(arguments: &[Bytes]) -> Result<&'static DataCommand, Error> {
     let command = DATA_COMMANDS.resolve(arguments).map_err(|unknown| {
         let reason = "it is about a connection or a node, not about data; use a Redis client";
@@ -125,7 +130,8 @@ fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
     }
 }
 
-/// Executes `op` so that the store keeps what it pops, until that is confirmed.
+/// Executes `op` so that the store keeps the popped elements under a lease until they are
+/// confirmed.
 fn take(link: &mut dyn Link, op: &Op) -> Result<Answer, Error> {
     let mut batch = batch_of_one();
     batch.notes_deliveries = true;

@@ -18,7 +18,8 @@ pub enum Error {
         /// The rest of the line.
         message: String,
     },
-    /// The command is not on data, or the store's level or build lacks it. It was not executed.
+    /// The command is not a data command, or the store's feature level or build lacks it. It was
+    /// not executed.
     #[error("{command} is not available: {reason}")]
     Unsupported {
         /// The command's name, in upper case.
@@ -26,7 +27,8 @@ pub enum Error {
         /// The cause, and what to do.
         reason: String,
     },
-    /// The store had no leader, time or room. The command was not executed, and may be sent again.
+    /// The store had no leader, or ran out of time or space. The command was not executed, and may
+    /// be sent again.
     #[error("{reason}")]
     NotExecuted {
         /// The cause, as far as it is known.

@@ -33,7 +33,7 @@ impl dyn Store {
 
 struct LocalLink<'a> {
     store: &'a dyn Store,
-    /// The call's place among the node's waiters, and the channel by which it is woken.
+    /// The call's registration among the node's blocked clients, and the channel that wakes it.
     waiter: Option<(Waiter, Receiver<()>)>,
 }
 
@@ -53,8 +53,8 @@ impl Link for LocalLink<'_> {
         self.store.check_level(command.level)
     }
 
-    /// Every command goes as a batch, so that a long one takes its turn. The store leaves the batch out
-    /// if its level is too low.
+    /// Every command is sent as a batch, so that a slow command uses the slow-command slot. The
+    /// store omits the batch if its feature level is too low.
     fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error> {
         execute_in_batch(&op, batch.unwrap_or_else(batch_of_one), |op, batch| {
             let (promise, awaited) = promise();

@@ -29,8 +29,8 @@ pub enum Flow {
 pub struct Connection {
     front: Arc<FrontEnd>,
     processor: CommandProcessor,
-    /// The commands that the last request had no room or time for. They go to the store again after
-    /// the caller has sent the replies so far.
+    /// The commands that the store postponed because the last request ran out of space or time.
+    /// They are sent again after the caller has sent the earlier replies.
     again: Option<StoreRequest>,
 }
 

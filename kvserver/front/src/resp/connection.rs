@@ -64,8 +64,8 @@ const PIPELINE_GAP: Duration = Duration::from_millis(50);
 
 /// The phases of a connection, in their order.
 pub(super) enum Phase {
-    /// No byte of plaintext has arrived, so the protocol is unknown. If the connection
-    /// `is_over_limit` of clients, it has little time for its first byte.
+    /// No plaintext has arrived yet, so the protocol is unknown. A connection that exceeds the
+    /// client limit (`is_over_limit`) has only a short time to send its first byte.
     Detecting { is_over_limit: bool },
     /// The client sends plaintext where TLS is required. It is closed at its deadline.
     Refusing(Box<PlaintextRefusal>),
@@ -86,50 +86,51 @@ struct InputCutoff {
     was_busy: bool,
 }
 
-/// The values under which a connection is currently entered in the event loop's data structures.
+/// The values with which a connection is currently registered in the event loop's data structures.
 #[derive(Default)]
 pub(super) struct Registration {
     /// In the poller.
     pub(super) interest: Interest,
     /// In the set of deadlines.
     pub(super) deadline: Option<Instant>,
-    /// In the account of the clients' memory.
+    /// In the accounting of client memory.
     pub(super) memory: Counted,
 }
 
-/// The connection's dealings with the store.
+/// The state of the connection's requests to the store.
 #[derive(Default)]
 pub(super) struct RequestState {
     pub(super) closed_loop: ClosedLoopDetector,
-    /// The commands that the last request had no room or time for. They go to the store again once
-    /// the client has taken the replies so far. A publisher's request also waits here, while the
-    /// event loop is far behind with messages.
+    /// The commands that the store postponed because the last request ran out of space or time.
+    ///
+    /// They are sent again once the client has read the earlier replies. A publisher's request also
+    /// waits here while the event loop has a large backlog of pub/sub messages.
     pub(super) retry: Option<StoreRequest>,
     /// Whether the last request only reads, so that it may be repeated.
     pub(super) only_reads: bool,
-    /// Whether `CLIENT KILL` has named the connection, so that it sends no further request.
+    /// Whether `CLIENT KILL` has targeted this connection. It then sends no more requests.
     pub(super) is_killed: bool,
-    /// The kills that wait for the request in flight.
+    /// The `CLIENT KILL` commands that wait for this connection's request in flight to complete.
     pub(super) kills: Vec<Hold>,
 }
 
-/// Where and when a connection has arrived.
+/// The listener that accepted a connection, and the time at which it did.
 pub(super) struct Arrival {
     pub(super) entrance: Entrance,
     pub(super) at: Instant,
-    /// Set while a client that needs a password has not given one.
+    /// The deadline for authentication. Set while a client that needs a password has not sent one.
     pub(super) login_deadline: Option<Instant>,
 }
 
-/// What is done to a client that holds the most memory. Each step follows the one before it only
-/// if that has not freed enough.
+/// The steps of client eviction, which applies to the client that holds the most memory. Each step
+/// is taken only if the previous one has not freed enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EvictionStep {
     /// The commands that have not been executed get an error.
     RefusedCommands,
     /// The replies of which no byte has been sent are replaced by errors.
     DroppedReplies,
-    /// The connection must be closed within a reply.
+    /// The connection must be closed, even in the middle of a reply.
     MustClose,
 }
 
@@ -141,7 +142,7 @@ pub(super) struct ClientSocket {
     pub(super) stream: TcpStream,
     pub(super) tls: Option<Box<Tls>>,
     pub(super) arrival: Arrival,
-    /// The client's address, which a broken socket no longer tells.
+    /// The client's address. It is stored because it cannot be queried from a broken socket.
     pub(super) addr: String,
     pub(super) registered: Registration,
     /// When the protocol detection or the lingering ends, or an evicted client has its next time slice.
@@ -150,14 +151,16 @@ pub(super) struct ClientSocket {
     pub(super) write_deadline: Option<Instant>,
     pub(super) request: RequestState,
     pub(super) permit: Permit,
-    /// If the connection has yielded to others while it still had commands to execute: when it goes on at the latest.
+    /// Set if the connection has yielded to other connections while it still had commands to
+    /// execute: the latest time at which it resumes.
     pub(super) resumes_at: Option<Instant>,
     pub(super) input: InputState,
     pub(super) lateness: Lateness,
     out: Replies,
-    /// How many bytes of replies the socket has accepted in all; with TLS, in whole records.
+    /// The total bytes of replies that the socket has accepted. With TLS, this counts the plaintext
+    /// of completely written records.
     pub(super) written_bytes: u64,
-    /// How many bytes the socket has accepted in all. With TLS they are the encrypted ones.
+    /// The total bytes that the socket has accepted. With TLS, this counts encrypted bytes.
     pub(super) wire_bytes: u64,
     pub(super) unconfirmed: Unconfirmed,
     eviction: Option<Box<Eviction>>,
@@ -168,7 +171,7 @@ pub(super) struct ClientSocket {
 pub(super) struct InputState {
     /// Whether the client has closed its side, or the cutoff has been reached.
     pub(super) has_ended: bool,
-    /// Whether the client has closed its side behind bytes that have not been read.
+    /// Whether the client has closed its side while earlier input is still unread.
     pub(super) will_end: bool,
     cutoff: Option<InputCutoff>,
     /// How many bytes were read from the socket in all.
@@ -268,18 +271,19 @@ impl ClientSocket {
         Some(next)
     }
 
-    /// Whether the client has left more bytes unread than a subscriber may.
+    /// Whether the unsent replies exceed the output buffer limit for subscribers.
     pub(super) fn is_backlogged(&self) -> bool {
         self.has_replies() && self.out.unsent_bytes() > BACKLOG_BYTES_MAX
     }
 
-    /// Whether to execute further commands although replies are unsent. That saves memory if the
-    /// replies are much shorter than the commands, as those of a bulk load are. The replies must
-    /// stay small enough that an eviction can spare them.
+    /// Whether to keep executing commands although earlier replies are unsent.
+    ///
+    /// This saves memory if the replies are much shorter than the commands, as in a bulk load. The
+    /// replies must stay small enough that client eviction does not have to discard them.
     pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
         let Some(processor) = self.processor() else { return false };
-        // Other clients rely on a woken waiter to make its attempt, even if it reads no replies.
-        // A monitor must keep its taps at the other nodes open.
+        // Other clients rely on a woken blocked client to retry its command, even if it reads no
+        // replies. A `MONITOR` client must keep its command streams (taps) at the other nodes open.
         if processor.is_sleeping() || processor.monitor_due_at().is_some() {
             return true;
         }
@@ -290,8 +294,8 @@ impl ClientSocket {
             && self.out.kept_bytes() < front.memory.bytes_max() / 2
     }
 
-    /// Turns the store's answers into replies. Returns the commands that must go to the store
-    /// again, because the request had no room or time for them.
+    /// Encodes the store's results as replies. Returns the commands that must be sent again because
+    /// the request ran out of space or time for them.
     pub(super) fn answer(
         &mut self,
         result: Result<&[Answer], &ExecuteError>,
@@ -363,8 +367,8 @@ impl ClientSocket {
             self.extend_rejection(unread_bytes(&self.stream), now, now);
         }
 
-        // A client that keeps sending gets more time to read its replies: it may read them only
-        // after it has sent its whole pipeline.
+        // A client that keeps sending gets more time to read its replies, because it may start
+        // reading only after it has sent its whole pipeline.
         let received = &mut self.input.bytes_while_blocked;
         *received = if is_blocked { *received + bytes.len() } else { 0 };
         if *received >= PROGRESS_BYTES {
@@ -406,7 +410,8 @@ impl ClientSocket {
         self.request.retry.is_none() && self.processor().is_some_and(CommandProcessor::is_in_flight)
     }
 
-    /// Whether a command or a reply is under way, and no drop of the client has been recorded.
+    /// Whether a command or a reply is in progress, and the client has not already been counted as
+    /// dropped.
     pub(super) fn has_unfinished_work(&self) -> bool {
         let is_dropped = self.is_evicted() || self.input.cutoff.is_some() || self.lateness.is_gone;
         let is_busy = |processor: &CommandProcessor| !processor.is_idle() || self.has_replies();
@@ -493,8 +498,8 @@ impl ClientSocket {
 
     /// The readiness that the connection needs in order to make progress.
     pub(super) fn wanted_interest(&self) -> Interest {
-        // A connection that has yielded asks for writability, which gives it its next time
-        // slice at once.
+        // A connection that has yielded polls for writability, so that the poller reports it at
+        // once and it gets its next time slice.
         let write = self.has_replies() || self.resumes_at.is_some();
 
         let is_sleeping = self.is_sleeping();
@@ -503,7 +508,8 @@ impl ClientSocket {
             _ if self.is_evicted() => self.input.backlog.is_empty(),
             _ if self.lateness.is_draining() => true,
             Phase::Active(processor) if write || processor.is_in_flight() || is_sleeping => {
-                // Only the client can end this wait, and it may read only after it has sent all.
+                // Only the client can end this wait, and it might not read until it has sent its
+                // whole pipeline. So reading must continue, or both sides would wait forever.
                 let waits_for_client = self.has_replies() && !self.is_waiting_for_store();
                 (waits_for_client && processor.state.is_authenticated())
                     || self.unparsed_bytes() < READ_AHEAD_BYTES

@@ -42,15 +42,16 @@ pub(super) struct EventLoop {
     has_messages_left: bool,
     /// The connections by their tokens.
     sockets: FxHashMap<u64, ClientSocket>,
-    /// The kills of connections that were closed with a request in flight. They last until its answer.
+    /// The pending `CLIENT KILL` commands of connections that were closed with a request in flight.
+    /// Each is released when that request completes.
     kills_of_closed: FxHashMap<u64, Vec<Hold>>,
     next_token: u64,
     /// The deadline and the token of each connection that has a deadline.
     deadlines: BTreeSet<(Instant, u64)>,
     /// Set once the port is closing. Connections that remain at this time are dropped.
     shutdown_deadline: Option<Instant>,
-    /// While the port is closing, the connections that pop no jobs are served until this time. A worker
-    /// may need one to note its last job.
+    /// During shutdown, connections that pop no jobs are served until this time. A queue worker may
+    /// need such a connection to record its last job.
     serves_others_until: Option<Instant>,
 }
 
@@ -109,9 +110,9 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Lets the connections go on that have got the permit they waited for.
+    /// Resumes the connections that have been granted the memory permit they waited for.
     fn grant_permits(&mut self) {
-        // A connection may end its permit at once, and so make room for the next.
+        // A connection may release its permit at once, which lets the next one be granted.
         while let tokens = self.driver.permits.take_granted(self.driver.now, |token| {
             self.sockets.get(&token).is_some_and(ClientSocket::is_waiting_for_store)
         }) && !tokens.is_empty()
@@ -122,7 +123,7 @@ impl EventLoop {
         }
     }
 
-    /// Looks for replies with deliveries that have arrived, and tells the store of them.
+    /// Checks which replies with leases have arrived, and reports the outcomes to the store.
     fn settle_deliveries(&mut self) {
         for token in self.deliveries.take_due(self.driver.now) {
             self.drive(token, |_, _| Ok(Disposition::Keep));
@@ -189,7 +190,8 @@ impl EventLoop {
         }
     }
 
-    /// Disconnects the workers. The others follow in the same round, unless the port has had workers.
+    /// Disconnects queue workers and blocked clients. Other clients are disconnected in the same
+    /// round, or after a delay if the port has ever served workers.
     fn begin_shutdown(&mut self, deadline: Instant) {
         let now = self.driver.now;
         let has_workers = self.driver.port.has_workers.load(Ordering::Relaxed);
@@ -206,7 +208,7 @@ impl EventLoop {
         }
     }
 
-    /// Passes messages to this loop's subscribers, for as long as one round may.
+    /// Delivers pub/sub messages to this loop's subscribers, within the time budget of one round.
     fn pass_on_messages(&mut self) {
         let mut until = None;
         self.has_messages_left = false;
@@ -304,7 +306,8 @@ impl EventLoop {
         self.close_oldest(|socket| !socket.is_authenticated())
     }
 
-    /// Closes the oldest connection that owes a handshake of TLS. Returns false if there is none.
+    /// Closes the oldest connection that has not completed its TLS handshake. Returns false if
+    /// there is none.
     fn close_oldest_handshake(&mut self) -> bool {
         self.driver.port.tls.is_some() && self.close_oldest(ClientSocket::owes_handshake)
     }
@@ -329,7 +332,8 @@ impl EventLoop {
         self.evict_while_exceeded();
     }
 
-    /// Evicts this loop's clients for as long as one of them holds the most and memory is used up.
+    /// Evicts this loop's clients while client memory is exhausted and the largest consumer is one
+    /// of them.
     fn evict_while_exceeded(&mut self) {
         while let Some(token) = self.driver.memory.next_to_evict() {
             self.update(token, |driver, socket| Ok(driver.on_eviction(token, socket)));

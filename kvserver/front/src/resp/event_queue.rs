@@ -150,7 +150,7 @@ impl AnsweredBatch {
         Some(answers.iter().map(Answer::cost_bytes).sum())
     }
 
-    /// Whether the request has waited for a leader in vain, as a whole or in part.
+    /// Whether all or part of the request timed out while waiting for a leader.
     pub(super) fn has_timed_out(&self) -> bool {
         let is_time_out = |result: &Result<_, _>| {
             matches!(
@@ -170,8 +170,10 @@ impl AnsweredBatch {
 pub(super) enum RequestKind {
     Reads,
     Writes,
-    /// Commands that an earlier request had no room for. Their answers are large, so other commands
-    /// must not wait behind them. Also commands that must wait for a leader of their group.
+    /// Commands that did not fit in an earlier request, and commands that must wait for their group
+    /// to have a leader.
+    ///
+    /// The former have large results, so other commands must not queue behind them.
     Repeats,
 }
 
@@ -261,7 +263,7 @@ impl ClientHandle {
         let _ = self.events.push(|events| events.woken.push(self.token));
     }
 
-    /// Tells the client of `event`, if it has subscribed to such news.
+    /// Notifies the client of `event`, if it has subscribed to it.
     pub(super) fn announce(&self, event: SentinelEvent) {
         // If the event loop has ended, so has the connection.
         let _ = self.events.push(|events| events.announced.push((self.token, event)));

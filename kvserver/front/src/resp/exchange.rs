@@ -54,7 +54,7 @@ pub struct Exchange {
 struct Asked {
     questions: Vec<Question>,
     reply: ReplySlot,
-    /// The other node waits no longer.
+    /// The time at which the asking node stops waiting.
     deadline: Instant,
 }
 
@@ -96,7 +96,7 @@ impl Exchange {
         }
     }
 
-    /// Begins an interval, with the keys that clients still wait for.
+    /// Starts a new interval, and resends the keys on which clients are still blocked.
     fn retell(&self, now: Instant) {
         let FrontEnd { awaited, listeners, .. } = &*self.front;
         awaited.begin_interval(now);
@@ -137,7 +137,8 @@ impl Exchange {
         }
     }
 
-    /// The widest way of counting that still reaches only one node.
+    /// The widest `Counting` whose queries reach only one node in the current cluster
+    /// configuration.
     fn widest_counting(&self) -> Counting {
         match (self.front.store.settings().is_cluster_enabled(), self.front.slot_masters()) {
             (false, _) => Counting::AllNodes,
@@ -165,7 +166,8 @@ impl Exchange {
                     warn_of_omission();
                 }
             });
-            // An inquiry may arrive twice.
+            // An inquiry may be delivered twice, so it is used only for questions without side
+            // effects.
             if survey.questions.iter().any(Question::has_effect) {
                 end.start(SURVEY, args.clone(), done);
             } else {
@@ -174,8 +176,8 @@ impl Exchange {
         }
     }
 
-    /// Answers the surveys that wait now, as far as their deadlines allow. Workers that start together ask
-    /// the same, and share one answer.
+    /// Answers the queued surveys whose deadlines have not passed. Workers that start together send
+    /// identical surveys, which share one result unless they have side effects.
     fn answer(&self, first: Asked) {
         let later = self.unanswered.try_iter().take(self.unanswered.len());
         let mut waiting: BTreeMap<Vec<Question>, Vec<_>> = BTreeMap::new();
@@ -302,7 +304,8 @@ pub(super) fn announce(
     }
 }
 
-/// An error in place of a short list would end the workers of RQ, which list the clients at their start.
+/// Logs, once, that a reply is incomplete. Replying with an error instead would make RQ workers
+/// exit, because they list the clients at startup.
 fn warn_of_omission() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

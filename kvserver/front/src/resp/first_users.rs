@@ -1,4 +1,4 @@
-//! The users with which a cluster begins, from a text in the form of Redis's `aclfile`.
+//! Creates a cluster's initial users from a text in the format of Redis's `aclfile`.
 
 use std::sync::mpsc;
 
@@ -10,11 +10,15 @@ use super::commands::acl::setuser::{check_names, is_password};
 use super::commands::table::COMMANDS;
 use super::server_state::FrontEnd;
 
-/// The hash of no known password. The default user has it while the users are made one by one. So the cluster is closed
-/// from the first step on, and any node can tell after a crash that steps are missing.
+/// A hash that matches no known password. The default user has it while the users are created one
+/// at a time.
+///
+/// So the cluster requires a password from the first step on, and after a crash any node can tell
+/// that steps are missing.
 const UNFINISHED: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
-/// How the error begins for a change that the first group has made, and that another group gets later.
+/// The prefix of the error for a change that the first group has applied, and that another group
+/// will get later.
 const MADE_IN_FIRST_GROUP: &str = "UNKNOWNRESULT the change is made";
 
 /// Calls of `ACL SETUSER`, with hashes in place of passwords.
@@ -28,8 +32,10 @@ pub struct FirstUsers {
 }
 
 impl FirstUsers {
-    /// Reads the lines `user NAME RULE…`. Unless one names the default user, that is off, or keeps the node's password if
-    /// the node has a `password`. No error repeats a word of the text, which may be a password.
+    /// Parses lines of the form `user NAME RULE…`.
+    ///
+    /// If no line names the default user, that user is disabled, or keeps the node's `password` if
+    /// there is one. Errors never quote the text, because any word of it may be a password.
     pub fn parse(text: &str, password: Option<&str>) -> Result<Self, String> {
         let text = text.replace("\r\n", "\n");
         let own_password = password.map(|password| format!(">{password}"));
@@ -63,7 +69,8 @@ impl FirstUsers {
             let rules = own_password.map_or(["off", "nopass"], |rule| ["resetpass", rule]);
             users.push(("the default user is off".to_owned(), DEFAULT_USER, rules.into()));
         }
-        // The store lets the default user go only once another can change users.
+        // The default user comes last: the store allows restricting it only once another user can
+        // change users.
         users.sort_by_key(|it| it.1 == DEFAULT_USER);
 
         let mut trial = Keyspace::default();
@@ -106,7 +113,7 @@ impl FirstUsers {
         users.is_empty() || hashes.into_iter().flatten().any(|hash| hash.to_string() == UNFINISHED)
     }
 
-    /// Lets `front` serve no client before the store has users.
+    /// Stops `front` from serving clients until the store has users.
     pub fn close(front: &FrontEnd) {
         front.users.await_first();
     }
@@ -120,8 +127,10 @@ impl FirstUsers {
             .then(|| Self::are_missing_in(&front.users.stored()))
     }
 
-    /// Makes the users, and returns whether that has succeeded. It may be repeated. They come in one step, unless the
-    /// store `has_groups`; such a store is not new.
+    /// Creates the users, and returns whether that succeeded. It is safe to repeat.
+    ///
+    /// All users are created in one step, unless the store `has_groups`, in which case it is not
+    /// new.
     pub fn make(&self, front: &FrontEnd, has_groups: bool) -> bool {
         if front.store.check_level(Level::TWO).is_err() {
             return false;

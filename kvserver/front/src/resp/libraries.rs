@@ -15,13 +15,14 @@ use self::Sign::{Connection, Library};
 /// A way in which some libraries are served differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
-    /// A hang-up in place of `CLUSTERDOWN`, if a Sentinel may have sent the client here.
+    /// The client is disconnected instead of getting `CLUSTERDOWN`, if a Sentinel may have sent it
+    /// here.
     HangUpInPlaceOfError,
     /// No write begins just before another master is named.
     WritesWithheldAtSwitch,
-    /// A master that stops serves for five seconds more.
+    /// A master that is shutting down keeps serving for five more seconds.
     LongDeparture,
-    /// A hang-up when its node becomes the master.
+    /// The client is disconnected when its node becomes the master.
     HangUpAtPromotion,
     /// `CLUSTER NODES` fails.
     NoClusterNodes,
@@ -33,7 +34,7 @@ pub(super) enum Need {
     NotAnnounced,
 }
 
-/// How a connection shows its library: by the beginning of a name.
+/// How a connection's library is recognised: by the prefix of a name.
 enum Sign {
     /// The name in `CLIENT SETINFO LIB-NAME`.
     Library(&'static str),
@@ -42,7 +43,8 @@ enum Sign {
 }
 
 const NEEDS: &[(Need, &[Sign])] = &[
-    // These ask the Sentinels again and repeat the command after a hang-up, but pass an error on to the program.
+    // After a disconnection, these libraries ask the Sentinels again and repeat the command. An
+    // error would be passed on to the application instead.
     (
         Need::HangUpInPlaceOfError,
         &[
@@ -57,7 +59,8 @@ const NEEDS: &[(Need, &[Sign])] = &[
             Library("SE.Redis"),
         ],
     ),
-    // It closes its connections at the announcement, and sends the unanswered commands again.
+    // go-redis closes its connections when a switch is announced, and resends the commands that had
+    // no reply.
     (Need::WritesWithheldAtSwitch, &[Library("go-redis")]),
     // It follows an announcement only after five seconds.
     (Need::LongDeparture, &[Library("Lettuce")]),
@@ -65,9 +68,11 @@ const NEEDS: &[(Need, &[Sign])] = &[
     (Need::HangUpAtPromotion, &[Library("SE.Redis")]),
     // If that command succeeds, it switches to its cluster mode, and refuses commands on keys of several slots.
     (Need::NoClusterNodes, &[Library("SE.Redis")]),
-    // Their cluster clients ask every node and add the answers up, and nothing tells them from the plain ones.
+    // Their cluster clients query every node and add up the replies, and cannot be distinguished
+    // from their standalone clients.
     (Need::CountsOfOneNode, &[Library("Glide"), Library("redis-rs")]),
-    // Socket.IO adds up the counts of all masters through this library, and of all nodes through the next.
+    // Socket.IO adds up the counts of all masters when it uses node-redis, and of all nodes when it
+    // uses ioredis.
     (Need::NotAnnouncedToMasters, &[Library("node-redis")]),
     (Need::NotAnnounced, &[Connection("ioredis-cluster(")]),
 ];
@@ -78,8 +83,11 @@ pub(super) const ROLE_CHANGE_CHANNEL: &[u8] = b"__Booksleeve_MasterChanged";
 /// Tells whether a key or a channel is meant.
 type KeyTest = fn(&[u8]) -> bool;
 
-/// The writes of the workers of RQ and Celery, which exit at an error and so get a hang-up in its place. They then
-/// repeat these commands. That enqueues no job twice, and a worker that got an error would fetch the next job too.
+/// The writes of RQ and Celery workers. These workers exit on an error, so they are disconnected
+/// instead.
+///
+/// They then repeat these commands. That enqueues no job twice, and a worker that got an error
+/// would also fetch the next job.
 const WRITES_OF_WORKERS: &[(&[&str], KeyTest)] = &[
     // RQ fetches a job.
     (&["blmove", "lmove", "lpop"], |key| key.starts_with(b"rq:queue:")),
@@ -101,7 +109,8 @@ const WRITES_OF_WORKERS: &[(&[&str], KeyTest)] = &[
 ];
 
 impl Need {
-    /// Whether a client has this need that has given these names of its `library` and of its `connection`.
+    /// Whether this special case applies to a client with this `library` name and `connection`
+    /// name.
     pub(super) fn is_of(self, library: &str, connection: &str) -> bool {
         let mut signs =
             NEEDS.iter().filter(|(need, _)| *need == self).flat_map(|(_, signs)| *signs);
@@ -112,7 +121,8 @@ impl Need {
     }
 }
 
-/// Whether `command` shows that its client exits at an error, even if it only reads.
+/// Whether `command`, even if it only reads, identifies its client as a worker that exits on an
+/// error.
 pub(super) fn names_key_of_worker<H>(command: &Spec<H>, arguments: &[Bytes]) -> bool {
     is_of_rq(telling_key(command, arguments))
 }

@@ -29,10 +29,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// takes a file descriptor.
 const EXTRA_CONNECTIONS_MAX: usize = 2 * DETECTING_MAX;
 
-/// How a port speaks TLS.
+/// The TLS configuration of a port.
 #[non_exhaustive]
 pub struct RespTls {
-    /// Begins each session: a `TlsServer`, which the feature `tls` brings.
+    /// Starts each TLS session. The Cargo feature `tls` provides the implementation `TlsServer`.
     pub acceptor: Arc<dyn TlsAcceptor>,
     /// A second listener, which takes only TLS. The first then takes plaintext as well as TLS.
     /// Default: none, and the first takes only TLS.
@@ -143,7 +143,7 @@ impl RespListener {
         Ok(this)
     }
 
-    /// Also serves `listener`, at which this node is a Sentinel and nothing else.
+    /// Also serves `listener`, on which this node acts only as a Sentinel.
     #[doc(hidden)]
     pub fn serve_as_sentinel(&self, listener: Listener) -> io::Result<()> {
         let requires_tls = self.acceptors.dispatcher.entrance.requires_tls();

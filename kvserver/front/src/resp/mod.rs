@@ -16,9 +16,9 @@
 //! |---|---|
 //! | `parse` | turns bytes into commands |
 //! | `event_queue` | the sockets and events that an event loop waits for |
-//! | `libraries` | the table of all that is known of client libraries |
+//! | `libraries` | the special cases for particular client libraries |
 //! | `server_state` | the options, users, client list, counters and memory that all connections share |
-//! | `visitor` | applies the users to programs that are no Redis clients |
+//! | `visitor` | applies the ACL to programs other than Redis clients |
 //! | `exchange` | the calls by which the front ends of a cluster count their clients |
 //! | `naming` | the calls by which they name one master to Sentinel clients |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
@@ -142,9 +142,11 @@ pub trait Store: Send + Sync + 'static {
         self.execute_batch(ops, batch.transactions().collect(), done);
     }
 
-    /// Like [`execute_shared`](Self::execute_shared), with the users on whose behalf the front end has
-    /// admitted the operations. A store whose nodes [may lag](Self::may_lag) checks them again. It begins no write
-    /// after a [pause](Self::last_pause_end) that has ended later than `admitted_at`.
+    /// Like [`execute_shared`](Self::execute_shared), with the users on whose behalf the front end
+    /// has admitted the operations.
+    ///
+    /// A store whose nodes [may lag](Self::may_lag) checks their permissions again. It starts no
+    /// write if a [process pause](Self::last_pause_end) has ended after `admitted_at`.
     #[doc(hidden)]
     fn execute_for(
         &self,
@@ -158,21 +160,24 @@ pub trait Store: Send + Sync + 'static {
         self.execute_shared(ops, batch, Box::new(|result| done(BatchResult::Whole(result))));
     }
 
-    /// Whether the users of this node can be older than those of the store, also after it has
-    /// [caught up](Self::catch_up). By default they cannot.
+    /// Whether this node's ACL can be stale even after it has [caught up](Self::catch_up). By
+    /// default it cannot.
     #[doc(hidden)]
     fn may_lag(&self) -> bool {
         false
     }
 
-    /// False while this node knows that the store goes on without it. The front end asks before each
-    /// command, so this should take no lock. By default a node is always in step.
+    /// False while this node knows that its replica is not keeping up with the store.
+    ///
+    /// The front end calls this before each command, so it should take no lock. By default a node
+    /// is always in step.
     #[doc(hidden)]
     fn is_in_step(&self) -> bool {
         true
     }
 
-    /// Whether this node's users and settings are those of the store, but for the last two seconds. By default they are.
+    /// Whether this node's ACL and settings are at most two seconds behind those of the store. By
+    /// default they are.
     #[doc(hidden)]
     fn is_current(&self) -> bool {
         true
@@ -247,14 +252,17 @@ pub trait Store: Send + Sync + 'static {
         self.settings().size_limits()
     }
 
-    /// Whether a long command is why answers are late. The front end then lets no wait time out. Must not block.
+    /// Whether results are delayed because a slow command is running. The front end then lets no
+    /// wait time out. Must not block.
     #[doc(hidden)]
     fn is_working_long(&self) -> bool {
         false
     }
 
-    /// Until when a write that adds to `slot` waits for eviction, before it asks again. The `writer`, a client's id
-    /// and waker, may be woken earlier. Must not block.
+    /// The time until which a write that adds data to `slot` must wait for key eviction before it
+    /// checks again.
+    ///
+    /// The `writer`, which is a client's id and waker, may be woken earlier. Must not block.
     #[doc(hidden)]
     fn back_pressure_until(&self, slot: u16, writer: (u64, Waker)) -> Option<Instant> {
         drop((slot, writer));
@@ -297,11 +305,11 @@ pub trait Store: Send + Sync + 'static {
         Destination::OnlyGroup
     }
 
-    /// Fails if the store is known to stay below the level `needed`. The error is a sentence that
-    /// names the nodes that are behind. Must not block.
+    /// Fails if the store is known to stay below the feature level `needed`. The error is a
+    /// sentence that names the nodes that are behind. Must not block.
     ///
-    /// A node's own state may lag, so success does not promise the level: the state machine has the
-    /// last word. By default the check succeeds.
+    /// A node's own state may lag, so success does not guarantee the level: the state machine makes
+    /// the final decision. By default the check succeeds.
     fn check_level(&self, needed: Level) -> Result<(), String> {
         let _ = needed;
         Ok(())
@@ -313,14 +321,17 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
-    /// Calls `done` once this node has applied every write that was answered before this call, so that
-    /// a new subscriber gets no old message. Neither may block. By default `done` is called at once,
-    /// which is right for a store without followers.
+    /// Calls `done` once this node has applied every write that was acknowledged before this call,
+    /// so that a new subscriber gets no old message.
+    ///
+    /// Neither this method nor `done` may block. By default `done` is called at once, which is
+    /// correct for a store without followers.
     fn catch_up(&self, done: CaughtUp) {
         done(Ok(()));
     }
 
-    /// Calls `done` once this node's listeners know the answered writes to the keys in these `slots` at least.
+    /// Calls `done` once this node's listeners have seen at least the acknowledged writes to the
+    /// keys in these `slots`.
     #[doc(hidden)]
     fn catch_up_with(&self, _slots: &[u16], done: CaughtUp) {
         self.catch_up(done);

@@ -27,18 +27,23 @@ use crate::status::NodeStatus;
 
 const NOTICE: Method = Method::urgent("Master.Bulletin");
 
-/// A leader that names no master within this many rounds is of a version without this service.
+/// If a leader names no master within this many rounds, it is assumed to run a release without this
+/// service.
 const UNNAMED_ROUNDS_MAX: u32 = 8;
 
-/// A node seems cut off for a moment whenever it learns of a new leader from the other nodes.
+/// How many rounds a node may be cut off before it disconnects its subscribers. A node appears cut
+/// off briefly whenever it learns of a new leader from the other nodes.
 const CUT_OFF_ROUNDS_MAX: u32 = 20;
 
-/// How long a master that stops waits for its successor, which takes two or three rounds. The longer
-/// time holds once clients have asked for the master, since those may depend on the announcement.
+/// How long a master that is shutting down waits for a successor, which takes two or three rounds.
+///
+/// The longer timeout applies once clients have asked for the master, since they may depend on the
+/// announcement.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 const WATCHED_HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long clients take to follow a change. Some ask once a second, and others have [`Need::LongDeparture`].
+/// How long clients take to follow a master switch. Some poll once per second, and others have
+/// [`Need::LongDeparture`].
 const DEPARTURE: Duration = Duration::from_millis(1300);
 const LONG_DEPARTURE: Duration = Duration::from_millis(5500);
 
@@ -52,7 +57,8 @@ pub struct MasterNaming {
     spells: Mutex<Spells>,
 }
 
-/// For how many rounds in a row something has been wrong.
+/// The number of consecutive rounds without a named master, and of those in which this node was cut
+/// off.
 #[derive(Default)]
 struct Spells {
     unnamed: u32,
@@ -73,7 +79,7 @@ impl MasterNaming {
         heartbeat.attach(self)
     }
 
-    /// Says that this node stops, and must not be the master.
+    /// Marks this node as shutting down, so that it is not chosen as the master.
     pub fn withdraw(&self) {
         self.front.master.retire(Instant::now());
     }
@@ -116,8 +122,10 @@ impl MasterNaming {
         }
     }
 
-    /// Subscribers wait for a group that has no leader anywhere. But if other nodes reach its leader, they get its
-    /// messages there.
+    /// Disconnects subscribers if this node cannot reach a leader that other nodes reach, since
+    /// they can get that group's messages at those nodes.
+    ///
+    /// If the group has no leader at all, subscribers stay and wait.
     fn send_subscribers_away_if_cut_off(&self, cut_off_rounds: &mut u32) {
         *cut_off_rounds =
             if self.front.is_cut_off() { cut_off_rounds.saturating_add(1) } else { 0 };
@@ -129,7 +137,8 @@ impl MasterNaming {
         }
     }
 
-    /// Names this node, if the leader names no master. The nodes of that leader's version do the same.
+    /// Names this node as the master if the leader names none. Nodes of that leader's release also
+    /// name themselves.
     fn name_self_under_silent_leader(&self, status: &NodeStatus, unnamed_rounds: &mut u32) {
         let master = &self.front.master;
         let is_named = master.candidacy().naming.is_some_and(|it| it.term >= status.term);
@@ -200,7 +209,8 @@ impl Section for MasterNaming {
 
         for (&node, end) in &beat.others {
             let Some((term, decision)) = self.due_for(node) else { continue };
-            // An inquiry fails only at a node that is down, but dials that node each time.
+            // An inquiry fails only if the node is down, but it tries to connect to such a node
+            // each time. So it is used only for a node that may be the master.
             let may_be_master = decision.naming.is_none_or(|naming| naming.node == node);
             let topic = if may_be_master { Topic::inquiry(NOTICE) } else { Topic::call(NOTICE) };
 

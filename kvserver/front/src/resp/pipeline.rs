@@ -1,11 +1,13 @@
-//! One client's pipeline: the commands on data that arrived together become one request to the store.
+//! One client's pipeline: the data commands that arrived together become one request to the store.
 //!
-//! The commands are executed and answered in order, and each fails alone. The limits of a request are
-//! hidden from the client: commands that the store has postponed are sent again. Some of the commands
-//! may form transactions, each of which has one reply, and fails or is postponed as a whole.
+//! The commands are executed and replied to in order, and each fails independently. The client does
+//! not see the limits of a request, because commands that the store postpones are sent again. Some
+//! of the commands may form transactions. A transaction has one reply, and fails or is postponed as
+//! a whole.
 //!
-//! A store at level 1 postpones nothing. There a request that writes also takes only as many commands as
-//! are sure to fit, and a request that only reads is sent again from the first answer that did not fit.
+//! At feature level 1, the store postpones nothing. So a request that writes takes only as many
+//! commands as are certain to fit, and a read-only request is sent again from the first result that
+//! did not fit.
 
 pub(super) mod positions;
 pub(super) mod transactions;
@@ -28,7 +30,7 @@ use crate::mistake::NodeMistake;
 use positions::Positions;
 use transactions::{Joined, Transactions, refusal_of};
 
-/// The operations of one client. Mostly there is one, which needs no allocation.
+/// The operations of one client. The common case of a single operation needs no allocation.
 pub(super) type Ops = SmallVec<[Op; 1]>;
 
 /// The most operations of a request that combines several commands.
@@ -40,7 +42,7 @@ pub(super) const BYTES_MAX: usize = 1 << 20;
 /// If this many reads precede a write, they become a request of their own, and so stay out of the log.
 const READS_WORTH_A_REQUEST: usize = 8;
 
-/// At least this many commands are sent again at once.
+/// The minimum size of a portion in which postponed commands are sent again.
 const REPEATED_MIN: usize = 16;
 
 /// One client's operations, to be executed together and in order.
@@ -49,10 +51,11 @@ pub(super) struct StoreRequest {
     pub(super) ops: Ops,
     /// About how many bytes the operations have.
     pub(super) bytes: usize,
-    /// The most bytes that their answers can have. It matters only if other clients share the request.
+    /// An upper bound on the size of their results. It matters only if other clients share the
+    /// request.
     pub(super) answer_bytes_max: usize,
     pub(super) sharing: Sharing,
-    /// The positions of the operations that the client relies on being one atomic step.
+    /// The ranges of operations that must each be executed atomically.
     pub(super) transactions: Positions,
     /// The client's user when its operations were admitted; `None` for the node's own operations.
     pub(super) caller: Option<Caller>,
@@ -76,12 +79,14 @@ pub(super) enum Sharing {
     Writes,
     /// With no others.
     None,
-    /// With no others, in a batch that may work for long.
+    /// With no others, in a batch that uses the slow-command slot (a *turn*) and so may run for
+    /// long.
     Turn,
 }
 
 impl Sharing {
-    /// How to send operations again whose first one has got `answer`. Their first request had `self`.
+    /// The sharing mode for resending operations, given the `answer` to the first of them and the
+    /// mode `self` of their earlier request.
     pub(super) fn after(self, answer: &Answer) -> Self {
         match answer {
             Answer::Error(OpError::NeedsTurn) => Self::Turn,
@@ -91,8 +96,9 @@ impl Sharing {
     }
 }
 
-/// Whether writes whose answers have at most this size may share a request. They need not be sure to fit
-/// where the store postpones the others.
+/// Whether writes whose results have at most this size may share a request.
+///
+/// If the store's feature level can postpone commands, the results need not be certain to fit.
 pub(super) fn answers_fit(answer_bytes_max: usize, store: &dyn Store) -> bool {
     answer_bytes_max <= ANSWER_BYTES_MAX || store.known_level() >= Batch::LEVEL
 }
@@ -160,7 +166,8 @@ impl Pipeline {
         self.ops.len() + ops <= COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX
     }
 
-    /// Keeps the reply to a `MULTI` or to a queued command until the commands so far have theirs.
+    /// Holds back the reply to a `MULTI` or to a queued command until the earlier commands have
+    /// been replied to.
     pub(super) fn hold_reply(&mut self, reply: &[u8]) {
         self.bytes += reply.len();
         self.transactions.open.bytes.extend_from_slice(reply);
@@ -176,7 +183,8 @@ impl Pipeline {
         self.transactions.joined.push(Joined { positions, before });
     }
 
-    /// Notes the user that the first command was admitted for. Later commands go by the same users, or by newer ones.
+    /// Records the user for which the first command was admitted. Later commands are checked
+    /// against the same ACL or a newer one.
     pub(super) fn set_caller(&mut self, caller: Option<Caller>) {
         self.caller = caller;
     }
@@ -195,7 +203,7 @@ impl Pipeline {
         self.commands.push(AwaitedCommand { id, is_muted, receivers: 0 });
     }
 
-    /// Notes that the last command publishes a message, which has so many receivers.
+    /// Records that the last command is a publish whose message has this many `receivers`.
     pub(super) fn set_receivers(&mut self, receivers: u32) {
         if let Some(command) = self.commands.last_mut() {
             command.receivers = receivers;
@@ -247,11 +255,13 @@ pub(super) struct SentPipeline {
     transactions: Transactions,
     /// The first request, with a copy of the operations of `commands`, because the store may postpone any of them.
     again: StoreRequest,
-    /// For each command, the answer that it got in an earlier request. Empty unless there is one: with
-    /// several groups, one group may execute a command while another postpones an earlier one. A
-    /// command that waits for a later request keeps its postponement here.
+    /// For each command, the result that it got in an earlier request. Empty if there is no such
+    /// result.
+    ///
+    /// With several groups, one group may execute a command while another postpones an earlier one.
+    /// A command that waits for a later request keeps its "postponed" result here.
     early: Vec<Option<Answer>>,
-    /// That of the request in flight.
+    /// The sharing mode of the request in flight.
     sharing: Sharing,
 }
 
@@ -351,12 +361,14 @@ impl SentPipeline {
     ) -> Option<(StoreRequest, Self)> {
         let answers = with_early(answers, mem::take(&mut self.early));
         let (finals, rest) = answers.split_at(self.count_final(&answers));
-        // A buffer that grew with each value would copy the earlier ones again and again.
+        // Reserve once: a buffer that grew with each value would copy the earlier values
+        // repeatedly.
         let lens = finals.iter().zip(&self.commands).map(|(answer, it)| it.value_bytes(answer));
         replier.writer.out.reserve(lens.sum());
         self.reply_to_first(finals.len(), |nth| Ok(&finals[nth]), replier);
 
-        // A request that comes back whole keeps what its first command has needed so far.
+        // If no command got a final result, keep the sharing mode that the first command has needed
+        // so far.
         let earlier = if finals.is_empty() { self.sharing } else { self.again.sharing };
         let sharing = earlier.after(rest.first()?);
         self.sharing = sharing;
@@ -365,8 +377,9 @@ impl SentPipeline {
 
         // All later reads are sent again, so that none sees an older state than an earlier one.
         let only_reads = self.again.sharing == Sharing::Reads;
-        // Writes come in portions, or the log would get the whole rest again for each few that fit. A long command
-        // goes alone: the commands of a request share one time, which would be old for those behind it.
+        // Writes are resent in portions. Otherwise the whole remainder would be logged again each
+        // time that a few commands fit. A slow command is sent alone, because the commands of a
+        // request share one timestamp, which would be stale for those after it.
         let is_long = sharing == Sharing::Turn && !NodeMistake::SharesTurnWithPipeline.is_made();
         let portion_len = if is_long { 1 } else { REPEATED_MIN.max(2 * finals.len()) };
         let portion_end = self.transactions.end_at_or_after(portion_len);
@@ -380,10 +393,10 @@ impl SentPipeline {
         Some((StoreRequest { sharing, ..self.request_for(ops) }, self))
     }
 
-    /// How many of the answers are final.
+    /// The number of leading results that are final.
     ///
-    /// A read that did not fit may fit in a request with fewer operations in front of it. Only the
-    /// first read of an unshared request has had all the room there is.
+    /// A read whose result did not fit may fit in a request with fewer operations before it. So
+    /// that error is final only for the first read of an unshared request, which had all the space.
     fn count_final(&self, answers: &[Answer]) -> usize {
         let may_fit_later = |nth: usize, answer: &Answer| {
             let had_all_room = matches!(self.sharing, Sharing::None | Sharing::Turn) && nth == 0;

@@ -1,9 +1,9 @@
 //! Rejects the rest of a client's pipeline after an error that clients retry.
 //!
-//! After `CLUSTERDOWN` or `TRYAGAIN` a client sends the command again by itself, and some clients send
-//! the whole pipeline again. So the commands after the failed one get the same error without being
-//! executed. Otherwise they could be executed twice, and each would wait for a leader as long as the
-//! first one did.
+//! After `CLUSTERDOWN` or `TRYAGAIN`, a client resends the command automatically, and some clients
+//! resend the whole pipeline. So the commands after the failed one get the same error without being
+//! executed. Otherwise they could be executed twice, and each would wait for a leader as long as
+//! the first one did.
 //!
 //! The protocol does not mark the end of a pipeline. Commands count as part of it if they arrived
 //! before the error, or follow without a pause.

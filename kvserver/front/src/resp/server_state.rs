@@ -75,20 +75,22 @@ use crate::listeners::caches::{CacheCounts, TableLimits};
 use crate::listeners::taps::Taps;
 use crate::status::NodeStatus;
 
-/// How long the front end waits before it repeats a failed request of its own accord.
+/// How long the front end waits before it retries a failed request on its own initiative.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The clients' memory always allows this many clients.
+/// The limit on client memory never reduces the maximum number of clients below this.
 const CLIENTS_MIN: usize = 1000;
-/// The tracked keys may take this fraction of the clients' memory in addition.
+/// Tracked keys may use this fraction of the client memory limit, in addition to that limit.
 const TRACKING_SHARE_DIVISOR: usize = 4;
-/// So may the tallies, the findings of surveys, and the subscriptions of gateways.
+/// The same applies to other nodes' subscriber counts (tallies), the results of fan-out queries
+/// (surveys), and the subscriptions of gateways.
 const TALLY_SHARE_DIVISOR: usize = 4;
 
 /// The options of a front end.
 #[derive(Clone, Debug)]
 pub struct RespOptions {
-    /// The password of the default user, until `ACL SETUSER` gives it others. With `None` it needs none.
+    /// The password of the default user, until `ACL SETUSER` sets other passwords. With `None`, no
+    /// password is required.
     pub password: Option<String>,
     /// The most clients at a time. Default: 10,000. Beyond 1,000, each client also needs 8 KiB of
     /// `clients_bytes_max`.
@@ -136,7 +138,7 @@ pub struct FrontEnd {
     pub(super) role: Box<dyn Role>,
     /// The gateways that are connected to this node.
     pub(super) gateways: Gateways,
-    /// The options at the start. `clients_max` and `memory` have the present limits on clients.
+    /// The options at startup. The current limits on clients are in `clients_max` and `memory`.
     pub(super) options: RespOptions,
     clients_max: AtomicUsize,
     pub(super) clients: Clients,
@@ -144,7 +146,8 @@ pub struct FrontEnd {
     pub(super) denials: Denials,
     pub(super) audit: Audit,
     pub(super) subscriptions: Arc<Subscriptions>,
-    /// Those at the Sentinel address, which get no message that a client publishes.
+    /// The subscriptions of clients at the Sentinel address. They receive no messages that clients
+    /// publish.
     sentinel_subscriptions: Arc<Subscriptions>,
     pub(super) surveys: Surveys,
     pub(super) awaited: AwaitedKeys,
@@ -203,8 +206,10 @@ impl FrontEnd {
         })
     }
 
-    /// Takes `clients_max` and `clients_bytes_max` from `options`. Clients beyond a lower number stay.
-    /// Those beyond a smaller memory are evicted in the next round of any event loop.
+    /// Applies `clients_max` and `clients_bytes_max` from `options`.
+    ///
+    /// Lowering the number of clients disconnects none. If the clients exceed a lowered memory
+    /// limit, eviction starts in the next round of any event loop.
     #[doc(hidden)]
     pub fn resize(&self, options: &RespOptions) {
         self.clients_max.store(options.affordable_clients(), Ordering::Relaxed);
@@ -231,20 +236,25 @@ impl FrontEnd {
         Some(client)
     }
 
-    /// From now on `CLUSTER` names one master for all slots, however many groups the store has. A cluster client that
-    /// adds up what all masters answer to `DBSIZE`, `KEYS` or `SCAN` then gets each key once.
+    /// Makes `CLUSTER` report one master for all slots, however many groups the store has.
+    ///
+    /// A cluster client that combines all masters' replies to `DBSIZE`, `KEYS` or `SCAN` then sees
+    /// each key once.
     pub fn show_one_master(&self) {
         self.shows_one_master.store(true, Ordering::Relaxed);
     }
 
-    /// The ranges of slots with the masters that cluster clients are told; `None` if one master has all.
+    /// The slot ranges and their masters, as reported to cluster clients. `None` if one master has
+    /// all slots.
     pub(super) fn slot_masters(&self) -> Option<Vec<(Range<u16>, PeerId)>> {
         self.store.slot_leaders().filter(|_| !self.shows_one_master.load(Ordering::Relaxed))
     }
 
-    /// Sets the address that `member` has for TLS alone: `host:port`, or `:port` for the host of its
-    /// client address. The clients of [the second listener](super::RespTls::second_listener) are told
-    /// these addresses.
+    /// Sets the TLS-only address of `member`: `host:port`, or `:port` to use the host of its client
+    /// address.
+    ///
+    /// These addresses are advertised to the clients of
+    /// [the second listener](super::RespTls::second_listener).
     pub fn set_tls_addr(&self, member: PeerId, addr: Option<String>) {
         self.tls_addrs.set(member, addr);
     }
@@ -254,7 +264,8 @@ impl FrontEnd {
         self.tls_addrs.apply(self.store.status(), client)
     }
 
-    /// Like [`status_for`](Self::status_for), also with the addresses that only their own nodes are given.
+    /// Like [`status_for`](Self::status_for), but includes addresses that are configured only on
+    /// the node that they belong to.
     pub(super) fn sentinel_status_for(&self, client: &Client) -> NodeStatus {
         self.tls_addrs.apply(self.status_with_all_addresses(), client)
     }
@@ -267,8 +278,10 @@ impl FrontEnd {
         status
     }
 
-    /// Whether clients should come to this node: it is in step, and reaches each leader that others reach. A front end
-    /// whose clients have nowhere else to go is always fit.
+    /// Whether clients should be sent to this node: its replica is in step, and it reaches every
+    /// leader that other nodes reach.
+    ///
+    /// A front end whose clients have no alternative is always fit.
     pub(super) fn is_fit(&self, status: &NodeStatus) -> bool {
         !self.role.has_alternatives()
             || (status.leader.is_some() && self.store.is_in_step() && !self.is_cut_off())
@@ -279,7 +292,7 @@ impl FrontEnd {
         self.health.get().is_some_and(|source| (source.is_cut_off)())
     }
 
-    /// The number of other nodes that surveys go to, whether they answer or not.
+    /// The number of other nodes that receive fan-out queries (surveys), whether they reply or not.
     pub(super) fn other_node_count(&self) -> usize {
         if self.surveys.is_served() { self.subscriptions.announcer.other_node_count() } else { 0 }
     }
@@ -288,12 +301,12 @@ impl FrontEnd {
         self.memory.bytes_max() / TALLY_SHARE_DIVISOR
     }
 
-    /// The subscriptions that those of `client` belong to.
+    /// The subscription registry that `client` uses.
     pub(super) fn subscriptions_for(&self, client: &Client) -> &Arc<Subscriptions> {
         if client.is_at_sentinel() { &self.sentinel_subscriptions } else { &self.subscriptions }
     }
 
-    /// Makes `client` a subscriber, to nothing yet.
+    /// Creates the subscriber state of `client`, with no subscriptions yet.
     pub(super) fn new_subscriber(&self, client: &Client) -> Result<Subscriber, CommandError> {
         let handle = client.handle_for_pushes()?;
         let listeners = self.listeners.as_ref().ok_or_else(cannot_push)?;
@@ -302,11 +315,12 @@ impl FrontEnd {
         Ok(Subscriber::new(subscriptions, listeners, memory, handle, client.details().counting()))
     }
 
-    /// Makes `client` a tracker, of no key yet.
+    /// Creates the `CLIENT TRACKING` state of `client`, with no tracked keys yet.
     pub(super) fn new_tracker(&self, client: &Arc<Client>) -> Result<Tracker, CommandError> {
         client.handle_for_pushes()?;
         let listeners = self.listeners.as_ref().ok_or_else(cannot_push)?;
-        // The log may still have writes of a client with the same id, from before a restart.
+        // The tracker id is random, because the log may still contain writes of a client that had
+        // the same client id before a restart.
         let id = TrackerId::MIN.saturating_add(getrandom::u64().unwrap_or(client.id));
         let limits = TableLimits {
             keys: self.store.settings().tracked_keys_max(),
@@ -337,7 +351,7 @@ impl FrontEnd {
         )
     }
 
-    /// Records that the unauthenticated client at `addr` loses its place to a new one.
+    /// Records that the unauthenticated client at `addr` is disconnected to admit a new one.
     pub(super) fn record_displaced(&self, addr: &str) {
         let why = "it has not authenticated, and a new client needs its place";
         self.stats.drops.record(DropReason::Unauthenticated, addr, why);
@@ -350,9 +364,10 @@ impl FrontEnd {
         self.stats.drops.record(DropReason::Maxclients, addr, why);
     }
 
-    /// Fails if `ulimit -v` leaves no room to map the snapshots of more data. Unlike `maxmemory`, this
-    /// limit belongs to one node, so it counts only this node's replicas, and is checked before a command
-    /// reaches the log.
+    /// Fails if `ulimit -v` leaves no address space to map the snapshots of more data.
+    ///
+    /// Unlike `maxmemory`, this limit belongs to one node. So it counts only this node's replicas,
+    /// and is checked before a command reaches the log.
     pub(super) fn check_address_space(&self) -> Result<(), CommandError> {
         match memory::state_bytes_max() {
             Some(bytes_max) if self.store.local_data_bytes() > bytes_max => {
@@ -376,7 +391,7 @@ impl FrontEnd {
         self.pause.holds_until(|| true).is_some()
     }
 
-    /// Whether `node` has given out this id of a client.
+    /// Whether `client_id` is in the range of ids that `node` assigns.
     #[doc(hidden)]
     pub fn is_client_of(node: u64, client_id: u64) -> bool {
         clients::ids_of(node).contains(&client_id)
@@ -414,7 +429,7 @@ impl FrontEnd {
         }
     }
 
-    /// The gateways that this node has heard in the last seconds.
+    /// The gateways that have contacted this node in the last few seconds.
     #[doc(hidden)]
     pub fn gateways(&self) -> Vec<ConnectedGateway> {
         self.gateways.list()
@@ -427,7 +442,7 @@ impl FrontEnd {
     }
 }
 
-/// The waiters of all nodes.
+/// The blocked clients (waiters) of all nodes.
 impl FrontEnd {
     pub(super) fn has_waiters(&self) -> bool {
         self.awaited.has_any_of_others()
@@ -440,12 +455,13 @@ impl FrontEnd {
             || !self.awaited.nodes_awaiting(position).is_empty()
     }
 
-    /// Holds `barrier` until the waiters of this node have had their chance at all that was written so far.
+    /// Holds `barrier` until this node's blocked clients have had a chance to pop everything that
+    /// was written so far.
     pub(super) fn pass_to_waiters(&self, barrier: Arc<Barrier>) {
         let has_waiter =
             |it: &Arc<Listeners>| barrier.positions.iter().any(|key| it.is_awaited(*key));
         let Some(listeners) = self.listeners.clone().filter(has_waiter) else { return };
-        // Each barrier would wait for its whole time.
+        // On a replica that is not in step, every barrier would last until its timeout.
         if !self.store.is_in_step() {
             return;
         }
@@ -464,8 +480,10 @@ impl FrontEnd {
 
 /// Monitoring.
 impl FrontEnd {
-    /// Lets `INFO` and `CLUSTER` show the health of the whole cluster, and `SENTINEL` go by it. `source` runs
-    /// on an event loop for each such command, and must not block. Only the first call has an effect.
+    /// Provides the cluster's health for `INFO` and `CLUSTER` to show, and for `SENTINEL` to use.
+    ///
+    /// `source` runs on an event loop for each such command, and must not block. Only the first
+    /// call has an effect.
     pub fn show_health_of(&self, source: impl Fn() -> HealthSummary + Send + Sync + 'static) {
         self.follow_health(source, || false);
     }
@@ -602,7 +620,8 @@ impl Stats {
         self.commands.iter().map(|command| command.calls.count()).sum()
     }
 
-    /// The commands, the received bytes and the sent bytes of a second. Regular calls keep these rates recent.
+    /// The commands, received bytes and sent bytes per second. Regular calls keep these rates
+    /// recent.
     pub(super) fn sample_rates(&self) -> [u64; 3] {
         let [commands, input, output] = &mut *self.rates.lock();
         let now = Instant::now();
@@ -613,7 +632,7 @@ impl Stats {
         ]
     }
 
-    /// Notes a command for `LATENCY`, if it `took` as long as the `threshold`.
+    /// Records a command for `LATENCY` if it `took` at least the `threshold`.
     pub(super) fn note_spike(&self, took: Duration, threshold: Option<Duration>) {
         if threshold.is_some_and(|threshold| took >= threshold) {
             self.spikes.lock().add(Spike { unix_seconds: figures::unix_seconds(), took });

@@ -1,7 +1,9 @@
-//! Applies the users to programs that are no Redis clients: tools, clerks, and browsers at the console.
+//! Applies the ACL to *visitors*, which are programs other than Redis clients: tools, clerks, and
+//! browsers that use the console.
 //!
-//! A visitor's login, and each call that needs an admin's right, are judged by users that were just read from
-//! a leader. A clerk's request names its caller instead, so that the store can check it.
+//! A visitor's login, and each call that needs an admin permission, are checked against an ACL that
+//! was just read from a leader. A clerk's request carries its caller instead, so that the store can
+//! check it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,11 +18,11 @@ use super::server_state::admin_right::AdminRight;
 use super::server_state::denials::Refusal;
 use super::server_state::users::{Login, Proof, Review};
 
-/// How long a login waits for the leader. A tool gives up a handshake after two seconds, and a leader
-/// that has just lost its majority answers later than that.
+/// How long a login waits for the leader. A tool abandons its handshake after two seconds, and a
+/// leader that has just lost its majority takes longer than that to reply.
 const LOGIN_WAIT_MAX: Duration = Duration::from_millis(750);
 
-/// Who a visitor says it is.
+/// The credentials that a visitor presents.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Claim<'a> {
@@ -46,7 +48,7 @@ impl<'a> Claim<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotAllowed {
-    /// The node has not learnt the users from a leader yet. A later try may succeed.
+    /// The node has not read the ACL from a leader yet. A retry may succeed.
     #[error("this node cannot tell who may do that before it has found a leader")]
     UsersUnknown,
     /// The visitor has given no password, and needs one.
@@ -55,7 +57,7 @@ pub enum NotAllowed {
     /// The password is wrong, or the user is switched off or deleted.
     #[error("the user or the password is wrong")]
     WrongPassword,
-    /// The visitor's user lacks a right.
+    /// The visitor's user lacks a permission.
     #[error("{0}")]
     NoRight(String),
 }
@@ -69,7 +71,7 @@ pub struct Guest {
     /// Describes the visitor in `ACL LOG`.
     address: String,
     login: Mutex<Option<Login>>,
-    /// Whether a leader has told the users since the visitor came.
+    /// Whether the ACL has been read from a leader since the visitor connected.
     has_read_users: AtomicBool,
 }
 
@@ -88,7 +90,8 @@ impl Guest {
         }
     }
 
-    /// Fails unless the visitor is a user. If the leader does not answer soon, the users are unknown.
+    /// Fails unless the visitor's credentials are valid. If the leader does not reply in time, the
+    /// error says that the users are unknown.
     pub fn check_login(&self) -> Result<(), NotAllowed> {
         self.login(Some(Instant::now() + LOGIN_WAIT_MAX)).map(drop)
     }
@@ -101,13 +104,13 @@ impl Guest {
         self.decide(|login| login.user.check(&right.row(), &[]))
     }
 
-    /// Logs this `deed` with the visitor's user and address.
+    /// Records the action `deed` in the audit log, with the visitor's user and address.
     #[doc(hidden)]
     pub fn log_deed(&self, deed: &str) {
         self.front.audit.record(&self.name, &self.address, deed);
     }
 
-    /// Whether a leader has told the users since the visitor came.
+    /// Whether the ACL has been read from a leader since the visitor connected.
     pub fn has_read_users(&self) -> bool {
         self.has_read_users.load(Ordering::Acquire)
     }
@@ -117,7 +120,8 @@ impl Guest {
         if self.read_users(None) { Ok(()) } else { Err(NotAllowed::UsersUnknown) }
     }
 
-    /// Lets `check` judge the visitor's user, whom a request names as this caller.
+    /// Runs `check` on the visitor's user, and on the caller that identifies this user in a
+    /// request.
     pub fn authorize<T>(
         &self,
         check: impl Fn(&User, Option<Caller>) -> Result<T, Denial>,
@@ -125,7 +129,8 @@ impl Guest {
         self.decide(|login| check(&login.user, login.caller()))
     }
 
-    /// As for a Redis client, a refusal stands only once the users have been read from the leader.
+    /// Runs `check`. As for a Redis client, a denial is final only after an attempt to read the ACL
+    /// from the leader.
     fn decide<T>(&self, check: impl Fn(&Login) -> Result<T, Denial>) -> Result<T, NotAllowed> {
         if let Ok(allowed) = check(&self.login(None)?) {
             return Ok(allowed);
@@ -163,7 +168,8 @@ impl Guest {
         Err(NotAllowed::WrongPassword)
     }
 
-    /// The login by what this node knows now. It lasts only once a leader has told the users.
+    /// Logs in against the ACL that this node knows now. The login is cached only once the ACL has
+    /// been read from a leader.
     fn log_in(&self) -> Option<Login> {
         let is_lasting = self.has_read_users.load(Ordering::Acquire);
         let users = &self.front.users;
@@ -175,7 +181,8 @@ impl Guest {
             login.clone_from(&present);
         }
 
-        // A visitor without a login of its own gets one for each call, and so loses it with its right.
+        // An anonymous fallback login is not cached. It is repeated for each call, so the visitor
+        // loses access as soon as anonymous access is revoked.
         let anonymous =
             || users.log_in_anonymously().filter(|_| matches!(self.proof, Proof::Certificate));
         present.or_else(anonymous)
@@ -201,7 +208,7 @@ impl FrontEnd {
         self.users.lacks_first() || !self.users.stored().is_empty()
     }
 
-    /// Whether a client without a password may do everything, as far as this node is sure of the users.
+    /// Whether this node's ACL is current and gives all permissions to clients without a password.
     #[doc(hidden)]
     pub fn is_open(&self) -> bool {
         self.users.are_current()
@@ -214,7 +221,8 @@ impl FrontEnd {
         self.audit.recent()
     }
 
-    /// Lets the user `oarlock-rescue` in at this node with `password`, and gives it all rights.
+    /// Allows the user `oarlock-rescue` to log in at this node with `password`, with all
+    /// permissions.
     pub fn set_rescue_password(&self, password: &str) {
         self.users.set_rescue_password(password);
     }

@@ -1,41 +1,45 @@
-//! Limits the requests in flight by the memory that their answers may take.
+//! Limits the requests in flight by the memory that their results may need.
 //!
-//! The size of an answer is known only once it has arrived, and many requests may be answered at
-//! the same moment. So each request in flight is charged the most that it can bring, and further
-//! commands wait while the charges fill the room.
+//! The size of a result is known only when it arrives, and many requests may complete at the same
+//! moment. So each request in flight reserves its largest possible result (its *charge*), and new
+//! commands wait while the charges exceed the budget (the *room*).
 //!
-//! The reply of a script or of a command on a collection has no bound but that of the request, and is
-//! nearly always short. So a few such requests are taken on trust while recent answers were short.
+//! The reply of a script or of a command on a collection is bounded only by the limit for a whole
+//! request, but is nearly always short. So a few such requests are *trusted*: they are charged by
+//! the size of recent results instead of the worst case.
 
-/// A store ends a batch after 8 MiB of answers, and the last command may add a value. Once a
-/// request has brought more, as at level 1, that size is expected instead.
+/// A store ends a batch after 8 MiB of results, and the last command may add one more value.
+///
+/// If a request returns more, as it can at feature level 1, that size is expected instead.
 const EXPECTED_BYTES_MIN: usize = 12 << 20;
 
-/// So many requests with open-ended answers may be in flight without the full charge.
+/// The maximum number of requests with unbounded results that may be in flight without the full
+/// charge.
 const TRUSTED_MAX: usize = 4;
 
-/// The commands of a request are charged too, this many times: the log and the messages copy them.
+/// A request's commands are also charged, multiplied by this factor, because the log and the
+/// messages copy them.
 const COMMAND_COPIES: usize = 4;
 
 /// What is known of the size of a request's answers.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AnswerSize {
     AtMost(usize),
-    /// Mostly at most this many bytes.
+    /// Unbounded, but usually at most this many bytes.
     OpenEnded(usize),
-    /// The leader answers one request at a time that takes a turn. Those that wait for theirs must
-    /// not hold up short commands.
+    /// A slow command. The leader executes only one at a time, and those that wait for the
+    /// slow-command slot must not block short commands.
     OfTurn,
 }
 
-/// The room that is set aside for one request.
+/// The memory that is reserved for one request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::resp) struct Charge {
     bytes: usize,
     is_trusted: bool,
 }
 
-/// The room for the answers to the requests of one kind.
+/// The memory budget for the results of one kind of request.
 #[derive(Debug)]
 pub(super) struct AnswerRoom {
     pub(super) bytes_max: usize,

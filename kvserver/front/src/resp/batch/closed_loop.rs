@@ -12,7 +12,8 @@ pub(super) const PROMPT: Duration = Duration::from_millis(1);
 /// The next command of a client with at least this score is expected to be prompt.
 const SCORE_EXPECTED: u8 = 2;
 
-/// With this ceiling, two late commands in a row end the expectation, and one does not.
+/// With this maximum, the client stops being expected after two late commands in a row, but not
+/// after one.
 const SCORE_MAX: u8 = 3;
 
 /// The recent timing of one client.

@@ -1,9 +1,11 @@
-//! `CLUSTER`: describes the members as a Redis cluster, so that cluster clients can use them.
+//! `CLUSTER`: describes the members as a Redis Cluster, so that cluster clients can use them.
 //!
-//! With one group, or on request, the leader is the master of all slots, and the other members are its replicas. With
-//! several groups, each node is a master without replicas, and has the slots of the groups that it leads.
+//! With one group, or if configured to show one master, the leader is the master of all slots, and
+//! the other members are its replicas. With several groups, each node is a master without replicas,
+//! and owns the slots of the groups that it leads.
 //!
-//! Every node takes every command. A client that follows this description only saves the forwarding.
+//! Every node accepts every command. A client that follows this description only avoids a
+//! forwarding hop.
 
 use std::fmt::Write as _;
 use std::iter;
@@ -422,7 +424,8 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
         .map(|master| Shard { master, replicas: Vec::new(), slots: Vec::new() })
         .collect();
     for (slots, leader) in slot_leaders {
-        // Clients need a node for every slot. If the leader's address is unknown, the first node stands in.
+        // Clients need a node for every slot. If the leader's address is unknown, the first node is
+        // reported instead.
         let position = shards.iter().position(|shard| shard.master.id == leader).unwrap_or(0);
         if let Some(shard) = shards.get_mut(stand_in.unwrap_or(position)) {
             shard.slots.push(slots);
@@ -431,10 +434,12 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
     shards
 }
 
-/// Which of the `nodes` has all slots, if there is only one master, or if no group has a leader.
+/// The position among `nodes` of the node that is reported as the master of all slots, if there is
+/// only one master or no group has a leader.
 ///
-/// Clients ask just when the leader has died, and give up at a map without slots. A node without a leader may
-/// be cut off, and cannot tell which of the others work. So it names each of them in turn, for a second.
+/// Clients ask for the slot map just when the leader has failed, and give up if it has no slots. A
+/// node without a leader may be partitioned, and cannot tell which of the other nodes work. So it
+/// reports each of them in turn, for one second each.
 fn position_of_master(
     context: &Context<'_>,
     status: &NodeStatus,

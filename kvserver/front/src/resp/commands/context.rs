@@ -1,4 +1,5 @@
-//! The state of one client that commands see and change, and the kinds of handlers that a row can have.
+//! The per-client state that commands read and change, and the kinds of handler that a row of the
+//! command table can have.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ pub(crate) type Command = Spec<Handler>;
 /// The function of a command that the front end answers itself.
 pub(crate) type LocalHandler = fn(&mut Context<'_>, Args<'_>) -> CommandResult;
 
-/// The function that makes a client's command into a question for each node.
+/// The function that turns a client's command into the question that a fan-out query sends to each
+/// node.
 pub(crate) type QuestionOf = fn(&FrontEnd, &Client, Args<'_>) -> CommandResult<Question>;
 
 /// How the front end executes a command.
@@ -63,8 +65,10 @@ pub(crate) enum Handler {
     Survey(QuestionOf, LocalHandler),
 }
 
-/// The values of the fields that a row leaves out. A row without a handler only holds subcommands, so a
-/// call that reaches it lacks the subcommand's name.
+/// The default values for a row of the command table.
+///
+/// A row without a handler is only a container of subcommands. Its default handler is reached when
+/// the subcommand is missing, and returns an arity error.
 pub(crate) const DEFAULTS: Command =
     Spec::defaults(Handler::Local(|_, args| Err(CommandError::WrongArity(args.command()))));
 
@@ -124,7 +128,8 @@ impl Context<'_> {
             return Some(findings);
         }
 
-        // The survey of a transaction has only counted. The effect follows now, and is not waited for.
+        // Inside a transaction, the survey only counted the affected targets (a *rehearsal*). The
+        // action is sent now, without waiting for its result.
         let rehearsed = survey.findings(&question.clone().rehearsal())?;
         if rehearsed.count > 0 {
             self.front.surveys.begin([question].into(), Waker::noop().clone());
@@ -138,25 +143,29 @@ impl Context<'_> {
 pub(crate) struct SocketStatus {
     /// Whether the client has closed its side, or the node has stopped reading.
     pub(crate) is_ending: bool,
-    /// Whether the client has left while its commands waited for longer than a write may.
+    /// Whether the client has disconnected while its commands were delayed past the lateness
+    /// threshold.
     pub(crate) is_abandoned: bool,
-    /// Whether the client has left more bytes unread than a subscriber may.
+    /// Whether the unsent replies exceed the output buffer limit for subscribers.
     pub(crate) is_backlogged: bool,
 }
 
 /// The settings of one connection, and its transaction.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct ClientState {
-    /// Whether the client has [`Need::WritesWithheldAtSwitch`](crate::resp::libraries::Need). Each write asks that.
+    /// Whether the client has [`Need::WritesWithheldAtSwitch`](crate::resp::libraries::Need). It is
+    /// cached because every write checks it.
     pub(in crate::resp) resends_at_switch: bool,
-    /// Present while the reply to `CLIENT KILL` waits. That is until this hold has been dropped.
+    /// Present while the reply to `CLIENT KILL` is delayed, which is until this hold has been
+    /// dropped.
     pub(in crate::resp) awaited_kills: Option<Weak<dyn Send + Sync>>,
     /// The connection's entry in the client list.
     pub(in crate::resp) client: Arc<Client>,
     pub(crate) protocol: Protocol,
     /// `None` until the client has authenticated, if it must.
     pub(in crate::resp) login: Option<Login>,
-    /// Whether a login by password or certificate has lapsed. The client then gets no other one unasked.
+    /// Whether a login by password or certificate has become invalid. The client is then not logged
+    /// in again automatically.
     pub(crate) has_lost_login: bool,
     /// The selected database.
     pub(crate) db: u8,
@@ -175,7 +184,7 @@ pub(crate) struct ClientState {
     pub(crate) wants_only_file: bool,
     /// Only a cluster client sends `READONLY`.
     pub(crate) has_sent_readonly: bool,
-    /// Whether the client's reads protect no key from eviction.
+    /// Whether the client's reads do not count as accesses for key eviction.
     pub(crate) touches_no_keys: bool,
     /// Until when the client is a *consumer*, which may use the reserve of a full store because it has recently taken
     /// elements. So a scheduler may push the job that it has just removed, and a worker may record the job that it has
@@ -183,7 +192,7 @@ pub(crate) struct ClientState {
     consumes_until: Option<Instant>,
     /// The survey for the present command.
     pub(in crate::resp) survey: Option<Arc<Survey>>,
-    /// Whether the last command that may wait found data at once.
+    /// Whether the last blocking command found data immediately.
     pub(crate) expects_data: bool,
     /// Whether the connection is closed once the replies so far are sent.
     pub(crate) is_closing: bool,
@@ -248,7 +257,7 @@ impl ClientState {
         self.login.is_some()
     }
 
-    /// Makes the connection advance.
+    /// A waker that resumes this connection.
     pub(crate) fn waker(&self) -> Waker {
         Arc::clone(&self.client).into()
     }
@@ -264,8 +273,8 @@ impl ClientState {
         flags
     }
 
-    /// Notes whether the client has taken elements, which only the store knows for a script. Returns the `answers`
-    /// without the store's marks for that.
+    /// Records whether the client has popped elements. For a script, only the store knows that.
+    /// Returns the `answers` without the store's markers for it.
     pub(crate) fn note_takes<'a>(&mut self, answers: &'a [Answer]) -> Cow<'a, [Answer]> {
         let is_marked = |answer: &Answer| matches!(answer, Answer::Taken(_));
         if !answers.iter().any(|it| is_marked(it) || matches!(it, Answer::Delivered(_))) {
@@ -292,7 +301,8 @@ impl ClientState {
         self.subscriber.as_ref().is_some_and(|it| it.names(topic).contains(name))
     }
 
-    /// Whether other threads have things for this client besides the store's results and published messages.
+    /// Whether other threads can push output to this client, apart from the store's results and
+    /// published messages.
     pub(crate) fn takes_pushes(&self) -> bool {
         self.tracker.is_some()
             || self.monitor.is_some()
@@ -300,8 +310,10 @@ impl ClientState {
             || self.client.redirected.has_any()
     }
 
-    /// The client's user, for a request of the commands that are admitted now. The store checks no right
-    /// for `None`, so a client without a login must never get that.
+    /// The caller to attach to a request for the commands that are admitted now.
+    ///
+    /// The store checks no permissions if the caller is `None`, so this must never return `None`
+    /// for a client without a login.
     pub(in crate::resp) fn caller(&self) -> Option<Caller> {
         let mut caller =
             self.login.as_ref().map_or_else(|| Some(Caller::without_login()), Login::caller)?;
@@ -318,7 +330,7 @@ impl ClientState {
         self.login = login;
     }
 
-    /// The operation for a command on data. A script in it gets no more rights than the client has.
+    /// Builds the operation for a data command. A script is restricted to the client's permissions.
     pub(crate) fn plan(
         &self,
         command: &DataCommand,
@@ -343,7 +355,8 @@ impl ClientState {
             + self.subscriber.as_ref().map_or(0, |subscriber| subscriber.bytes)
     }
 
-    /// Whether the client could not tell replies from messages, and so may give only a few commands.
+    /// Whether the client is a RESP2 subscriber. It cannot distinguish replies from messages, so
+    /// only a few commands are allowed.
     pub(crate) fn is_in_subscribed_mode(&self) -> bool {
         self.subscriber.is_some() && self.protocol == Protocol::Resp2
     }
@@ -384,7 +397,7 @@ pub(crate) struct Watching {
     pub(crate) has_failed: bool,
 }
 
-/// Whether `command` must wait while eviction is behind.
+/// Whether `command` may add data, and so must wait while key eviction is not keeping up.
 pub(crate) fn may_add_data(command: &Command, arguments: &[Bytes]) -> bool {
     command.needs_room_at(Level::HIGHEST, arguments)
         || matches!(command.name, "eval" | "evalsha" | "fcall")

@@ -88,7 +88,8 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-/// The only event. A command's time includes its way through the cluster, and so the work of the disks.
+/// The only latency event. A command's duration includes its round trip through the cluster, and
+/// therefore disk I/O.
 const EVENT: &[u8] = b"command";
 /// The length of the longest bar of a graph.
 const BAR_LEN_MAX: u128 = 50;

@@ -1,4 +1,4 @@
-//! The subcommands of `MEMORY` that tell of the node. `MEMORY USAGE` is a command on data.
+//! The `MEMORY` subcommands that describe the node. `MEMORY USAGE` is a data command.
 
 use oarlock_raft::memory;
 

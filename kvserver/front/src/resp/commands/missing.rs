@@ -1,5 +1,5 @@
-//! The commands of Redis and Valkey that Oarlock lacks. Their errors and the manual give the reasons, and the rules
-//! of users may name them.
+//! The Redis and Valkey commands that Oarlock does not implement. Their errors and the manual give
+//! the reasons, and ACL rules may still name them.
 
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::CommandError;

@@ -34,7 +34,8 @@ fn monitor(Context { front, state, .. }: &mut Context<'_>, _: Args<'_>) -> Comma
     Ok(Reply::ok())
 }
 
-/// The first question opens the taps at the other nodes.
+/// The first fan-out query makes the other nodes start recording commands for this monitor (it
+/// opens their *taps*).
 fn question(_: &FrontEnd, client: &Client, _: Args<'_>) -> CommandResult<Question> {
     Ok(Question::Commands { monitor: client.id })
 }

@@ -1,4 +1,4 @@
-//! The commands of subscribers, and `PUBSUB`, which tells of the subscribers of all nodes.
+//! The pub/sub subscription commands, and `PUBSUB`, which reports on the subscribers of all nodes.
 
 use std::collections::BTreeSet;
 
@@ -225,7 +225,8 @@ fn channels_question(_: &FrontEnd, _: &Client, args: Args<'_>) -> CommandResult<
 
 /// `PUBSUB NUMSUB | SHARDNUMSUB [channel …]`
 fn numsub(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> CommandResult {
-    // In a sum over the nodes, only the leader counts the subscribers of gateways.
+    // If the client adds up the counts of all nodes, only the leader includes the subscribers of
+    // gateways, so that they are counted once.
     let front = context.front;
     let leads =
         adds_up_counts(context).then(|| front.store.status()).map(|it| it.leader == Some(it.id));
@@ -264,8 +265,8 @@ pub(in crate::resp) fn channel_of<'a>(command: &Command, op: &'a Op) -> Option<&
     }
 }
 
-/// The reply to a `command` that publishes on `channel`. The store does not know it. Matching
-/// patterns uses up `work`.
+/// The number of receivers, which is the reply to a `command` that publishes on `channel`. The
+/// store does not know this number. Pattern matching consumes the budget `work`.
 pub(in crate::resp) fn receivers(
     front: &FrontEnd,
     command: &Command,

@@ -1,4 +1,4 @@
-//! The commands with which tools have a snapshot written, or fetch all keys as an RDB file.
+//! The commands with which tools trigger a snapshot, or download all keys as an RDB file.
 
 use std::sync::Arc;
 use std::task::Waker;

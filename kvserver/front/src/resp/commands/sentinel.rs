@@ -1,7 +1,7 @@
-//! `SENTINEL`: every node answers as a Sentinel, and all name the same master.
+//! `SENTINEL`: every node acts as a Sentinel, and all report the same master.
 //!
-//! A node names no master if it has no leader, is out of step, or is cut off from the leader of any group.
-//! The client then asks the next one.
+//! A node reports no master if it has no leader, if its replica is not in step, or if it is cut off
+//! from the leader of any group. The client then asks the next Sentinel.
 
 use oarlock_keyspace::Bytes;
 
@@ -127,7 +127,8 @@ const SERVED: &[&str] = &[
     "unsubscribe",
 ];
 
-/// Fails unless the Sentinel address has `command`. Clients recognise the first words of the error.
+/// Fails unless `command` is available at the Sentinel address. Clients recognise the first words
+/// of the error.
 pub(in crate::resp) fn check_is_served(command: &Command) -> CommandResult<()> {
     let container = command.name.split_once('|').map_or(command.name, |(container, _)| container);
     if SERVED.contains(&command.name) || SERVED.contains(&container) {
@@ -140,8 +141,10 @@ pub(in crate::resp) fn check_is_served(command: &Command) -> CommandResult<()> {
     )))
 }
 
-/// The channel on which `client` may hear of `event`. At the client address the channels are the applications',
-/// so only what no Sentinel client can do without is announced there.
+/// The channel on which `client` is notified of `event`.
+///
+/// At the client address, channels belong to the applications, so only the event that every
+/// Sentinel client needs is published there.
 pub(in crate::resp) fn channel_of(event: SentinelEvent, client: &Client) -> Option<&'static [u8]> {
     match event {
         SentinelEvent::Switch { .. } => Some(b"+switch-master"),
@@ -173,10 +176,10 @@ pub(in crate::resp) fn texts_of(
     Some(front.master.names().into_iter().map(text).collect())
 }
 
-/// What a node says that it is, in `ROLE`, `INFO` and `HELLO`.
+/// The role that a node reports in `ROLE`, `INFO` and `HELLO`.
 pub(super) enum Role {
     Master,
-    /// It takes writes all the same.
+    /// A node that reports itself as a replica still accepts writes.
     Replica {
         master: Address,
         is_linked: bool,
@@ -270,7 +273,7 @@ fn replicas(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
         let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
 
         let mut fields = fields_of(replica, name.as_bytes(), flags);
-        // rueidis goes by this field, and not by the flags.
+        // rueidis uses this field instead of the flags.
         fields.extend((!is_up).then(|| ("s-down-time", Reply::bulk("0"))));
         fields.extend([
             ("role-reported", Reply::bulk("slave")),

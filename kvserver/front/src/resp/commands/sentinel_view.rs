@@ -1,4 +1,4 @@
-//! The nodes and their addresses, as a Sentinel tells them to one client.
+//! The nodes and their addresses, as the Sentinel interface reports them to one client.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -45,7 +45,7 @@ impl<'a> SentinelView<'a> {
         self.front.is_fit(&self.status)
     }
 
-    /// The named master. This node stands in for one whose address it does not know.
+    /// The named master. If its address is unknown, this node is reported instead.
     pub(super) fn master(&self) -> CommandResult<Address> {
         let named = self.client_address(self.front.master.node(&self.status));
         let address = named.or_else(|| self.client_address(self.status.id));
@@ -61,7 +61,8 @@ impl<'a> SentinelView<'a> {
         Ok(master)
     }
 
-    /// The nodes that call themselves replicas. Clients that are told of a replica check its role.
+    /// The nodes that report themselves as replicas. Clients verify the role of each replica that
+    /// they are given.
     pub(super) fn replicas(&self) -> Vec<Address> {
         if self.front.store.settings().are_all_nodes_masters() {
             return Vec::new();
@@ -78,7 +79,8 @@ impl<'a> SentinelView<'a> {
         let is_reached = id == self.status.id && !self.client.is_at_sentinel();
         let Node { mut host, port, .. } = told.or_else(|| reached().filter(|_| is_reached))?;
 
-        // A node that listens on all addresses tells no host. All nodes know that of its peer address.
+        // A node that listens on all interfaces advertises no host. Fall back to the host of its
+        // peer address, which all nodes know.
         if host.is_empty() {
             let peer = member.and_then(|member| Node::at(id, member.peer_addr.as_deref()?));
             let peer = peer.filter(|peer| self.status.members.len() > 1 && !is_loopback(peer.host));
@@ -87,7 +89,8 @@ impl<'a> SentinelView<'a> {
         Some(Address { id, host: host.to_owned(), port })
     }
 
-    /// The address of the node `id` of the kind at which the client has found this Sentinel.
+    /// The Sentinel address of the node `id`, or its client address if the client reached this node
+    /// through a client address.
     pub(super) fn sentinel_address(&self, id: PeerId) -> Option<Address> {
         let for_clients = self.client_address(id)?;
         if !self.client.is_at_sentinel() {

@@ -192,7 +192,8 @@ fn lolwut(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::text(format!("Oarlock {version}, with the commands of Redis ver. {REDIS_VERSION}\n")))
 }
 
-/// `WAIT replicas timeout`. A write is answered only when a majority has it, so this never waits.
+/// `WAIT replicas timeout`. A write is acknowledged only when a majority has it, so this never
+/// waits.
 fn wait(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     args.take_integer()?;
     parse_timeout(args.take()?)?;

@@ -15,7 +15,7 @@ use crate::resp::server_state::{COMMANDS_MAX, FrontEnd};
 
 const FUNCTION_FLUSH: &str = "function|flush";
 
-/// Test suites begin with that command, so it succeeds where there can be no functions.
+/// Test suites begin with `FUNCTION FLUSH`, so it succeeds even where functions are not available.
 const FLUSH_NOTHING: Handler = Handler::Local(|_, _| Ok(Reply::ok()));
 
 /// All commands that a client can give.
@@ -60,7 +60,8 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     table
 });
 
-/// The row that serves `command` while the store is below that command's level, if one does.
+/// The fallback row that serves `command` while the store is below that command's feature level, if
+/// there is one.
 pub(crate) fn stand_in_for(command: &Command) -> Option<&'static Command> {
     static FLUSH: OnceLock<Command> = OnceLock::new();
     (command.name == FUNCTION_FLUSH)

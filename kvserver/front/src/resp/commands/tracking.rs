@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` and its companions, by which a client keeps a cache of values current.
+//! `CLIENT TRACKING` and its related commands, which provide client-side caching.
 
 use std::collections::BTreeSet;
 
@@ -156,7 +156,8 @@ fn tracking(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let switch = args.take_keyword();
     let options = Options::parse(context.front, args)?;
     match switch.as_deref() {
-        // A Sentinel has no keys to track, but rueidis begins all its connections alike.
+        // A Sentinel has no keys to track, but rueidis sends the same setup commands on all its
+        // connections.
         Some(b"ON") if context.state.client.is_at_sentinel() => {}
         Some(b"ON") => turn_on(context, options)?,
         Some(b"OFF") => context.state.tracker = None,

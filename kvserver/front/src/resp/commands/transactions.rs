@@ -84,8 +84,10 @@ pub(super) static COMMANDS: &[Command] = &[
 /// The most bytes of keys that a client may watch. They are part of its next transaction's request.
 const WATCHED_BYTES_MAX: usize = 1 << 20;
 
-/// The most bytes of replies to the local commands of one transaction. The store limits its answers,
-/// but these replies come on top, and all are written in one go.
+/// The maximum bytes of replies to the local commands of one transaction.
+///
+/// The store limits the size of its own results, but these replies are additional, and all are
+/// written at once.
 const LOCAL_REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// An argument takes at most this many bytes in a request besides its content.
@@ -158,7 +160,7 @@ pub(in crate::resp) fn watch(
     Ok(TransactionStep { request: Some(request), sent: SentTransaction::Watch { keys } })
 }
 
-/// `CONFIG GET pattern [pattern …]`. Like `WATCH`, it makes its reply of the store's answer.
+/// `CONFIG GET pattern [pattern …]`. Like `WATCH`, it builds its reply from the store's result.
 pub(in crate::resp) fn config_get(
     front: &FrontEnd,
     state: &ClientState,
@@ -185,7 +187,8 @@ pub(in crate::resp) fn exec(
     let Some((transaction, watching)) = end_transaction(state) else {
         return Err(CommandError::new("EXEC without MULTI"));
     };
-    // Some clients show only the error of `EXEC`. Level 1 keeps its released text.
+    // Some clients show only the error of `EXEC`, so it repeats the cause. Feature level 1 keeps
+    // its released error text.
     if transaction.request_bytes > state.limits.request_bytes
         && front.store.check_level(Level::TWO).is_ok()
     {
@@ -206,8 +209,9 @@ pub(in crate::resp) fn exec(
         return Ok(TransactionStep { request: None, sent });
     }
 
-    // A transaction of reads shares no request. If the answers of other clients left it no room, its
-    // reads would have to be sent again, and would then see another state.
+    // A read-only transaction gets a request of its own. If other clients' results left no space
+    // for its results, some of its reads would have to be sent again, and would see a different
+    // state.
     let bytes = transaction.argument_bytes + watching.bytes;
     let answer_bytes_max = transaction.answer_bytes_max.saturating_add(ANSWER_ITEM_BYTES);
     let is_small = bytes <= BYTES_MAX && answer_bytes_max <= ANSWER_BYTES_MAX;
@@ -399,7 +403,8 @@ fn write_replies(
                 let (result, _) = context.run(command, &arguments);
                 if let Some(tracker) = &mut context.state.tracker {
                     tracker.has_opted = false;
-                    // The store has executed the later reads already, perhaps untracked.
+                    // The store has already executed the transaction's later reads, possibly
+                    // without tracking them. So the client's whole cache is invalidated.
                     if command.name == "client|tracking" && answers.len() > 0 {
                         tracker.cache.invalidations.push(Invalidation::All);
                     }

@@ -1,8 +1,8 @@
-//! The input of a client that sends on while its replies are unread.
+//! Buffers the input of a client that keeps sending without reading its replies.
 //!
-//! Many clients send a whole pipeline before they read the first reply, and would wait forever if
-//! the node stopped reading. The input is kept in pieces, so that it never has to be moved, and so
-//! that its memory is freed as it is executed.
+//! Many clients send a whole pipeline before they read the first reply, and would deadlock if the
+//! node stopped reading. The input is stored in fixed-size pieces, so that it never has to be
+//! moved, and its memory is freed as the commands are executed.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! How a connection ends: its input is cut off, and it lingers after its last reply.
+//! Closes a connection gracefully: it stops accepting input, sends the remaining replies, and then
+//! lingers so that unread input does not cause a TCP reset.
 
 use std::io;
 use std::net::Shutdown;
@@ -27,7 +28,8 @@ impl ClientSocket {
         self.input.has_ended |= cutoff.bytes_left == 0;
     }
 
-    /// Drops the commands of a killed client that are not at the store. The others still get their replies.
+    /// Discards the commands of a killed client that have not been sent to the store. Commands
+    /// already in flight still get their replies.
     pub(in crate::resp) fn drop_commands_if_killed(&mut self) {
         if !self.request.is_killed {
             return;
@@ -44,7 +46,7 @@ impl ClientSocket {
         self.processor().map_or(0, |it| it.parser.unread_bytes()) + self.input.backlog.len()
     }
 
-    /// Whether the client has sent a part of a further command.
+    /// Whether the client has sent the beginning of another command, but not its end.
     pub(in crate::resp) fn is_within_command(&self) -> bool {
         self.processor().is_some_and(|it| it.parser.is_within_command())
             || self.tls.as_ref().is_some_and(|tls| tls.is_within_record())
@@ -55,7 +57,7 @@ impl ClientSocket {
         usize::try_from(unread_bytes(&self.stream)).unwrap_or(usize::MAX)
     }
 
-    /// Whether the client has closed its side, even behind bytes that have not been read.
+    /// Whether the client has closed its side, even if earlier input is still unread.
     pub(in crate::resp) fn has_client_left(&self) -> bool {
         let mut polled = [PollFd::new(&self.stream, PollFlags::RDHUP)];
         // The call fails only for lack of memory.
@@ -63,7 +65,8 @@ impl ClientSocket {
             && !NodeMistake::WritesForDepartedClients.is_made()
     }
 
-    /// Whether the connection is late, and its client has left.
+    /// Whether the connection's commands have passed the lateness threshold, and its client has
+    /// disconnected.
     pub(in crate::resp) fn is_abandoned(&self) -> bool {
         self.lateness.is_late && (self.lateness.is_gone || self.has_client_left())
     }

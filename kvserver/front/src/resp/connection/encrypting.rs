@@ -1,4 +1,4 @@
-//! Where a connection's bytes pass through TLS.
+//! Starts and ends TLS on a connection, and decrypts its input.
 
 use std::io;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ impl ClientSocket {
             && self.tls.as_ref().map_or(is_required, |tls| tls.is_handshaking())
     }
 
-    /// The plaintext that the `received` bytes yield: they themselves, or else what TLS has put into
-    /// `buffer`.
+    /// Returns the plaintext of `received`. Without TLS that is `received` itself; with TLS it is
+    /// decrypted into `buffer`.
     pub(in crate::resp) fn decrypt<'a>(
         &mut self,
         received: &'a [u8],
@@ -41,8 +41,10 @@ impl ClientSocket {
         Ok(buffer)
     }
 
-    /// Ends TLS, and tells the client so if the socket takes that at once. Replies that are unsent
-    /// stay so, and the client then sees a connection that was cut off.
+    /// Ends TLS, and notifies the client if the socket accepts that without blocking.
+    ///
+    /// If replies are unsent, neither they nor the notification are sent, so the client sees a
+    /// truncated connection.
     pub(in crate::resp) fn end_tls(&mut self) {
         let is_whole = self.out.is_empty();
         if let Some(tls) = self.tls.take().filter(|tls| is_whole && tls.sealed_bytes() == 0) {

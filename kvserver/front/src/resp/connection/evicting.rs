@@ -1,4 +1,5 @@
-//! Frees the memory of a client in steps, and gives it errors for its commands.
+//! Applies the steps of client eviction to a connection: frees its memory, and replies to its
+//! commands with errors.
 
 use std::time::Instant;
 
@@ -9,7 +10,7 @@ use super::{ClientSocket, EvictionStep, Phase};
 const COUNTED_PIECES_MAX: usize = 8;
 
 impl ClientSocket {
-    /// Frees memory of this client by the next step, and returns that step.
+    /// Takes the next eviction step to free this client's memory, and returns that step.
     pub(in crate::resp) fn evict(&mut self, now: Instant) -> EvictionStep {
         let Phase::Active(processor) = &mut self.phase else { return EvictionStep::MustClose };
         match &mut self.eviction {

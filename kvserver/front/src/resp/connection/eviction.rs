@@ -1,9 +1,11 @@
-//! The end of a connection whose client held the most when the clients' memory was used up.
+//! The state of an evicted client: one that held the most memory when the limit for all clients was
+//! reached.
 //!
-//! A client that loses its connection sends its whole pipeline again, and so has commands executed
-//! twice. So an evicted client keeps its connection until each of its commands has a reply. The
-//! node reads on, but only counts the commands, and answers each with an error. The errors are made
-//! as the client reads them, and take no memory until then.
+//! Closing the connection at once would be wrong. A client that loses its connection resends its
+//! whole pipeline, so some commands would be executed twice. An evicted client therefore keeps its
+//! connection until each of its commands has a reply. The node keeps reading, but only counts the
+//! commands, and replies to each with an error. The errors are generated as the client reads them,
+//! and use no memory until then.
 //!
 //! The connection is closed afterwards, because the client's next commands could depend on a
 //! `SELECT` or a `MULTI` that was refused.
@@ -44,16 +46,16 @@ pub(super) struct Eviction {
     dropped: usize,
     /// The number of commands that were not executed.
     refused: usize,
-    /// Whether the connection's buffer holds none of the client's own replies that can be dropped.
+    /// Whether the output buffer has no more regular replies that eviction could discard.
     pub(super) are_replies_dropped: bool,
     first_error_at: Option<Instant>,
-    /// When the client last sent much at once, or had many errors to read.
+    /// When the client last sent a large block of input, or had many errors to read.
     busy_at: Instant,
 }
 
 impl Eviction {
-    /// Begins with the `parser` of the processor, which had parsed `refused` commands that it
-    /// had not executed.
+    /// Takes over the processor's `parser`. `refused` is the number of commands that the processor
+    /// had parsed but not executed.
     pub(super) fn new(mut parser: Parser, refused: usize, now: Instant) -> Self {
         let refused = refused + usize::from(parser.skip_all());
         let mut eviction = Self {

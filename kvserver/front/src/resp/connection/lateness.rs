@@ -1,4 +1,5 @@
-//! What a connection keeps for the rule against late writes, which `serving::late_writes` applies.
+//! The per-connection state that `serving::late_writes` uses to avoid executing a delayed write
+//! after its client has disconnected.
 
 use std::time::Instant;
 
@@ -6,13 +7,14 @@ use std::time::Instant;
 pub(in crate::resp) struct Lateness {
     /// When a command was last parsed or executed. `None` while the connection waits for its client to send or read.
     pub(in crate::resp) waits_since: Option<Instant>,
-    /// Whether commands have waited too long, and the client has not been seen connected since.
+    /// Whether commands have waited past the lateness threshold, and the client has not been
+    /// confirmed as connected since.
     pub(in crate::resp) is_late: bool,
     /// Present if the socket was full while the connection was late, until the drain has ended.
     pub(in crate::resp) drain: Option<Drain>,
     /// Whether the client counts as gone, because a write was refused or the input has ended during a drain.
     pub(in crate::resp) is_gone: bool,
-    /// The end of the last pause of the process after which this socket was examined.
+    /// The end of the most recent process pause after which this socket has been examined.
     pub(in crate::resp) examined_after: Option<Instant>,
 }
 
@@ -26,11 +28,12 @@ impl Lateness {
     }
 }
 
-/// The reading by which the node finds out whether the client of a full socket has left.
+/// A *drain* reads the input out of a full socket, to find out whether its client has disconnected.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::resp) struct Drain {
-    /// Whether it goes on while the clients' memory is scarce.
+    /// Whether the drain continues even while client memory is scarce.
     pub(in crate::resp) ignores_scarcity: bool,
-    /// The time and the number of unparsed bytes at which it ends. `None` until a write begins it.
+    /// The time and the number of unparsed bytes at which the drain ends. `None` until a write
+    /// command starts it.
     pub(in crate::resp) limits: Option<(Instant, usize)>,
 }

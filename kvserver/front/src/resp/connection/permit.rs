@@ -1,6 +1,6 @@
-//! The permit by which a connection may take much of the clients' memory.
+//! The permit that a connection needs before it may use a large share of client memory.
 
-/// Whether a connection may take much memory, and for what.
+/// Whether a connection holds or awaits a permit, and for what purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::resp) enum Permit {
     None,
@@ -19,7 +19,7 @@ pub(in crate::resp) enum Purpose {
     Argument(u64),
     /// To receive and execute a large write, which may have to wait for the eviction of keys.
     Write,
-    /// To repeat reads whose answers were large.
+    /// To repeat reads whose results were large.
     Answers,
     /// To keep large replies until they are sent.
     Replies,

@@ -1,7 +1,8 @@
-//! Tells a client that sends plaintext to an address for TLS what it does wrong.
+//! Sends an explanatory error to a client that sends plaintext to a TLS-only address.
 //!
-//! Each of its first commands gets the error. One error would not do: some libraries begin with
-//! commands whose errors they ignore, and would then report only that the connection was closed.
+//! Each of the client's first commands gets the error. A single error is not enough: some libraries
+//! begin with commands whose errors they ignore, and would then report only that the connection was
+//! closed.
 
 use oarlock_rpc::tcp::TLS_REQUIRED;
 
@@ -32,7 +33,7 @@ impl PlaintextRefusal {
             }
         };
 
-        // The hello of a tool is no command, and needs its error too.
+        // A tool's opening message is not a Redis command, but must get an error too.
         let due = self.commands.clamp(1, ERRORS_MAX);
         out.extend(TLS_REQUIRED.repeat(due - self.errors).bytes());
         self.errors = due;

@@ -1,4 +1,4 @@
-//! Messages and invalidations, which join a client's replies up to a limit.
+//! Appends pub/sub messages and cache invalidations to a client's output buffer, up to a limit.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +22,8 @@ impl ClientSocket {
         }
     }
 
-    /// Whether other threads have things for this client besides results and published messages.
+    /// Whether other threads can push output to this client, apart from results and published
+    /// messages.
     pub(in crate::resp) fn takes_pushes(&self) -> bool {
         self.processor().is_some_and(|it| it.state.takes_pushes())
     }

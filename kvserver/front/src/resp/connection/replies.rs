@@ -1,8 +1,9 @@
-//! The encoded replies that a client has not taken yet.
+//! A connection's output buffer: the encoded replies that have not been sent yet.
 //!
-//! They are kept in pieces, each of which begins with a reply. So memory is freed as the client
-//! reads, and whole replies can be taken back. Only the payload of a long message is a piece
-//! within a reply: all its subscribers share it.
+//! The buffer is a sequence of pieces, each of which starts at a reply boundary. So memory is freed
+//! as the client reads, and client eviction can discard whole replies. The exception is the payload
+//! of a long pub/sub message. It is a piece of its own within a reply, so that all subscribers can
+//! share it.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -21,7 +22,8 @@ const PIECE_BYTES_MIN: usize = 64 << 10;
 
 const CRLF_BYTES: usize = 2;
 
-/// The encoded payload of a message. It is in the account until its last subscriber has taken it.
+/// The encoded payload of a pub/sub message. It counts towards client memory until its last
+/// subscriber has released it.
 pub(in crate::resp) struct SharedPayload {
     encoded: Box<[u8]>,
     account: Arc<MemoryAccount>,
@@ -144,8 +146,10 @@ impl Replies {
         self.sealed_bytes - self.shared_bytes + self.open.capacity()
     }
 
-    /// Drops the replies of which no byte has been sent, and returns their number. What remains is
-    /// the rest of one reply at most, so this may be called only once. No piece may be shared.
+    /// Discards the replies of which no byte has been sent, and returns their number.
+    ///
+    /// At most the remainder of one partly sent reply is kept. The buffer then does not start at a
+    /// reply boundary, so this may be called only once. The buffer must not contain shared pieces.
     pub(super) fn drop_unsent(&mut self) -> usize {
         let Self { sealed, open, sent, .. } = mem::take(self);
         let mut dropped = 0;

@@ -1,8 +1,9 @@
-//! The TLS of one connection, between its socket and its plaintext.
+//! The TLS layer of one connection.
 //!
-//! Each read is decrypted in full, so no plaintext waits where the poller cannot see it. Replies are
-//! encrypted one record at a time, and only once the socket has taken the previous record. So all other
-//! replies can still be taken back, and the end of each is known in the bytes that TCP acknowledges.
+//! Each read is decrypted completely, so that no plaintext stays buffered where the poller cannot
+//! see it. Replies are encrypted one record at a time, and only after the socket has accepted the
+//! previous record. This has two benefits: all later replies can still be discarded, and the end of
+//! each reply can be mapped to an offset in the bytes that TCP acknowledges.
 
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
@@ -31,15 +32,16 @@ pub(in crate::resp) struct Tls {
     fed_through: u64,
     /// The received bytes before this offset belong to a rejected pipeline.
     rejected_through: u64,
-    /// The plaintext of the record that the socket has not taken in full, in bytes.
+    /// The plaintext length, in bytes, of the record that the socket has not yet accepted
+    /// completely.
     sealed_bytes: usize,
-    /// The first plaintext of a connection that passes to the other protocol.
+    /// The plaintext already read from a connection that is handed over to the other protocol.
     pub(in crate::resp) unread: Vec<u8>,
     _charge: SessionCharge,
 }
 
-/// Counts [`SESSION_BYTES`] apart from the connection's own bytes, so that they never make an idle
-/// client the one to evict.
+/// Accounts for [`SESSION_BYTES`] separately from the connection's own memory, so that this fixed
+/// cost never causes an idle client to be evicted.
 struct SessionCharge(Arc<MemoryAccount>);
 
 impl Drop for SessionCharge {
@@ -48,7 +50,7 @@ impl Drop for SessionCharge {
     }
 }
 
-/// Follows the lengths of the received records, which the session does not tell.
+/// Tracks the boundaries of received TLS records, which the session does not expose.
 #[derive(Default)]
 struct RecordBounds {
     header: [u8; HEADER_BYTES],
@@ -111,7 +113,8 @@ impl Tls {
         Ok(self.session.has_ended())
     }
 
-    /// Announces the end, as far as `stream` takes that at once. Returns the number of bytes.
+    /// Sends the TLS close notification, as far as `stream` accepts it without blocking. Returns
+    /// the number of bytes sent.
     pub(super) fn end(mut self, mut stream: &TcpStream) -> u64 {
         self.session.end();
         let mut sent = 0;
@@ -150,28 +153,29 @@ impl Tls {
         self.sealed_bytes
     }
 
-    /// The memory beyond [`SESSION_BYTES`]. The session keeps the room for a record until its next read.
+    /// The memory used in addition to [`SESSION_BYTES`]. The session keeps the buffer for a record
+    /// until its next read.
     pub(super) fn kept_bytes(&self) -> usize {
         let input =
             if self.is_handshaking() { self.received_bytes as usize } else { self.records.len };
         input + self.sealed_bytes
     }
 
-    /// Notes that a rejected pipeline goes on in the `unread` bytes of the socket, and in a record that
-    /// has begun. The length of their plaintext is not known yet.
+    /// Records that a rejected pipeline continues in the `unread` bytes of the socket, and in a
+    /// partly received record. Their plaintext length is not known yet.
     pub(super) fn reject_input(&mut self, unread: u64) {
         let pending = unread.max(self.records.is_within_record().into());
         self.rejected_through = if pending > 0 { self.received_bytes + pending } else { 0 };
     }
 
-    /// Notes that the processor gets the plaintext so far. Returns whether that belongs to a
-    /// rejected pipeline.
+    /// Records that the processor receives all plaintext decrypted so far. Returns whether that
+    /// plaintext belongs to a rejected pipeline.
     pub(super) fn feed(&mut self) -> bool {
         std::mem::replace(&mut self.fed_through, self.received_bytes) < self.rejected_through
     }
 
-    /// Writes once. Returns how many bytes the socket has taken, and how many bytes of replies are in
-    /// the socket in full because of that.
+    /// Performs one write. Returns the number of bytes that the socket accepted, and the plaintext
+    /// length of the record that this write completed, if any.
     pub(super) fn write(
         &mut self,
         stream: &mut dyn io::Write,

@@ -21,64 +21,69 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::{Answer, Confirmation, Receipt};
 use socket2::SockRef;
 
-/// A connection that acknowledges nothing for this long has failed. That is half the time after
-/// which the store returns a delivery by itself.
+/// A connection counts as failed if TCP acknowledges nothing for this long. This is half the time
+/// after which the store lets a lease expire.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time for which a delivery is held after its reply has arrived.
+/// The longest time for which a lease is held after its reply has arrived.
 pub(in crate::resp) const HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// Beyond this many held deliveries, earlier input ends the holds too. A long pipeline of pops would
-/// otherwise use up its group's room for deliveries.
+/// With more held leases than this, any input ends the holds, even input that predates the reply. A
+/// long pipeline of pops would otherwise exhaust its group's capacity for leases.
 const HELD_MAX: usize = 256;
 
-/// How long after its pop, or its last prolongation, a delivery that awaits a command is prolonged.
-/// Two prolongations in a row may fail before the store returns the delivery.
+/// A lease that awaits a command is extended this long after its pop or its last extension. Two
+/// extensions in a row may fail before the lease expires.
 const PROLONG_AFTER: Duration = Duration::from_millis(2500);
 
-/// The end of a reply that waits behind a postponed command, and so has no place yet.
+/// Marks an offset that is not known yet, for example because the reply waits behind a postponed
+/// command.
 const UNPLACED: u64 = u64::MAX;
 
-/// A delivery, with two offsets from the beginning of the connection by which its reply has ended.
+/// A lease, with the offset at or before which its reply ends in the connection's output.
 #[derive(Debug)]
 struct Delivery {
     receipt: Receipt,
-    /// In the bytes of the replies.
+    /// The offset in the plaintext of the replies.
     end: u64,
-    /// In the bytes that TCP acknowledges. With TLS it is [`UNPLACED`] until the reply is written.
+    /// The offset in the bytes that TCP acknowledges. With TLS it is [`UNPLACED`] until the reply
+    /// is written.
     wire_end: u64,
     /// How many bytes of input had arrived when the reply was made. [`UNPLACED`] until then.
     earlier_input: u64,
-    /// It is not confirmed before this time.
+    /// The lease is held, and so cannot be confirmed, until this time.
     held_until: Option<Instant>,
     awaited: Option<AwaitedCommand>,
 }
 
-/// The command that must follow the reply of a delivery.
+/// The requirement that the client sends another command after it has received the reply.
 #[derive(Debug)]
 struct AwaitedCommand {
-    /// The delivery is handed back at this time.
+    /// If no command has arrived by this time, the element returns to its key.
     deadline: Option<Instant>,
 }
 
-/// The unconfirmed deliveries of one connection.
+/// The unconfirmed leases of one connection.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct Unconfirmed {
-    /// Their offsets ascend. Those that are held come last, and so do those that await a command.
+    /// Ordered by offset. The held leases form a suffix of the queue, and so do the leases that
+    /// await a command. The binary searches below rely on this.
     deliveries: VecDeque<Delivery>,
-    /// When those that await a command are prolonged next.
+    /// When the leases that await a command are next extended.
     prolong_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
     is_reset: bool,
-    /// Of all replies since there was no delivery. At level 2, jobs are known by it after a reset.
+    /// The checksum of all replies with a lease since the queue was last empty. At feature level 2,
+    /// it identifies jobs after a TCP reset.
     pub(in crate::resp) checksum: u32,
-    /// Whether the bytes that TCP acknowledges are others than those of the replies.
+    /// Whether TLS is in use, so that offsets on the wire differ from offsets in the replies.
     pub(in crate::resp) is_encrypted: bool,
-    /// The most bytes that any look has found acknowledged. A later look can find one less, behind a FIN.
+    /// The highest count of acknowledged bytes seen so far. A later query can report one byte less,
+    /// because an unacknowledged FIN counts as a byte.
     acknowledged: u64,
     /// Since when the oldest reply has been under way without any byte being acknowledged.
     stalled_since: Option<Instant>,
-    /// Whether the connection has ever had a delivery.
+    /// Whether the connection has ever had a lease, and so belongs to a queue worker.
     pub(in crate::resp) is_of_worker: bool,
 }
 
@@ -100,7 +105,8 @@ impl Unconfirmed {
                 Confirmation::NextCommand { timeout } => {
                     Some(AwaitedCommand { deadline: timeout.map(|it| now + it) })
                 }
-                // The setting may have changed, and deliveries are confirmed in their order.
+                // The setting may have changed. Leases are confirmed in order, so this one must
+                // also await a command if an earlier one does.
                 Confirmation::Arrival => {
                     self.awaits_command().then_some(AwaitedCommand { deadline: None })
                 }
@@ -125,7 +131,7 @@ impl Unconfirmed {
         self.deliveries.back().is_some_and(|it| it.awaited.is_some())
     }
 
-    /// Whether there are deliveries, and nothing but a command is missing for any of them.
+    /// Whether there are leases, all their replies have arrived, and all of them await a command.
     pub(in crate::resp) fn awaits_only_command(&self) -> bool {
         let have_arrived =
             self.deliveries.back().is_some_and(|it| it.wire_end <= self.acknowledged);
@@ -137,8 +143,8 @@ impl Unconfirmed {
         self.deliveries.partition_point(|it| it.awaited.is_none())
     }
 
-    /// Records that the replies of all deliveries so far lie before `offset`. `arrived_input` tells how
-    /// many bytes of input have arrived by now, read or not.
+    /// Records that the replies of all leases so far end at or before `offset`. `arrived_input`
+    /// returns how many bytes of input have arrived by now, whether read or not.
     pub(in crate::resp) fn place(&mut self, offset: u64, arrived_input: impl FnOnce() -> u64) {
         if self.deliveries.back().is_none_or(|it| it.end != UNPLACED) {
             return;
@@ -161,8 +167,10 @@ impl Unconfirmed {
         }
     }
 
-    /// A hold lasts until the first look after its time, because a node that was paused cannot tell when
-    /// a reset has come.
+    /// Whether any lease is held.
+    ///
+    /// A hold does not end when its time passes, but at the first check of the socket after that. A
+    /// node that was paused cannot tell when a reset arrived.
     pub(in crate::resp) fn is_held(&self) -> bool {
         self.first_held() < self.deliveries.len()
     }
@@ -172,7 +180,7 @@ impl Unconfirmed {
         self.deliveries.partition_point(|it| it.held_until.is_none())
     }
 
-    /// Whether the next look ends a hold.
+    /// Whether a hold has expired, so that the next check of the socket ends it.
     pub(in crate::resp) fn has_hold_run_out(&self, now: Instant) -> bool {
         self.deliveries.get(self.first_held()).is_some_and(|it| it.held_until <= Some(now))
     }
@@ -210,14 +218,14 @@ impl Unconfirmed {
         }
     }
 
-    /// Records an error of the socket.
+    /// Records a socket error, in order to detect a TCP reset.
     ///
-    /// A program that closes a socket with unread input resets the connection (RFC 2525, section 2.17),
-    /// and Linux reports that once, as `ECONNRESET`. A program can also reset a connection on purpose
-    /// after it has read all, and nothing tells the two apart.
+    /// A program that closes a socket with unread input resets the connection (RFC 2525, section
+    /// 2.17), and Linux reports that once, as `ECONNRESET`. A program can also reset a connection
+    /// deliberately after it has read everything. The two cases are indistinguishable.
     ///
-    /// A reset after an orderly shutdown is `EPIPE`, and does not count: it may only answer bytes that
-    /// were sent too late.
+    /// A reset after an orderly shutdown is reported as `EPIPE`, and does not count: it may be
+    /// merely the response to bytes that were sent too late.
     pub(in crate::resp) fn on_error(&mut self, error: &io::Error) {
         self.is_reset |= error.kind() == ErrorKind::ConnectionReset;
     }
@@ -226,14 +234,14 @@ impl Unconfirmed {
         self.is_reset
     }
 
-    /// Whether a job that has returned from a reset is in a reply that the socket has not taken in full.
-    /// It has taken `wire_bytes`.
+    /// Whether a job that is being redelivered after a TCP reset is in a reply that is not
+    /// completely written. The socket has accepted `wire_bytes` so far.
     pub(in crate::resp) fn needs_prompt_acknowledgement(&self, wire_bytes: u64) -> bool {
         let mut unwritten = self.deliveries.iter().rev().take_while(|it| it.wire_end > wire_bytes);
         unwritten.any(|it| it.receipt.terms().is_some_and(|terms| terms.follows_reset))
     }
 
-    /// The deliveries that must be prolonged now.
+    /// Returns the leases that must be extended now.
     pub(in crate::resp) fn due_for_prolongation(
         &mut self,
         now: Instant,
@@ -274,7 +282,8 @@ impl Unconfirmed {
         let is_under_way = self.deliveries.get(arrived).is_some_and(|it| it.end != UNPLACED);
         self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
 
-        // A reply may be late, and its client has the whole hold after that.
+        // A reply that has not arrived yet restarts its hold, so that the client gets the full hold
+        // time after the arrival.
         let first_late = arrived.max(self.first_held());
         for delivery in self.deliveries.range_mut(first_late..) {
             delivery.held_until = Some(now + HOLD_MAX);
@@ -296,11 +305,12 @@ impl Unconfirmed {
     }
 }
 
-/// Writes the last byte of each buffer by itself, so that it makes a segment of its own.
+/// Writes the last byte of each buffer separately, so that it travels in its own TCP segment.
 ///
-/// TCP delays the acknowledgement of a lone segment, and a reset makes up for none. But Linux acknowledges
-/// two short segments as soon as its program has read them (`tcp_cleanup_rbuf`). So a client that has read
-/// the whole buffer has acknowledged all of it, or all but that byte.
+/// TCP delays the acknowledgement of a single segment, and a reset does not supply the missing
+/// acknowledgement. But Linux acknowledges two short segments as soon as the application has read
+/// them (`tcp_cleanup_rbuf`). So a client that has read the whole buffer has acknowledged all of
+/// it, or all except the last byte.
 pub(in crate::resp) struct LastByteApart<'a>(pub(in crate::resp) &'a TcpStream);
 
 impl Write for LastByteApart<'_> {

@@ -1,7 +1,8 @@
-//! The rules by which the leader of one term names the master. They have no clock and no I/O.
+//! The rules by which the leader of one term chooses the named master. They use no clock and no
+//! I/O.
 //!
-//! Time is counted in *rounds*, in each of which every node is asked once. So a leader that was paused does not
-//! take its own pause for the silence of the others.
+//! Time is counted in *rounds*, in each of which every node is polled once. A leader whose process
+//! was paused therefore does not mistake its own pause for a failure of the other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use crate::resp::server_state::master::{Candidacy, Decision, Fitness, Naming};
 /// off steps down sooner.
 pub(super) const UNFIT_ROUNDS_MAX: u64 = 15;
 
-/// An answer is waited for, and then trusted, for this many rounds.
+/// The leader waits this many rounds for a reply, and trusts a reply for this many rounds.
 const ANSWER_ROUNDS: u64 = 3;
 
 pub(super) struct Chooser {
@@ -31,7 +32,8 @@ pub(super) struct Chooser {
     notice_in: Option<u64>,
 }
 
-/// The questions to one node. An answer counts for the round of its question, and 0 means never.
+/// The state of polling one node. The `_in` fields are round numbers, where 0 means never. A reply
+/// counts for the round in which its notice was sent.
 #[derive(Default)]
 struct Progress {
     asked_in: u64,
@@ -39,7 +41,7 @@ struct Progress {
     answered_in: u64,
     fit_in: u64,
     fitness: Fitness,
-    /// Whether the last question has failed.
+    /// Whether the last call to the node failed.
     is_down: bool,
 }
 
@@ -130,7 +132,7 @@ impl Chooser {
         let needs_notice = progress.is_some_and(|progress| self.answers(progress))
             && self.notice_in.is_none_or(|round| round == self.round);
 
-        // The clients of a master that leads save a hop.
+        // The leader prefers itself as the successor, which saves clients a network hop.
         let candidates = self.fit_nodes().into_iter().filter(|node| Some(*node) != master);
         let successor = candidates.min_by_key(|node| *node != self.me).filter(|_| must_go);
 
@@ -145,7 +147,8 @@ impl Chooser {
     }
 
     fn must_go(&self, master: &Progress) -> bool {
-        // A leader that is cut off finds the master down too, but has no majority of witnesses.
+        // A partitioned leader also sees the master as down. So the master counts as dead only if a
+        // majority of nodes has replied more recently than it.
         let is_witness = |it: &&Progress| !it.is_down && it.answered_in > master.answered_in;
         let is_dead =
             master.is_down && self.nodes.values().filter(is_witness).count() >= self.majority;

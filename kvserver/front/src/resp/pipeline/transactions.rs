@@ -1,4 +1,4 @@
-//! What a pipeline keeps of the transactions among its commands.
+//! A pipeline's bookkeeping for the transactions among its commands.
 
 use std::ops::Range;
 
@@ -51,7 +51,7 @@ impl Transactions {
         self.joined.iter().filter_map(among_sent).collect()
     }
 
-    /// The first position from `position` on at which no transaction is cut in two.
+    /// The first position at or after `position` that does not split a transaction.
     pub(super) fn end_at_or_after(&self, position: usize) -> usize {
         let around = self
             .joined

@@ -1,4 +1,4 @@
-//! The rights to what Oarlock's own tools do. Rules name them like commands.
+//! The permissions for the operations of Oarlock's own tools. ACL rules name them like commands.
 
 use oarlock_keyspace::commands::{Flag, Group, Spec};
 
@@ -33,7 +33,7 @@ impl AdminRight {
         }
     }
 
-    /// The row that rules are checked against.
+    /// The command table row against which ACL rules are checked.
     pub(in crate::resp) fn row(self) -> Spec<()> {
         Spec {
             name: self.name(),

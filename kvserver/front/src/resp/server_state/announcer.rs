@@ -1,8 +1,9 @@
-//! Decides what this node announces of its subscribers to each other node, and when.
+//! Decides which subscriber counts this node announces to each other node, and when.
 //!
-//! The heartbeat sends each node one announcement at a time, and the changes that come meanwhile share the next.
-//! After a failure or a refusal the announcer begins anew: with an empty first announcement, which costs
-//! little while that node is down, and then with all numbers.
+//! The heartbeat keeps at most one announcement in flight to each node. Changes that occur
+//! meanwhile are batched into the next one. After a failure or a refusal, the announcer starts
+//! over. It first sends an empty announcement, which is cheap to repeat while that node is down,
+//! and sends all counts once that has been accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -19,7 +20,8 @@ use crate::heartbeat::Heartbeat;
 /// A client waits at most this long for another node.
 pub(in crate::resp) const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How often a node with subscribers says that it lives, and how often a silent node is tried.
+/// How often a node with subscribers confirms that it is alive, and how often an unresponsive node
+/// is retried.
 pub(in crate::resp) const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most subjects in one announcement.
@@ -29,8 +31,11 @@ pub(super) const SUBJECTS_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::resp) struct Version(u64);
 
-/// Which nodes the program of a subscriber may ask for their counts, in order to add them up. If those are
-/// several, the subscriber is not announced, and counts only at its own node.
+/// The set of nodes that a subscriber's client library may query for subscriber counts, in order to
+/// add them up.
+///
+/// If it queries several nodes, the subscriber is not announced and counts only at its own node. It
+/// would otherwise be counted more than once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::resp) enum Counting {
     #[default]
@@ -57,7 +62,7 @@ pub(in crate::resp) struct Announcer {
 
 #[derive(Default)]
 struct State {
-    /// The numbers of each subject are indexed by [`Counting`].
+    /// The subscriber counts of each subject, indexed by [`Counting`].
     counts: BTreeMap<Subject, [u32; 3]>,
     /// Subscribers with a wider counting are not announced.
     widest: Counting,
@@ -71,18 +76,19 @@ struct State {
 #[derive(Default)]
 struct Link {
     serial: u64,
-    /// The subjects whose numbers the node lacks; `None` until it has taken a first announcement.
+    /// The subjects whose current counts the node lacks. `None` until it has accepted a first
+    /// announcement.
     untold: Option<BTreeSet<Subject>>,
     known: Version,
     in_flight: Option<InFlight>,
-    /// Whether an announcement is due even without news.
+    /// Whether an announcement is due even if no count has changed.
     is_probed: bool,
     /// Whether the node has closed a connection since the last announcement was sent.
     has_hung_up: bool,
 }
 
 struct InFlight {
-    /// The version that the node knows once it has taken this announcement.
+    /// The version that the node knows once it has accepted this announcement.
     brings: Version,
     follows_hang_up: bool,
 }
@@ -122,7 +128,7 @@ impl Announcer {
         self.state.lock().links.len()
     }
 
-    /// Whether all nodes that answer know `version`. If not, the client is woken when they do.
+    /// Whether all responsive nodes know `version`. If not, the client is woken when they do.
     pub(in crate::resp) fn is_known(
         &self,
         version: Version,
@@ -138,7 +144,8 @@ impl Announcer {
 
     /// Sets the other nodes.
     pub(in crate::resp) fn set_nodes(&self, nodes: &BTreeSet<PeerId>) {
-        // A late announcement of an earlier process must not pass for the next of this one.
+        // The serial number starts at a random value, so that a delayed announcement from an
+        // earlier process is not mistaken for the next one from this process.
         let new_link = || Link { serial: getrandom::u64().unwrap_or(0), ..Link::default() };
         let links = &mut self.state.lock().links;
         links.retain(|node, _| nodes.contains(node));
@@ -183,8 +190,8 @@ impl Announcer {
         }
     }
 
-    /// Takes the outcome of the announcement to `node`. Returns whether that node has died: it has hung up,
-    /// and does not answer.
+    /// Handles the outcome of the announcement to `node`. Returns whether that node is presumed
+    /// dead: it has closed a connection, and then failed to reply.
     pub(in crate::resp) fn on_outcome(&self, node: PeerId, outcome: Outcome) -> bool {
         self.change(|State { counts, links, .. }| {
             let Some(link) = links.get_mut(&node) else { return false };
@@ -203,7 +210,8 @@ impl Announcer {
         })
     }
 
-    /// Takes the news that `node` begins anew. If it has restarted, it refuses the next announcement.
+    /// Handles a first announcement from `node`, which is starting over. If it has restarted, it
+    /// refuses this node's next announcement.
     pub(in crate::resp) fn on_first_announcement(&self, node: PeerId) {
         if let Some(heartbeat) = self.heartbeat.get() {
             heartbeat.note_call_of(node);
@@ -211,12 +219,14 @@ impl Announcer {
         self.probe(node, |_| {});
     }
 
-    /// Takes the news that `node` has closed a connection. If it has died, the next announcement fails.
+    /// Handles the event that `node` has closed a connection. If it has crashed, the next
+    /// announcement fails.
     pub(in crate::resp) fn on_hang_up(&self, node: PeerId) {
         self.probe(node, |link| link.has_hung_up = true);
     }
 
-    /// The nodes that are worth waiting for. An announcement to each finds out whether they still are.
+    /// Returns the responsive nodes, and schedules an announcement to each to check that it still
+    /// responds.
     pub(in crate::resp) fn probe_all(&self) -> Vec<PeerId> {
         self.change(|state| {
             let mut nodes = Vec::new();
@@ -263,7 +273,7 @@ impl Announcer {
         self.heartbeat.get().is_some_and(|heartbeat| heartbeat.is_silent(node))
     }
 
-    /// The latest version that all nodes know which are worth waiting for.
+    /// The latest version that all responsive nodes know.
     fn known_everywhere(&self, state: &State) -> Version {
         let answering = state.links.iter().filter(|(node, _)| !self.is_silent(**node));
         answering.map(|(_, link)| link.known).min().unwrap_or(state.version)

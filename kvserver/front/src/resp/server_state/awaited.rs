@@ -1,8 +1,10 @@
-//! Which keys the clients of the cluster wait for, and the *barrier* by which a producer lets them go first.
+//! Tracks the keys on which clients are blocked anywhere in the cluster, and defines the *barrier*
+//! that lets those clients run before a producer's next command.
 //!
-//! Each node tells the others the positions of the keys of its waiters. This knowledge only orders commands in time:
-//! if it is missing, a producer's next command may overtake a waiter, as any other client's command may. So a
-//! waiter is shown as blocked only once the other nodes know of it.
+//! Each node sends the others the positions of the keys on which its clients are blocked. This
+//! information affects only the order of commands. If it is missing, a producer's next command may
+//! overtake a blocked client, as any other client's command may. A client is therefore reported as
+//! blocked only once the other nodes know its keys.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,27 +18,32 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::resp::event_queue::Hold;
 
-/// A node tells all its awaited keys again after this time. The others forget a key after several such times.
+/// A node resends all its awaited keys at this interval. Other nodes forget a key after several
+/// intervals without it.
 pub(in crate::resp) const RETELL_INTERVAL: Duration = Duration::from_secs(2);
 const LIFETIME: Duration = Duration::from_secs(6);
 
-/// A producer goes on after this time, and a waiter is shown as blocked, even if a node or a waiter is slow.
+/// After this time, a producer continues and a blocked client is reported as blocked, even if a
+/// node or a blocked client is slow.
 pub(in crate::resp) const BARRIER_MAX: Duration = Duration::from_millis(500);
 
-/// The most keys that a node tells in one interval, and that it knows of the others.
+/// The maximum number of keys that a node sends in one interval, and that it stores for all other
+/// nodes.
 const KEYS_MAX: usize = 64 << 10;
 
-/// What the thread of the exchange is to send.
+/// A call to other nodes, queued for the exchange thread to send.
 pub(in crate::resp) enum PeerCall {
     /// The [untold](AwaitedKeys::take_untold) keys, to all other nodes.
     Tell(Arc<Telling>),
     /// A barrier, to one node.
     Pass(PeerId, Arc<Barrier>),
-    /// The question whether their killed clients have ended, to all other nodes. Each call keeps the hold.
+    /// Asks all other nodes whether their killed clients have finished. Each call keeps the hold
+    /// until it completes.
     AwaitKills(Hold),
 }
 
-/// Awaited keys on their way. Each node that has not answered holds a reference.
+/// A broadcast of awaited keys that is in progress. The call to each node holds a reference until
+/// that node has replied.
 pub(in crate::resp) struct Telling {
     deadline: Instant,
 }
@@ -62,7 +69,8 @@ pub(in crate::resp) struct AwaitedKeys {
 struct Own {
     all: HashSet<u64>,
     untold: Vec<u64>,
-    /// Calls arrive in their order, so all keys are known once this one is over.
+    /// The latest broadcast. Calls arrive in order, so the other nodes know all keys once it is
+    /// complete.
     last_telling: Weak<Telling>,
 }
 
@@ -80,8 +88,8 @@ impl Default for AwaitedKeys {
 }
 
 impl AwaitedKeys {
-    /// Notes that a client of this node begins to wait for the keys at `positions`. The other nodes know them once
-    /// the result is over.
+    /// Records that a client of this node starts to wait for the keys at `positions`. The other
+    /// nodes know these keys once the returned broadcast is complete.
     pub(in crate::resp) fn note_own(
         &self,
         positions: impl IntoIterator<Item = u64>,
@@ -141,12 +149,14 @@ impl AwaitedKeys {
 
 type OnPassed = Box<dyn FnOnce(usize) + Send>;
 
-/// Ends when the last reference to it is dropped. Each node that has not answered holds one, and so does each waiter
-/// that has yet to make its attempt.
+/// Delays a producer until the last reference to it is dropped.
+///
+/// One reference is held for each node that has not replied, and one by each blocked client that
+/// has not yet retried its command.
 pub(in crate::resp) struct Barrier {
-    /// Those of the keys that the producer has added to.
+    /// The positions of the keys to which the producer has added elements.
     pub(in crate::resp) positions: Vec<u64>,
-    /// How many waiters sleep on, because there was nothing for them to take.
+    /// How many clients remain blocked, because there was nothing for them to pop.
     pub(in crate::resp) sleepers: AtomicUsize,
     on_passed: Mutex<Option<OnPassed>>,
 }

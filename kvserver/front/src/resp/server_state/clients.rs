@@ -48,7 +48,7 @@ pub(crate) struct Client {
     /// The invalidations that other clients have redirected to this one.
     pub(in crate::resp) redirected: Invalidations,
     details: Mutex<ClientDetails>,
-    /// For the entry of a gateway: the kills that it has yet to be told of.
+    /// For a gateway's entry: the pending kills that have not been reported to the gateway yet.
     kills: Mutex<Option<Vec<Hold>>>,
     /// For a client without a handle: whether it has been woken since it last slept.
     is_woken: Mutex<bool>,
@@ -56,7 +56,7 @@ pub(crate) struct Client {
     woken: Condvar,
 }
 
-/// What the handshake of TLS has told of a client.
+/// What the TLS handshake revealed about a client.
 pub(in crate::resp) struct ClientTls {
     /// The common name in the client's verified certificate.
     pub(in crate::resp) certificate_name: Option<String>,
@@ -82,7 +82,7 @@ pub(in crate::resp) struct ClientDetails {
     /// The number of keys that the client watches.
     pub(in crate::resp) watched: usize,
     pub(in crate::resp) blocking: Blocking,
-    /// How the other nodes learn the keys that the client waits for.
+    /// The broadcast that informs the other nodes of the keys on which the client is blocked.
     pub(in crate::resp) telling: Weak<Telling>,
     /// The numbers of channels, patterns and shard channels that the client subscribes to.
     pub(in crate::resp) subscriptions: [usize; 3],
@@ -137,7 +137,7 @@ impl Client {
         self.details.lock().needs(need)
     }
 
-    /// Fails unless the node can send to this client unasked.
+    /// Fails unless the node can push messages to this client.
     pub(in crate::resp) fn handle_for_pushes(&self) -> Result<&ClientHandle, CommandError> {
         self.handle.as_ref().ok_or_else(cannot_push)
     }
@@ -227,7 +227,8 @@ impl Client {
 }
 
 impl ClientDetails {
-    /// Whether the client's command is postponed, or waits for data while producers at all nodes let it go first.
+    /// Whether the client is reported as blocked: its command is postponed, or it waits for data
+    /// and the broadcast of its keys to the other nodes is over.
     pub(in crate::resp) fn is_shown_as_blocked(&self) -> bool {
         self.is_postponed || (self.blocking == Blocking::Yes && Telling::is_over(&self.telling))
     }
@@ -240,7 +241,10 @@ impl ClientDetails {
         need.is_of(&self.lib_name, &self.name)
     }
 
-    /// How this subscriber's program counts. The connections that ask look like any others.
+    /// Which nodes this subscriber's library may query for subscriber counts.
+    ///
+    /// This is derived from the subscriber, because the connections that send those queries look
+    /// like any others.
     pub(super) fn counting(&self) -> Counting {
         if self.needs(Need::NotAnnounced) {
             Counting::AllNodes

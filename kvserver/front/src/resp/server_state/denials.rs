@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 /// As in Redis, the log keeps this many entries.
 const ENTRIES_MAX: usize = 128;
 
-/// A repetition within this time adds to its entry.
+/// A repetition within this time is counted in the existing entry.
 const GROUPING_TIME: Duration = Duration::from_secs(60);
 
 /// An entry keeps this many bytes of a name that a client has sent.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The node's log tells of at most one failed login in this time, so that guessing cannot fill it.
+/// At most one failed login is logged per interval, so that password guessing cannot flood the
+/// node's log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The reason of a failed login.

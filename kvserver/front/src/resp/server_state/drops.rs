@@ -1,7 +1,8 @@
-//! Counts and logs the connections that end against their client's will.
+//! Counts and logs the client connections that end abnormally.
 //!
-//! A client that reconnects in a loop must not fill the disk. So each reason has an allowance of
-//! lines, which refills slowly. Beyond it, a drop is counted, and logged only at the level `debug`.
+//! A client that reconnects in a loop must not fill the disk. So the log lines are rate-limited by
+//! a token bucket for each reason. Beyond that limit, a drop is still counted, but logged only at
+//! the level `debug`.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -24,7 +25,7 @@ pub(in crate::resp) enum DropReason {
     Timeout,
     /// The client sent something that is no command.
     Protocol,
-    /// Another client gave `CLIENT KILL`, or deleted the user or took its rights.
+    /// Another client ran `CLIENT KILL`, deleted the user, or revoked its permissions.
     Killed,
     /// The node has as many clients as it allows.
     Maxclients,
@@ -85,7 +86,7 @@ struct Tally {
     count: u64,
     /// The drops since the last line.
     unlogged: u64,
-    /// When the allowance of lines is whole again.
+    /// When the token bucket for log lines will be full again.
     refilled_at: Option<Instant>,
 }
 

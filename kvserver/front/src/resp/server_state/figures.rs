@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use oarlock_raft::Histogram;
 
-/// Threads share a stripe only if more than this many count.
+/// The number of counter stripes. Threads share a stripe only if there are more counting threads
+/// than this.
 const STRIPES: usize = 8;
 
 /// The counters of a front end at one moment.

@@ -1,7 +1,7 @@
-//! The health of the whole cluster, as far as `INFO`, `CLUSTER` and `SENTINEL` go by it.
+//! The summary of the cluster's health that `INFO`, `CLUSTER` and `SENTINEL` use.
 //!
-//! The front end asks no other node. The program that runs it knows the cluster's health, and gives
-//! the front end a function that sums it up.
+//! The front end does not query other nodes for it. The program that runs the front end knows the
+//! cluster's health, and provides a function that summarises it.
 
 use std::collections::BTreeMap;
 
@@ -27,9 +27,9 @@ pub struct HealthSummary {
     pub groups_without_leader: usize,
     /// The number of slots of those groups.
     pub slots_without_leader: usize,
-    /// The nodes that are not sound.
+    /// The unhealthy nodes.
     pub unsound_nodes: BTreeMap<PeerId, NodeHealth>,
-    /// How many nodes have no room on their disks.
+    /// The number of nodes whose disks are full.
     pub full_disks: usize,
     /// Whether this node is one of them, in any of its groups.
     pub is_own_disk_full: bool,

@@ -1,6 +1,7 @@
-//! Lets the reply to `CLIENT KILL` wait until the killed clients can write no more.
+//! Delays the reply to `CLIENT KILL` until the killed clients can no longer write.
 //!
-//! A killed client's further commands are dropped, but its request in flight cannot be called back.
+//! A killed client's remaining commands are discarded, but its request in flight cannot be
+//! cancelled, so the reply waits for that request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,8 @@ struct State {
 }
 
 impl Kills {
-    /// Begins a kill. The client's connection keeps the result while it has a request in flight.
+    /// Starts a kill. The client's connection keeps the returned hold while it has a request in
+    /// flight.
     pub(in crate::resp) fn begin(self: &Arc<Self>) -> Hold {
         self.0.lock().under_way += 1;
         let kills = Arc::clone(self);

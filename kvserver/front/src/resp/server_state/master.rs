@@ -1,6 +1,8 @@
-//! What this node knows of the *named master*: the one node to which all Sentinels send their clients.
+//! This node's view of the *named master*: the node to which the Sentinel interface of every node
+//! sends its clients.
 //!
-//! Every node takes every command, so no promise on data rests on that name. It is kept in memory only.
+//! Every node accepts every command, so no data guarantee depends on this choice. It is kept in
+//! memory only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -18,20 +20,22 @@ use super::clients::Client;
 use crate::resp::event_queue::SentinelEvent;
 use crate::status::NodeStatus;
 
-/// The name in Redis's own examples. Any other name stands for the same master.
+/// The master name used in Redis's own examples. Any other name refers to the same master.
 pub(in crate::resp) const MASTER_NAME: &str = "mymaster";
 
-/// A change of the master is announced under this many further names, of this length at most.
+/// A master switch is also announced under the names that clients have used. These constants limit
+/// their number and length.
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 128;
 
 /// A node that has had no leader for this long no longer expects an election to end.
 const ELECTION_MAX: Duration = Duration::from_millis(800);
 
-/// The other nodes may still name a master for this long after it was last fit.
+/// Other nodes may keep reporting a node as the master for this long after it was last fit.
 const NAMED_ELSEWHERE_MAX: Duration = Duration::from_millis(2500);
 
-/// The choice of a master by the leader of `term`. A greater naming replaces a lesser one.
+/// The choice of a master by the leader of `term`. Namings are ordered by term and then by serial
+/// number, and a later one replaces an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::resp) struct Naming {
     pub(in crate::resp) term: Term,
@@ -39,7 +43,7 @@ pub(in crate::resp) struct Naming {
     pub(in crate::resp) node: PeerId,
 }
 
-/// Whether clients should come to a node.
+/// Whether a node is suitable to receive clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::resp) enum Fitness {
     Fit,
@@ -49,7 +53,7 @@ pub(in crate::resp) enum Fitness {
     Stopping,
 }
 
-/// A node's addresses as it tells them itself. Each is `host:port` or `:port`.
+/// The addresses that a node advertises for itself. Each is `host:port` or `:port`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::resp) struct Addresses {
     pub(in crate::resp) client: Option<String>,
@@ -91,13 +95,14 @@ impl Wire for Candidacy {}
 #[derive(Default)]
 pub(in crate::resp) struct NamedMaster {
     state: Mutex<State>,
-    /// Predicate: this node is not the master, or has long had no leader.
+    /// Predicate: this node is not the master, or has been without a leader for too long.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    /// `None` in a front end that has no calls to other nodes. That one names itself.
+    /// This node's id. `None` in a front end that makes no calls to other nodes, which reports
+    /// itself as the master.
     me: Option<PeerId>,
     own: Candidacy,
     has_other_members: bool,
@@ -108,13 +113,13 @@ struct State {
     /// When this node was last a fit master.
     named_at: Option<Instant>,
     ousted_at: Option<Instant>,
-    /// The clients that take this node for a replica until they connect again, by their ids.
+    /// The clients that will treat this node as a replica until they reconnect, by client id.
     of_replica: BTreeMap<u64, Weak<Client>>,
     /// The clients that wait for a naming, by their ids.
     waiters: BTreeMap<u64, Waker>,
 }
 
-/// For the clients.
+/// The methods that serve clients.
 impl NamedMaster {
     /// The master, as far as a node with this `status` knows.
     pub(in crate::resp) fn node(&self, status: &NodeStatus) -> PeerId {
@@ -123,8 +128,8 @@ impl NamedMaster {
         state.master().or(leader).unwrap_or(status.id)
     }
 
-    /// False while a node with this `status` expects a new leader's choice. The client is then woken when that
-    /// may have changed.
+    /// Returns false while a node with this `status` is waiting for a new leader to choose the
+    /// master. The client is then woken when that may have changed.
     pub(in crate::resp) fn is_settled(
         &self,
         status: &NodeStatus,
@@ -168,7 +173,7 @@ impl NamedMaster {
         names
     }
 
-    /// Notes that a client is sent to this node.
+    /// Records that a client was referred to this node as the master.
     pub(in crate::resp) fn note_referral(&self, now: Instant) {
         self.state.lock().named_at = Some(now);
     }
@@ -178,17 +183,18 @@ impl NamedMaster {
         self.state.lock().named_at.is_some_and(|at| connected <= at + NAMED_ELSEWHERE_MAX)
     }
 
-    /// Whether a client that has `connected` at this time may have asked a Sentinel for the master.
+    /// Whether a client that `connected` at this time may have asked a Sentinel for the master.
     ///
-    /// The nodes tell each other when any client has asked. But if this node was cut off just before or after the first
-    /// such query, it cannot have heard of it. So a client that has connected at about that time may have asked too.
+    /// The nodes tell each other when any client has asked. But if this node was partitioned just
+    /// before or after the first such query, it cannot have learned of it. So a client that
+    /// connected at about that time is assumed to have asked.
     pub(in crate::resp) fn may_be_asked_for(&self, connected: Instant) -> bool {
         let state = self.state.lock();
         let is_near = |at: Instant| at.max(connected) - at.min(connected) <= NAMED_ELSEWHERE_MAX;
         !state.own.names.is_empty() || state.named_at.is_some_and(is_near)
     }
 
-    /// When this node has last heard that another replaces it as the master.
+    /// When this node last learned that another node is replacing it as the master.
     pub(in crate::resp) fn ousted_at(&self) -> Option<Instant> {
         self.state.lock().ousted_at
     }
@@ -209,16 +215,18 @@ impl NamedMaster {
     }
 }
 
-/// For the calls between the nodes.
+/// The methods that serve calls between nodes.
 impl NamedMaster {
-    /// From now on the master is the cluster's, in which this node is `me`.
+    /// Makes this node, with the id `me`, follow the cluster's choice of master instead of
+    /// reporting itself.
     pub(in crate::resp) fn join(&self, me: PeerId, sentinel_addr: Option<String>) {
         let mut state = self.state.lock();
         state.me = Some(me);
         state.own.addresses.sentinel = sentinel_addr;
     }
 
-    /// Notes how this node is doing.
+    /// Updates this node's fitness and address. If it is a fit master, disconnects the clients that
+    /// still treat it as a replica.
     pub(in crate::resp) fn review(&self, status: &NodeStatus, is_fit: bool, now: Instant) {
         let own = status.members.iter().find(|member| member.id == status.id);
         self.change(|state| {
@@ -243,7 +251,8 @@ impl NamedMaster {
         self.state.lock().own.clone()
     }
 
-    /// As the leader, keeps what the next notices pass on of `node`.
+    /// On the leader, stores the addresses and master names that `node` reported, for the next
+    /// notices to distribute.
     pub(in crate::resp) fn take_candidacy(&self, node: PeerId, candidacy: Candidacy) {
         let mut state = self.state.lock();
         state.addresses.insert(node, candidacy.addresses);
@@ -263,7 +272,8 @@ impl NamedMaster {
         Notice { decision, fit, addresses, names: state.own.names.clone() }
     }
 
-    /// Follows `notice`, unless it is outdated. `announce` runs under the lock, so changes keep their order.
+    /// Applies `notice`, unless it is outdated. `announce` runs under the lock, so that changes are
+    /// announced in order.
     pub(in crate::resp) fn take_notice(
         &self,
         notice: Notice,
@@ -293,7 +303,8 @@ impl NamedMaster {
         });
     }
 
-    /// Says that this node stops. If it is the master, waits for a successor until `deadline`.
+    /// Marks this node as shutting down. If it is the master, waits for a successor until
+    /// `deadline`.
     pub(in crate::resp) fn retire(&self, deadline: Instant) {
         let mut state = self.state.lock();
         state.own.fitness = Fitness::Stopping;
@@ -308,7 +319,8 @@ impl NamedMaster {
         self.changed.wait_while_until(&mut state, waits, deadline);
     }
 
-    /// Whether this node stops, and another has therefore replaced it as the master.
+    /// Whether this node is shutting down, and another node has therefore replaced it as the
+    /// master.
     pub(in crate::resp) fn has_handed_over(&self) -> bool {
         let state = self.state.lock();
         state.stops_as_master && state.master() != state.me

@@ -1,4 +1,5 @@
-//! One client that has given `MONITOR`, and how it fetches the lines of all nodes.
+//! The state of one `MONITOR` client, which polls all nodes for the commands that they have
+//! received.
 
 use std::sync::Arc;
 use std::task::Waker;

@@ -19,7 +19,7 @@ struct Span {
 }
 
 impl Pause {
-    /// A pause that is under way gets neither shorter nor weaker.
+    /// Starts a pause. One that is already in progress is never shortened or relaxed.
     pub(super) fn begin(&self, time: Duration, holds_reads: bool) {
         let mut span = self.span.lock();
         let mut new = Span { end: oarlock_sync::deadline_in(time), holds_reads };

@@ -104,7 +104,7 @@ impl Question {
         )
     }
 
-    /// A question that has the same answer, and no effect.
+    /// An equivalent question without side effects: it only counts what this one would affect.
     pub(in crate::resp) fn rehearsal(self) -> Self {
         let has_effect = self.has_effect();
         match self {
@@ -114,8 +114,10 @@ impl Question {
         }
     }
 
-    /// Whether the question names some of these `clients`, and so means none of another node. An address
-    /// such as `127.0.0.1:50000` can be in use at several.
+    /// Whether the question identifies clients in this node's list, and so must not apply to other
+    /// nodes.
+    ///
+    /// An address such as `127.0.0.1:50000` can be in use at several nodes.
     pub(in crate::resp) fn is_only_about(&self, clients: &Clients) -> bool {
         let Self::Clients(conditions, _) = self else { return false };
         conditions.iter().any(|condition| match condition {

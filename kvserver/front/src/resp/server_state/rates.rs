@@ -12,7 +12,7 @@ const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub(in crate::resp) struct Rate(VecDeque<(Instant, u64)>);
 
 impl Rate {
-    /// Takes the counter's `value`, and returns by how much it has lately grown in a second.
+    /// Records the counter's `value`, and returns its recent growth per second.
     pub(super) fn sample(&mut self, value: u64, now: Instant) -> u64 {
         if self.0.back().is_none_or(|(at, _)| *at + SAMPLE_INTERVAL_MIN <= now) {
             self.0.push_back((now, value));

@@ -45,7 +45,8 @@ pub(in crate::resp) trait Role: Send + Sync {
         true
     }
 
-    /// Whether the password in the options is one of the cluster's default user, and not only of this front end.
+    /// Whether the password in the options belongs to the cluster's default user, rather than only
+    /// to this front end.
     fn shares_default_password(&self) -> bool {
         true
     }

@@ -1,4 +1,5 @@
-//! Snapshots and RDB files that clients ask for. Each is made by a thread of its own, one at a time.
+//! Snapshots and RDB files that clients request. Each is created on its own thread, and only one at
+//! a time.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -17,7 +18,8 @@ use super::figures::unix_seconds;
 
 /// A file goes to its connection in pieces of this size.
 const PIECE_BYTES: u64 = 256 << 10;
-/// A client that takes no piece for this long loses its file, so that others can get one.
+/// The transfer is aborted if its client accepts no piece for this long, so that other clients can
+/// request a file.
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// While a file is made, its client gets an empty line this often, as from Redis.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,11 +30,13 @@ pub trait Saver: Send + Sync + 'static {
     /// Writes a snapshot of each replica of this node.
     fn snapshot(&self) -> io::Result<()>;
 
-    /// Makes an RDB file without a name of all keys of the cluster, and calls `on_progress` meanwhile.
+    /// Writes all keys of the cluster to an unnamed RDB file, and calls `on_progress` while doing
+    /// so.
     fn export(&self, on_progress: &dyn Fn()) -> io::Result<File>;
 }
 
-/// The next part of a reply that another thread makes. A reply that breaks off ends its connection.
+/// The next part of a reply that another thread produces. If the reply ends prematurely, its
+/// connection is closed.
 pub(in crate::resp) enum Piece {
     More(Vec<u8>),
     Last(Vec<u8>),
@@ -45,13 +49,16 @@ pub(in crate::resp) struct SaveStatus {
     pub(in crate::resp) running_since: Option<u64>,
     pub(in crate::resp) count: u64,
     pub(in crate::resp) last_seconds: Option<u64>,
-    /// The Unix time at which the first save began that has failed after the last success.
+    /// The Unix time at which the first failed save since the last successful one began.
     pub(in crate::resp) failing_since: Option<u64>,
 }
 
 impl SaveStatus {
-    /// Every answered write is on disk, so this is the present time. It stands still during a save and after a
-    /// failed one, because scripts take its change as the sign of success.
+    /// The time of the last save. Every acknowledged write is on disk, so this is normally the
+    /// current time.
+    ///
+    /// It does not advance during a save or after a failed one, because scripts treat a change of
+    /// this value as success.
     pub(in crate::resp) fn saved_at(self) -> u64 {
         self.failing_since.or(self.running_since).unwrap_or_else(unix_seconds)
     }

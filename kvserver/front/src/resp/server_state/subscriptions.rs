@@ -32,19 +32,19 @@ const SUBSCRIPTION_BYTES: usize = 384;
 const PATTERNS_MAX: usize = 16 << 10;
 const PATTERNS_BYTES_MAX: usize = 1 << 20;
 
-/// One client may have this fraction of them, so that it leaves room for the others.
+/// One client may use this fraction of those limits, so that it leaves capacity for other clients.
 const CLIENT_SHARE_DIVISOR: usize = 4;
 
-/// The work for which one command or transaction may count receivers: about 50 ms.
+/// The work budget of one command or transaction for counting receivers: about 50 ms.
 pub(in crate::resp) const COUNTING_WORK_MAX: usize = 16 << 20;
 
 /// Work is counted in comparisons of two bytes. Looking at a channel or a pattern costs this many.
 const LOOKUP_WORK: usize = 16;
 
-/// A gateway counts with at most this many subscribers of one name, whatever it claims.
+/// At most this many subscribers per name are counted for a gateway, whatever it reports.
 const GUESTS_MAX: u32 = 1 << 20;
 
-/// The three kinds of things that a client can subscribe to. Their names are apart.
+/// The three kinds of subscription. Each has its own namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::resp) enum Topic {
     Channel,
@@ -73,7 +73,8 @@ struct Audience {
     pattern: Option<ChannelPattern>,
     /// The id of each one's event queue, and its token there.
     members: BTreeSet<(usize, u64)>,
-    /// The number of those at gateways. A gateway tells every node, so no count moves when a node fails.
+    /// The number of subscribers at gateways. A gateway reports them to every node, so no count has
+    /// to move when a node fails.
     guests: usize,
 }
 
@@ -216,7 +217,8 @@ impl Subscriptions {
         self.own_subscribers(topic, name, true) + self.tallies.subscribers(topic.hash_of(name))
     }
 
-    /// The number of those at this node, and perhaps at the gateways.
+    /// The number of subscribers of `name` at this node, including those at gateways if
+    /// `with_guests`.
     pub(in crate::resp) fn own_subscribers(
         &self,
         topic: Topic,
@@ -237,7 +239,8 @@ impl Subscriptions {
         self.by_name.read()[topic as usize].len()
     }
 
-    /// Whether a further name of a gateway may count. Gateways leave half of the patterns to the node's own clients.
+    /// Whether another subscription from a gateway may be counted. Gateways leave half of the
+    /// pattern limits to the node's own clients.
     pub(super) fn has_room_for_guests(&self, topic: Topic) -> bool {
         topic != Topic::Pattern
             || (self.name_count(topic) < PATTERNS_MAX / 2
@@ -292,7 +295,8 @@ pub(in crate::resp) struct Subscriber {
 }
 
 impl Subscriber {
-    /// A subscriber to nothing yet. From now on its event loop gets the node's messages.
+    /// Creates a subscriber without subscriptions. From then on, its event loop receives the node's
+    /// messages.
     pub(super) fn new(
         all: Arc<Subscriptions>,
         listeners: &Listeners,
@@ -343,7 +347,8 @@ impl Subscriber {
         }
     }
 
-    /// Enters or removes a subscription wherever it counts.
+    /// Adds or removes a subscription in the routing table, the node's interest and the announced
+    /// counts.
     fn count(&self, topic: Topic, name: &Bytes, is_added: bool) {
         self.all.change(topic, name, |Audience { members, .. }| {
             _ = if is_added { members.insert(self.member) } else { members.remove(&self.member) };
@@ -365,7 +370,8 @@ impl Drop for Subscriber {
     }
 }
 
-/// Fails if the `new` patterns do not fit beside `count` patterns of `bytes`, in the share of `owner`.
+/// Fails if adding the `new` patterns to `count` patterns of `bytes` would exceed the share of
+/// `owner`.
 fn check_patterns(
     owner: &str,
     divisor: usize,
@@ -397,8 +403,8 @@ pub(super) fn subscription_bytes(topic: Topic, name: &[u8]) -> usize {
     SUBSCRIPTION_BYTES + name.len() * if topic == Topic::Pattern { PATTERN_BYTE_BYTES } else { 2 }
 }
 
-/// Adds to what waits for an event loop. Nothing follows a gap, since the loop then disconnects all
-/// its subscribers.
+/// Queues a broadcast for an event loop. Nothing is queued after a gap (lost messages), since the
+/// loop then disconnects all its subscribers.
 fn enqueue(published: &mut Published, broadcast: &Broadcast, account: &MemoryAccount) {
     let bytes_max = queue_bytes_max(account);
     match broadcast {

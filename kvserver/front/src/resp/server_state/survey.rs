@@ -1,4 +1,5 @@
-//! A *survey* puts the questions of one command, or of one transaction, to all other nodes.
+//! A *survey* is a fan-out query: it sends the questions of one command, or of one transaction, to
+//! all other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ impl Default for Surveys {
 }
 
 impl Surveys {
-    /// Notes that an exchange sends the surveys. Without one, this front end asks no other node.
+    /// Records that an `Exchange` sends the surveys. Without one, this front end queries no other
+    /// node.
     pub(in crate::resp) fn serve(&self) {
         self.is_served.store(true, Ordering::Release);
     }
@@ -76,14 +78,14 @@ struct Progress {
 }
 
 impl Survey {
-    /// Notes that so many `nodes` are about to be asked.
+    /// Records that the survey is about to be sent to this many `nodes`.
     pub(in crate::resp) fn on_sent(&self, nodes: usize) {
         self.progress.lock().awaited = Some(nodes);
         self.wake_if_complete();
     }
 
-    /// Takes what one node has `found`, unless the findings of all surveys would then exceed `bytes_max`.
-    /// Returns whether it did.
+    /// Adds one node's results, unless the results of all surveys would then exceed `bytes_max`.
+    /// Returns whether they were added.
     pub(in crate::resp) fn on_reply(&self, found: Vec<Findings>, bytes_max: usize) -> bool {
         let bytes: usize = found.iter().map(Findings::bytes).sum();
         let fits = bytes <= bytes_max.saturating_sub(self.held_by_all.get());

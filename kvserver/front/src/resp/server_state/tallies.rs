@@ -1,6 +1,7 @@
-//! How many subscribers the other nodes have, as they have announced it.
+//! The pub/sub subscriber counts that the other nodes have announced.
 //!
-//! Every node keeps these *tallies*, so that the reply to `PUBLISH` costs no call.
+//! Every node caches these *tallies*, so that it can reply to `PUBLISH` without asking the other
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -23,17 +24,19 @@ const PATTERN_BYTES: usize = 256;
 /// What clients subscribe to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::resp) enum Subject {
-    /// A channel or a shard channel, by a hash of its kind and name. So long names cost other nodes nothing.
+    /// A channel or a shard channel, identified by a hash of its kind and name, so that long names
+    /// cost other nodes no memory.
     Channel(u64),
     Pattern(Bytes),
-    /// A channel of a gateway. A node checks the right to it, and lists it.
+    /// A channel that is subscribed at a gateway. The node needs its name to check permissions and
+    /// to list it.
     Named {
         is_sharded: bool,
         name: Bytes,
     },
 }
 
-/// The present numbers of one node's subscribers, for the subjects whose numbers have changed.
+/// One node's current subscriber counts, for the subjects whose counts have changed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::resp) struct Announcement {
     pub(in crate::resp) node: PeerId,
@@ -59,12 +62,13 @@ struct Tally {
     patterns: BTreeMap<Bytes, (ChannelPattern, u32)>,
     /// About how much memory both maps take.
     bytes: usize,
-    /// The memory that the largest subject would take which was left out for lack of it.
+    /// The size of the largest subject that was omitted for lack of memory.
     omitted_bytes: Option<usize>,
 }
 
 impl Tallies {
-    /// Takes an announcement, within `bytes_max` for all tallies. Returns false if its node must begin anew.
+    /// Applies an announcement, keeping all tallies within `bytes_max`. Returns false if the sender
+    /// must start over.
     pub(in crate::resp) fn take(&self, news: Announcement, bytes_max: usize, now: Instant) -> bool {
         let Announcement { node, serial, is_first, counts } = news;
         let mut tallies = self.0.write();
@@ -78,7 +82,8 @@ impl Tallies {
         let follows = |tally: &&mut Tally| serial.wrapping_sub(tally.serial) <= 1;
         let Some(tally) = tallies.get_mut(&node).filter(follows) else { return false };
 
-        // With room to spare, the node is made to tell again what was left out.
+        // If enough memory has become free, refuse the announcement, so that the sender starts over
+        // and resends the omitted subjects.
         if tally.omitted_bytes.is_some_and(|omitted| tally.bytes + omitted <= room / 2) {
             return false;
         }
@@ -115,7 +120,8 @@ impl Tallies {
         tallies.values().filter_map(|it| it.channels.get(&channel)).map(|it| *it as usize).sum()
     }
 
-    /// The number of subscriptions to patterns that match `channel`, as far as `work` lasts.
+    /// The number of subscriptions to patterns that match `channel`. Counting stops when the budget
+    /// `work` is used up.
     pub(super) fn matches(&self, channel: &[u8], work: &mut usize) -> usize {
         let tallies = self.0.read();
         let patterns = tallies.values().flat_map(|tally| tally.patterns.values());

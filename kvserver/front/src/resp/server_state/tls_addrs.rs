@@ -1,7 +1,8 @@
-//! The addresses that the members have for TLS alone, beside their client addresses.
+//! The TLS-only addresses that members have in addition to their client addresses.
 //!
-//! A client that has come to this node's such address, or with TLS to its Sentinel address, is told them.
-//! Every client address of a node with a certificate speaks TLS too, so it stands in for one that is not known.
+//! They are advertised to clients that connect to this node's TLS-only address, or with TLS to its
+//! Sentinel address. If a member's TLS-only address is unknown, its client address is used, because
+//! every client address of a node with a certificate accepts TLS too.
 
 use std::collections::BTreeMap;
 

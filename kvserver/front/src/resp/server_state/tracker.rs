@@ -10,7 +10,7 @@ use crate::listeners::caches::Cache;
 /// About how much memory a prefix takes besides its bytes.
 const PREFIX_BYTES: usize = 256;
 
-/// Which keys a client is told of.
+/// The keys for which a client receives invalidations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::resp) enum Mode {
     /// The keys that it reads.
@@ -34,7 +34,7 @@ pub(in crate::resp) struct Tracking {
     pub(in crate::resp) is_redirect_broken: bool,
 }
 
-/// What some commands mean for their client's cache.
+/// The effects of one or more commands on their client's cache.
 #[derive(Default)]
 struct Uses {
     read_keys: Vec<Bytes>,
@@ -87,7 +87,7 @@ impl Tracker {
         }
     }
 
-    /// Takes each command once, before it is planned, queued or executed.
+    /// Must be called once for each command, before it is planned, queued or executed.
     pub(in crate::resp) fn on_command<H>(
         &mut self,
         command: &Spec<H>,
@@ -115,7 +115,8 @@ impl Tracker {
         };
     }
 
-    /// Sends a tracked script through the log even if it only reads, because its entry tells this node its keys.
+    /// Sends a tracked script through the log even if it only reads, because this node learns the
+    /// script's keys from its log entry.
     pub(in crate::resp) fn amend<H>(&self, command: &Spec<H>, op: &mut Op) {
         if let Op::Command { writes, .. } | Op::Restricted { writes, .. } = op {
             *writes |= is_script(command) && self.last.has_tracked_script;
@@ -136,7 +137,8 @@ impl Tracker {
         self.before_request(&uses);
     }
 
-    /// Notes that the last command or transaction is about to be sent alone. One that waits is sent many times.
+    /// Records that the last command or transaction is about to be sent alone. A blocking command
+    /// may be sent many times, so its uses are kept.
     pub(in crate::resp) fn before_last(&mut self) {
         let uses = mem::take(&mut self.last);
         self.before_request(&uses);

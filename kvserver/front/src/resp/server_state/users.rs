@@ -23,7 +23,7 @@ use crate::error::ExecuteError;
 use crate::resp::Store;
 use crate::resp::parse::{ParseLimits, Parser};
 
-/// How long the users that were read from the leader count as current.
+/// How long an ACL that was read from the leader counts as current.
 const READ_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The command that reads the users.
@@ -37,34 +37,36 @@ pub(in crate::resp) struct KnownUsers {
     /// The default user until it is changed.
     unchanged_default: Arc<User>,
     rescuer: Mutex<Option<Arc<User>>>,
-    /// How often this node has had reason to think that it is behind. Its start is the first.
+    /// How often this node has had reason to suspect that its ACL is stale. Startup counts as the
+    /// first time.
     doubts: AtomicU64,
-    /// The last doubt after which the node has caught up.
+    /// The value of `doubts` when the last successful catch-up with the leader began. If the two
+    /// differ, the replica's own ACL is not trusted.
     caught_up_after: AtomicU64,
-    /// The number of changes of `read.users`.
+    /// The version (number of changes) of the ACL in `read.users`.
     read_changes: AtomicU64,
     read: Mutex<ReadUsers>,
-    /// Whether a store without users counts as one whose users are not known yet.
+    /// Whether an empty ACL in the store means that the initial users are not known yet.
     awaits_first: AtomicBool,
 }
 
-/// What the leader has told this node.
+/// The ACL as it was read from the leader.
 #[derive(Default)]
 struct ReadUsers {
     users: Users,
-    /// The last read that has ended, and when it did.
+    /// The last completed read, and when it completed.
     last: Option<(Read, Instant)>,
     is_catching_up: bool,
     is_refreshing: bool,
 }
 
-/// A read of the users that has begun.
+/// An ACL read in progress, with the value of `doubts` at its start.
 #[derive(Clone, Copy)]
 pub(in crate::resp) struct Read {
     doubts: u64,
 }
 
-/// How a connection has shown who it is.
+/// The credential with which a connection authenticated.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::resp) enum Proof {
     None,
@@ -77,17 +79,17 @@ pub(in crate::resp) enum Proof {
 #[derive(Clone, Debug)]
 pub(in crate::resp) struct Login {
     pub(in crate::resp) user: Arc<User>,
-    /// The number of changes at which `user` was current.
+    /// The ACL version (the change count of the settings) at which `user` was current.
     changes: u64,
-    /// Present until the proof has been checked against current users.
+    /// The credential, kept until it has been checked against a current ACL.
     unconfirmed: Option<Proof>,
-    /// Whether the node was in step at the last review. A node in quarantine is not: it may have wrong
-    /// users under the right number of changes.
+    /// Whether the replica was in step at the last review. A quarantined replica is not: its ACL
+    /// may be wrong although its version number is right.
     is_in_step: bool,
 }
 
 impl Login {
-    /// Whether it is anonymous, and was granted by users that may have been out of date.
+    /// Whether the login is anonymous, and was granted by an ACL that may have been stale.
     pub(in crate::resp) fn is_provisional(&self) -> bool {
         matches!(self.unconfirmed, Some(Proof::None))
     }
@@ -96,12 +98,13 @@ impl Login {
         self.unconfirmed.is_none()
     }
 
-    /// Whether it was granted for a password that may have been removed. The store cannot check that.
+    /// Whether the login used a password that may have been removed. The store cannot check that,
+    /// so the ACL must be read from the leader.
     pub(in crate::resp) fn awaits_read(&self) -> bool {
         matches!(self.unconfirmed, Some(Proof::Password(_)))
     }
 
-    /// Notes that the proof was good at some time after the client gave it.
+    /// Records that the credential was valid at some time after the client presented it.
     pub(in crate::resp) fn confirm(&mut self) {
         self.unconfirmed = None;
     }
@@ -116,26 +119,29 @@ impl Login {
         self.user.as_caller(if self.is_in_step { self.changes } else { 0 }, check)
     }
 
-    /// Like [`caller`](Self::caller), for an operation of a gateway, whose user must stay switched on. Unless the node
-    /// `has_admitted` the operation, the store checks it in any case.
+    /// Like [`caller`](Self::caller), for a gateway's operation. The gateway's user must still be
+    /// enabled.
+    ///
+    /// If `has_admitted` is false, the node has not admitted the operation, and the store always
+    /// checks it.
     pub(in crate::resp) fn caller_of_gateway(&self, has_admitted: bool) -> Option<Caller> {
         let is_anonymous = matches!(self.unconfirmed, Some(Proof::None));
         let check = if is_anonymous { LoginCheck::Anonymous } else { LoginCheck::Certificate };
         self.user.as_caller(if has_admitted && self.is_in_step { self.changes } else { 0 }, check)
     }
 
-    /// The number of changes at which the user was current.
+    /// The ACL version at which the user was current.
     pub(in crate::resp) fn changes(&self) -> u64 {
         self.changes
     }
 }
 
-/// What has become of a login.
+/// The result of checking a login against the latest known ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::resp) enum Review {
     Unchanged,
     OtherRights,
-    /// The proof is not valid after all.
+    /// The unconfirmed credential has turned out to be invalid.
     Lapsed,
     Deleted,
 }
@@ -171,7 +177,7 @@ impl KnownUsers {
         self.awaits_first.store(true, Ordering::Release);
     }
 
-    /// Whether the node was given first users, and knows of none in the store.
+    /// Whether the node was configured with initial users, and knows of no users in the store yet.
     pub(in crate::resp) fn lacks_first(&self) -> bool {
         if self.awaits_first.load(Ordering::Acquire) && !self.stored().is_empty() {
             self.awaits_first.store(false, Ordering::Release);
@@ -179,7 +185,7 @@ impl KnownUsers {
         self.awaits_first.load(Ordering::Acquire)
     }
 
-    /// The users that the store has.
+    /// The store's ACL: the local replica's copy, or the one read from the leader if that is newer.
     pub(in crate::resp) fn stored(&self) -> Users {
         let own = self.store.settings();
         let read = self.read.lock();
@@ -207,9 +213,10 @@ impl KnownUsers {
         })
     }
 
-    /// The login of the user `name`, if `proof` is good for it.
+    /// Logs in as the user `name`, if `proof` is a valid credential for that user.
     pub(in crate::resp) fn log_in(&self, name: &[u8], proof: Proof) -> Option<Login> {
-        // Both are read before the user is, so that a change in between leads to a review.
+        // Both values are read before the user, so that a concurrent ACL change causes a later
+        // review instead of being missed.
         let unconfirmed = (!self.can_confirm()).then_some(proof);
         let changes = self.changes();
         let user = self.get(name).filter(|user| proof.is_good_for(user))?;
@@ -232,7 +239,8 @@ impl KnownUsers {
         named.or_else(|| self.log_in_anonymously())
     }
 
-    /// Brings `login` up to date. As in Redis, it outlasts the password that it was granted for.
+    /// Updates `login` from the latest known ACL. As in Redis, a confirmed login stays valid after
+    /// its password is removed.
     pub(in crate::resp) fn review(&self, login: &mut Login) -> Review {
         login.is_in_step = self.store.is_in_step();
         let proof = login.unconfirmed;
@@ -257,17 +265,17 @@ impl KnownUsers {
         if has_same_rights { Review::Unchanged } else { Review::OtherRights }
     }
 
-    /// Brings `login` up to date, and returns whether its user is still there and switched on.
+    /// Updates `login`, and returns whether its user still exists and is enabled.
     pub(in crate::resp) fn is_still_valid(&self, login: &mut Login) -> bool {
         !matches!(self.review(login), Review::Lapsed | Review::Deleted) && login.user.is_on()
     }
 
-    /// Whether the users that this node knows now settle a login.
+    /// Whether this node's ACL is reliable enough to confirm a login.
     fn can_confirm(&self) -> bool {
         !self.store.may_lag() && self.are_current()
     }
 
-    /// Whether this node has no reason to think that its users are old.
+    /// Whether this node has no reason to suspect that its ACL is stale.
     pub(in crate::resp) fn are_current(&self) -> bool {
         if self.lacks_first() {
             return false;
@@ -279,7 +287,7 @@ impl KnownUsers {
             || self.read.lock().last.is_some_and(is_recent)
     }
 
-    /// Notes that the store may have a change of users which this node has not applied.
+    /// Records that the store may have an ACL change that this node has not applied.
     pub(in crate::resp) fn doubt(&self) {
         self.doubts.fetch_add(1, Ordering::AcqRel);
     }
@@ -295,12 +303,14 @@ impl KnownUsers {
         (Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words }, read)
     }
 
-    /// Takes the leader's answer. Returns false if that does not tell the users.
+    /// Handles the leader's reply to an ACL read. Returns false if the reply does not provide the
+    /// ACL, or the initial users are still missing.
     pub(in crate::resp) fn end_read(&self, read: Read, answer: &Answer) -> bool {
         self.take_answer(read, answer) && !self.lacks_first()
     }
 
-    /// Like [`end_read`](Self::end_read), and true also while the first users are missing.
+    /// Like [`end_read`](Self::end_read), but also returns true while the initial users are
+    /// missing.
     pub(in crate::resp) fn take_answer(&self, read: Read, answer: &Answer) -> bool {
         let Answer::Reply(reply) = answer else { return false };
         let newer = parse_users(reply);
@@ -363,7 +373,8 @@ impl KnownUsers {
         self.store.settings_changes().max(self.read_changes.load(Ordering::Acquire))
     }
 
-    /// Begins to wait until this node has applied what the leader has, unless it waits already.
+    /// Starts an asynchronous wait for this replica to catch up with the leader, unless one is in
+    /// progress.
     fn catch_up(self: &Arc<Self>) {
         if std::mem::replace(&mut self.read.lock().is_catching_up, true) {
             return;
@@ -390,8 +401,10 @@ impl Proof {
     }
 }
 
-/// Whether a request with these `ops` and `callers` is the front end's own read of the users. The answer nil says that
-/// the store's [settings](Store::settings) have the current ones.
+/// Whether a request with these `ops` and `callers` is the front end's own read of the ACL.
+///
+/// A nil reply to that read means that the store's [settings](Store::settings) contain the current
+/// ACL.
 pub fn is_read_of_users(ops: &[Op], callers: &Callers) -> bool {
     let is_read =
         |words: &[Bytes]| words.iter().map(|it| &**it).take(2).eq(READ_COMMAND.map(str::as_bytes));

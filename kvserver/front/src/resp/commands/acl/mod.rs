@@ -1,4 +1,4 @@
-//! The subcommands of `ACL` that tell of the users. The store executes those that change them.
+//! The `ACL` subcommands that inspect users. The store executes those that change them.
 
 pub(in crate::resp) mod setuser;
 

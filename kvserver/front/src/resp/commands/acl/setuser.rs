@@ -1,4 +1,5 @@
-//! The part of `ACL SETUSER` that the store cannot do, as it knows neither all commands nor this node.
+//! The part of `ACL SETUSER` that the front end performs, because the store knows neither all
+//! commands nor this node's password.
 
 use oarlock_keyspace::commands::{Arguments, CommandError, CommandResult, Table, bad_rule};
 use oarlock_keyspace::users::DEFAULT_USER;
@@ -36,8 +37,11 @@ pub(in crate::resp) fn is_password(word: &[u8]) -> bool {
     word.starts_with(b">") || word.starts_with(b"<")
 }
 
-/// Fails if the name was forgotten, so that the log would keep a password as the name. A user may still have such a name
-/// if it exists, or gets a way to log in.
+/// Fails if the user name seems to be missing, in which case a password would be logged as the
+/// name.
+///
+/// A name that looks like a password rule is still accepted if that user exists, or if the command
+/// gives it a way to log in.
 fn check_user_is_named(front: &FrontEnd, arguments: &Arguments) -> CommandResult<()> {
     let name = &arguments[2];
     let gets_login = arguments[3..].iter().any(|rule| {
