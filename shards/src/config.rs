@@ -150,7 +150,8 @@ impl Config {
         Ok(Self { num: self.num + 1, shards: self.shards, runs: runs_of(owners), groups })
     }
 
-    /// The next configuration, in which the new group `heir` at `servers` has the shards of `old`.
+    /// The next configuration, in which the new group `heir`, with the addresses `servers`, replaces `old` and takes
+    /// over its shards.
     pub(crate) fn with_heir(&self, old: GroupId, heir: GroupId, servers: Vec<String>) -> Self {
         let mut next = self.with_num(self.num + 1);
         next.groups.remove(&old);
@@ -164,8 +165,8 @@ impl Config {
         Self { num, ..self.clone() }
     }
 
-    /// A copy in which the shards that `stays` selects have their owners in `former`. It has the groups
-    /// of `former`, and those of its own that are left with a shard.
+    /// A copy in which the shards selected by `stays` go back to their owners in `former`. It has all groups of
+    /// `former`, and those of `self` that still own a shard.
     pub(crate) fn partly_undone(&self, former: &Self, stays: impl Fn(u16) -> bool) -> Self {
         let owner = |shard| if stays(shard) { former.owner(shard) } else { self.owner(shard) };
         let runs = runs_of((0..self.shards).map(owner).collect());

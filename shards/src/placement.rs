@@ -1,8 +1,8 @@
 //! The placement of the shards, and the moves that lead to the next configuration.
 //!
-//! Configurations are carried out strictly one after the other. So a shard is always at one of two
-//! known groups, and a group that gets a step of one configuration knows that all moves of earlier
-//! configurations are done. All controllers begin and settle their configurations by the rules here.
+//! Configurations are applied strictly in sequence. So a shard is always at one of two known groups, and a group that
+//! receives a step of one configuration knows that all moves of earlier configurations are done. A configuration is
+//! *settled* once all its moves are done. Every controller begins and settles configurations by the rules here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,8 @@ impl Placement {
         moves
     }
 
-    /// For each group, the number of the slots that it has in either configuration. Empty while nothing moves.
+    /// For each group, the number of slots that it owns in either configuration. Empty while no migration is in
+    /// progress.
     pub(crate) fn slots_in_motion(&self) -> BTreeMap<u64, u16> {
         let mut counts = BTreeMap::new();
         let Some(next) = &self.next else { return counts };
@@ -88,7 +89,7 @@ impl Placement {
         counts
     }
 
-    /// Begins the moves towards `next`. Fails if another change is under way, or has come first.
+    /// Begins the moves towards `next`. Fails if another change is in progress, or was made first.
     pub(crate) fn begin(&mut self, next: Config) -> Result<(), Error> {
         if self.next.is_some() || next.num() != self.settled.num() + 1 {
             return Err(Error::Superseded);
@@ -115,8 +116,10 @@ impl Placement {
         next.partly_undone(&self.settled, |shard| slots.contains(next.slots_of(shard).start))
     }
 
-    /// The moves among the withdrawn ones `kept` whose new groups must discard what they have got. A new
-    /// group that has got no slot is deleted instead, so it need not answer. The first group is never deleted.
+    /// The withdrawn moves in `kept` whose new groups must discard the records that they have received.
+    ///
+    /// A newly added group that ends up without slots is deleted instead, so it need not be reachable. Group 1 is never
+    /// deleted.
     #[doc(hidden)]
     pub fn to_discard(&self, kept: &[Move]) -> Vec<Move> {
         let halted = self.halted(kept);

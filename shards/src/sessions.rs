@@ -35,8 +35,8 @@ pub(crate) const SESSIONS_MAX: usize = 10_000;
 const TOTAL_ANSWER_BYTES_MAX: usize = 16 << 20;
 /// A longer answer is not remembered.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// How far above the horizon a refused client continues, since the horizon keeps rising while the
-/// next attempt travels.
+/// How far above the horizon a refused client continues its numbering. The margin is needed because the horizon keeps
+/// rising while the next attempt is in transit.
 const HORIZON_MARGIN_MICROS: u64 = 1_000_000;
 
 /// Identifies a request. All attempts of the request carry the same id, at every group.
@@ -153,8 +153,8 @@ impl Sessions {
         self.try_once(id, slot, execute, |_| false)
     }
 
-    /// Like [`execute_once`](Self::execute_once). If the answer says that the request
-    /// `is_postponed`, the request can be executed again.
+    /// Like [`execute_once`](Self::execute_once), but an answer for which `is_postponed` returns true is not recorded,
+    /// so a retry executes the request.
     pub(crate) fn try_once<A: Wire>(
         &mut self,
         id: RequestId,
@@ -188,8 +188,8 @@ impl Sessions {
     /// Exports the sessions that changed after `stamp`, for a move of `slots`, and advances
     /// `stamp` past them. Also returns whether the page holds all of those sessions.
     ///
-    /// Only answers count towards `bytes_max`. Clients of other slots keep working during a move,
-    /// and their sessions must not keep the move from ending.
+    /// Only answers count towards `bytes_max`. Clients of other slots keep changing their sessions during a move, and
+    /// those sessions must not prevent the move from finishing.
     pub(crate) fn export(
         &self,
         slots: &Slots,

@@ -1,8 +1,8 @@
 //! The controller of a cluster of nodes. It is part of the first group's replicated state.
 //!
-//! It keeps only the current placement, and accepts one change at a time. Each slot is a shard of its
-//! own. From level 2 on it also keeps the [`DesiredPlacement`], and a change can be withdrawn: the moves
-//! halt, and the slots that have moved go back in a further configuration.
+//! It keeps only the current placement, and accepts one change at a time. Each slot is a shard of its own. From level 2
+//! on it also keeps the [`DesiredPlacement`], and a change can be *withdrawn* (rolled back): its moves stop, and an
+//! additional configuration returns the slots that have already moved.
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -16,11 +16,11 @@ use crate::replicas::desired::{
 };
 use crate::slots::{SLOTS, Slots};
 
-/// Each replica costs its node a dozen threads and a log.
+/// The number of groups is limited, because each replica costs its node a dozen threads and a log.
 const GROUPS_MAX: usize = 64;
-/// The number of the configuration in which the first group has joined, and nothing else happened.
+/// The number of a new cluster's configuration, in which group 1 has joined and owns all slots.
 const INITIAL_CONFIG_NUM: u64 = 1;
-/// A group needs an address to join, but nodes never use that of the first group.
+/// A placeholder for the address of group 1. A group needs an address to join, but nodes never use this one.
 const ALL_NODES: &str = "all nodes";
 
 /// A change of the groups that an operator asks for.
@@ -33,11 +33,12 @@ pub enum GroupChange {
     Remove(GroupId),
     /// Moves the slots to the group.
     Move(Slots, GroupId),
-    /// From level 2 on: gives each group this many replicas, or with `None` one on every node. The first
-    /// group stays on every node, so with a number a new group takes its slots.
+    /// From level 2 on: sets the replication factor of each group. `None` means one replica on every node.
+    ///
+    /// Group 1 always has a replica on every node. So when a number is set, its slots move to a new group.
     Replicas(Option<u8>),
-    /// From level 2 on: withdraws the change of slots that is under way, and keeps the nodes that are
-    /// being drained.
+    /// From level 2 on: rolls back the slot migration in progress, and cancels the removal of nodes that are being
+    /// drained.
     Cancel,
 }
 
@@ -48,12 +49,13 @@ pub struct ClusterController {
     pub placement: Placement,
     /// The highest number that any group has had. Numbers are never reused.
     pub last_group: u64,
-    /// See [`state`](Self::state). A snapshot stores this apart, because level 1 has no place for it.
+    /// See [`state`](Self::state). A snapshot stores this separately, because the format of level 1 has no field for
+    /// it.
     #[serde(skip)]
     pub oversight: ControllerState,
 }
 
-/// The part of the controller's state that only level 2 has.
+/// The part of the controller's state that exists from level 2 on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControllerState {
     /// See [`ClusterController::desired`].
@@ -66,18 +68,18 @@ pub struct ControllerState {
 
 impl Wire for ControllerState {}
 
-/// What becomes of the moves that are under way.
+/// Whether the pending moves are performed or rolled back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Direction {
-    /// They are carried out.
+    /// The moves are performed.
     #[default]
     Forward,
-    /// They halt, and the slots that have moved will go back.
+    /// The moves are being cancelled, and the slots that have already moved will return.
     Withdrawing,
-    /// They take back the slots of a withdrawn change.
+    /// The moves return the slots of a withdrawn change to their former owners.
     Returning,
-    /// They halt, and the slots stay where they are.
+    /// The returning moves are being cancelled too, and the slots stay where they are.
     Halting,
 }
 
@@ -104,17 +106,17 @@ impl ClusterController {
         Self { placement, last_group: FIRST.0, oversight: ControllerState::default() }
     }
 
-    /// The part of the state that only level 2 has.
+    /// The part of the state that exists from level 2 on.
     pub fn state(&self) -> &ControllerState {
         &self.oversight
     }
 
-    /// Where the replicas are to be.
+    /// The desired placement of the replicas.
     pub fn desired(&self) -> &DesiredPlacement {
         &self.oversight.roster
     }
 
-    /// What becomes of the moves that are under way.
+    /// Whether the pending moves are performed or rolled back.
     pub fn direction(&self) -> Direction {
         self.oversight.course
     }
@@ -125,8 +127,8 @@ impl ClusterController {
         [FIRST].into_iter().chain(others).collect()
     }
 
-    /// Whether `group` has left for good. Even a lagging state never says so wrongly, because group
-    /// numbers are not reused.
+    /// Whether `group` has been removed permanently. A stale state never reports that wrongly, because group numbers
+    /// are not reused.
     pub fn has_left(&self, group: GroupId) -> bool {
         group.0 <= self.last_group && !self.groups().contains(&group)
     }
@@ -152,8 +154,10 @@ impl ClusterController {
             && self.oversight == ControllerState::default()
     }
 
-    /// Makes `change`, provided that configuration `settled` is the latest. New groups get `members` as
-    /// their addresses. `other_database` is a database besides 0 in which the first group has keys.
+    /// Starts `change`, provided that configuration `settled` is the latest. New groups get `members` as their
+    /// addresses.
+    ///
+    /// `other_database` is a database other than 0 in which group 1 has keys. If there is one, the change is refused.
     pub(crate) fn begin_change(
         &mut self,
         settled: u64,
@@ -254,7 +258,8 @@ impl ClusterController {
             Direction::Forward => {
                 state.course = Direction::Withdrawing;
                 state.withdrawn = Some((num, reason));
-                // The slots of the first group stay on every node, and so then do all others.
+                // Group 1 keeps its slots, and has a replica on every node. So all groups return to that replication
+                // factor.
                 if self.placement.settled.groups().contains_key(&FIRST) {
                     state.roster.set_replicas(None);
                 }
@@ -265,7 +270,8 @@ impl ClusterController {
         Ok(())
     }
 
-    /// Takes a `step` that was planned from the desired placement with this `version`.
+    /// Applies a `step` that was planned from this `version` of the desired placement. Rejects it if the placement has
+    /// changed since.
     pub(crate) fn reconcile(&mut self, version: u64, step: PlacementStep) -> Result<(), Error> {
         let is_of_former_group = step.group().is_some_and(|it| !self.groups().contains(&it));
         if version != self.desired().version || is_of_former_group {
@@ -275,8 +281,10 @@ impl ClusterController {
         Ok(())
     }
 
-    /// Records that all moves of configuration `num` are done. A migrator that does not know of a
-    /// withdrawal may take a withdrawn move for done, so its report is ignored.
+    /// Records that all moves of configuration `num` are done.
+    ///
+    /// The report is ignored during a withdrawal, because a migrator that does not know of it may mistake a withdrawn
+    /// move for a finished one.
     pub(crate) fn settle(&mut self, num: u64) {
         if !self.direction().withdraws() || mistake!(SettlesWithdrawnChange) {
             self.placement.settle(num);

@@ -196,7 +196,7 @@ pub struct Cursor {
     pub(crate) keys_stamp: u64,
     /// The stamp of the last session that has been sent.
     pub(crate) sessions_stamp: u64,
-    /// The last record that has been sent, if it has further pieces.
+    /// The last record that has been sent, if more of its pieces remain.
     pub(crate) unfinished: Option<Unfinished>,
 }
 
@@ -212,7 +212,8 @@ impl Cursor {
 pub(crate) struct Unfinished {
     pub(crate) key: Key,
     pub(crate) sent_bytes: u64,
-    /// The record's stamp among the dirty keys at that time.
+    /// The record's stamp in the set of dirty keys when those pieces were sent. A different stamp means that the record
+    /// has changed, and must be sent again from its start.
     pub(crate) stamp: Option<u64>,
 }
 
@@ -229,7 +230,7 @@ pub struct Page {
     pub(crate) is_last: bool,
     /// An upper bound of the fencing numbers that the old group has given to holders of locks.
     pub(crate) fencing_number: u64,
-    /// The highest number that a collection or a delivery has had in the old group.
+    /// The highest number that the old group has assigned to a collection or to the lease of a popped element.
     pub(crate) last_collection_number: u64,
 }
 

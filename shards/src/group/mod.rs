@@ -1,7 +1,7 @@
-//! A group: a replicated state machine that serves some of the slots, and takes part in moves.
+//! A group: a replicated state machine that serves some of the slots, and takes part in slot migrations (*moves*).
 //!
-//! `state` is that machine, and `ownership` and `pages` are its steps of a move. `machine` and `server`
-//! give it the form of the labs; `crate::node` gives it that of the program.
+//! `state` contains that state machine, and `ownership` and `pages` implement the steps of a move. `machine` and
+//! `server` wrap it in the labs' interface, and `crate::node` wraps it for the `oarlock` program.
 
 mod formats;
 pub(crate) mod machine;

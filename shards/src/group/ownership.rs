@@ -10,21 +10,21 @@
 //! | `Withdraw`, before the release | `Kept` | | the old group |
 //! | `Discard` | | `Deleting`, in the end `Left` | the old group |
 //!
-//! **One owner.** The old group marks a page as the last only after it has released the slots, and
-//! the new group takes ownership only with the last page.
+//! **A slot never has two owners.** The old group marks a page as the last only after it has released the slots, and
+//! the new group takes ownership only when it installs the last page.
 //!
-//! **Nothing is lost.** The new group accepts only the page that begins at its cursor, so it cannot
-//! miss a page. A migrator sends `Delete` only after it has heard that the slots have arrived.
+//! **No record is lost.** The new group accepts only the page that begins at its cursor, so it cannot miss a page. A
+//! migrator sends `Delete` only after it has learned that the slots have arrived.
 //!
-//! **A key expires at one group.** The old group releases the slots only when it has swept all expired
-//! keys. From then on it leaves their records as they are, and the new group lets them expire.
+//! **A key expires in only one group.** The old group releases the slots only after it has swept all expired keys. From
+//! then on it does not change their records, and expiry is the new group's job.
 //!
-//! **The old group decides a withdrawal.** It either keeps the slots or releases them, and never both. A
-//! migrator sends `Discard` only after it has heard that they were kept.
+//! **The old group decides whether a move is withdrawn.** It either keeps the slots or releases them, never both. A
+//! migrator sends `Discard` only after it has learned that the slots were kept.
 //!
-//! **Late and repeated steps are harmless.** A phase never goes back, and steps of earlier
-//! configurations are ignored. All progress is recorded in the logs of the two groups. So a
-//! migrator needs no state of its own, and several migrators may work on the same move.
+//! **Delayed and duplicate steps are harmless.** A move never returns to an earlier phase, and steps of earlier
+//! configurations are ignored. All progress is recorded in the logs of the two groups. So a migrator needs no state of
+//! its own, and several migrators may work on the same move.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ use crate::mistake::mistake;
 use crate::placement::Move;
 use crate::slots::{SLOTS, SlotSet, Slots};
 
-/// How far a move has come at this group. `formats` encodes it.
+/// The progress of a move at this group. The module `formats` encodes it.
 #[derive(Debug)]
 pub(super) enum Phase {
     /// The old group exports pages, and tracks the records that have changed since the move began.
@@ -64,7 +64,7 @@ struct MoveState {
     phase: Phase,
 }
 
-/// How recent a group's complete copy of a slot is. The greater claim has the more recent copy.
+/// Ranks the complete copies of a slot in different groups. The group with the greater claim has the more recent copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Claim {
     /// The latest configuration in whose moves the group took part.
@@ -95,7 +95,7 @@ impl Ownership {
         self.moves.values().filter(|state| !state.is_finished()).map(|state| &state.slots)
     }
 
-    /// The slots of which the group has only some records, because they arrive or are being deleted.
+    /// The slots of which the group has only some records, because they are being installed or deleted.
     pub(crate) fn foreign(&self) -> impl Iterator<Item = &Slots> {
         let is_foreign =
             |state: &&MoveState| matches!(state.phase, Phase::Arriving(_) | Phase::Deleting { .. });
@@ -128,7 +128,8 @@ impl Ownership {
         })
     }
 
-    /// Whether this group, the new one of `slot_move`, has got its slots. A later configuration begins only after that.
+    /// Whether this group, the destination of `slot_move`, has taken over its slots. A later configuration implies
+    /// that, because it begins only after the move.
     pub(crate) fn has_taken_over(&self, slot_move: &Move) -> bool {
         slot_move.num < self.config_num
             || (self.has_begun(slot_move) && self.owned.contains_all(&slot_move.slots))
@@ -164,7 +165,7 @@ impl Ownership {
             return MoveProgress::Done;
         }
 
-        // The groups rise to a level one after the other, so the migrator must try again.
+        // The groups raise their feature levels independently, so this one may lag. The migrator will retry.
         if let Step::Install(page) = &step
             && data.store.level() == Level::ONE
             && !page.fits_level_one()
@@ -243,8 +244,8 @@ impl Ownership {
         Ok(())
     }
 
-    /// The slots of a move that keeps `new_move` from beginning: an overlapping move of the same
-    /// configuration, or an unfinished move of another configuration.
+    /// The slots of a move that prevents `new_move` from starting: an overlapping move of the same configuration, or an
+    /// unfinished move of another configuration.
     fn conflict_with(&self, new_move: &Move) -> Option<&Slots> {
         if new_move.num != self.config_num {
             return self.moving().next();
@@ -338,7 +339,8 @@ impl MoveState {
         self.delete_page(after, page_bytes, data).unwrap_or(MoveProgress::Arrived)
     }
 
-    /// At the old group: keeps the slots, unless they are released. Then the move goes on.
+    /// At the old group: cancels the move and keeps the slots. If they are already released, the move continues
+    /// instead.
     fn withdraw(&mut self) -> MoveProgress {
         match self.phase {
             Phase::Leaving { is_released: true, .. } if !mistake!(KeepsReleasedSlots) => {
@@ -353,7 +355,7 @@ impl MoveState {
         }
     }
 
-    /// At the new group: deletes the next page of the records that have come in vain.
+    /// At the new group: deletes the next page of the records that a withdrawn move has installed.
     fn discard(&mut self, page_bytes: u32, data: &mut GroupData<'_>) -> MoveProgress {
         let after = match &self.phase {
             Phase::Arriving(_) => None,

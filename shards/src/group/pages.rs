@@ -15,8 +15,8 @@ use crate::slots::Slots;
 /// The largest page size that a step can ask for. A page may exceed its size by the longest piece,
 /// the longest answer and all sessions, and must still fit into a log entry.
 pub(crate) const PAGE_BYTES_MAX: u32 = 1 << 20;
-/// A longer value travels in pieces, because the longest element would not fit into a log entry.
-/// Below level 3 every string is one piece.
+/// A longer value is sent in pieces of this size, because the largest element would not fit into a log entry. Below
+/// level 3, every string fits into one piece.
 pub(crate) const PIECE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Added to the size of each record, because even an empty record takes time to apply.
 const RECORD_OVERHEAD_BYTES: usize = 64;
@@ -125,8 +125,10 @@ impl Export<'_> {
     }
 }
 
-/// Rotten bytes would reach all replicas of the new group under a valid checksum, and the sound copies would
-/// be deleted. A panic stops this peer, and the next leader exports its own copy.
+/// Panics if the exported records are corrupt on disk.
+///
+/// Otherwise the corrupt bytes would reach all replicas of the new group with a valid checksum, and the old group's
+/// intact copies would be deleted. The panic stops this peer, and the next leader exports its own copy.
 fn stop_at_damage(verified: Result<(), impl std::fmt::Display>) {
     if let Err(damage) = verified {
         panic!("slots cannot move from this replica: {damage}");
@@ -172,8 +174,8 @@ impl GroupData<'_> {
         let Export { records, to, .. } = export;
         stop_at_damage(self.store.keyspace().verify_spilled());
 
-        // A key that has expired here may still be alive in the new group's copy. It becomes dirty
-        // only when the store sweeps it, so no page is complete before the sweep is.
+        // A key that has expired here may still be alive in the new group's copy. It becomes dirty only when the store
+        // sweeps it, so no page counts as complete until the sweep has finished.
         let keyspace = self.store.keyspace();
         let has_all_records = to.is_copied && backlog == 0 && to.unfinished.is_none();
         let is_complete = has_all_records && has_all_sessions && !keyspace.has_unswept_keys();
@@ -191,7 +193,8 @@ impl GroupData<'_> {
         (page, is_complete)
     }
 
-    /// Whether keys have expired that only this group can report, and only before it releases their slots.
+    /// Whether the release must wait for expired keys to be swept. Only this group can report their expiry, and only
+    /// while it owns their slots.
     pub(crate) fn must_sweep_before_release(&self) -> bool {
         self.store.level().rules().expires_only_at_owner && self.store.keyspace().has_unswept_keys()
     }

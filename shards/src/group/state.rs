@@ -1,8 +1,8 @@
-//! The state machine that every group runs in front of its store: it admits the operations on the slots
-//! that the group owns, executes each request once, and applies the steps of moves.
+//! The state machine that every group runs in front of its store.
 //!
-//! [`Group`](crate::Group) and the groups of a node only translate their messages for it, and add what
-//! their snapshots hold besides.
+//! It admits operations only on slots that the group owns, deduplicates requests, and applies the steps of slot
+//! migrations. [`Group`](crate::Group) and the groups of a node are thin wrappers: they translate their messages for
+//! it, and add their own state to its snapshots.
 
 use oarlock_kvserver::sharding::{CHUNKS, CURSORS_PER_SLOT, Key, LogEntry, with_batch};
 use oarlock_kvserver::{Answer, Answers, Batch, Bytes, KvMachine, Op, OpError, key_slot};

@@ -17,9 +17,10 @@ const STALLS_MAX: u32 = 8;
 pub enum Goal {
     /// Carries the move out.
     Finish,
-    /// Lets the old group keep the slots, or finishes the move if it is too late for that.
+    /// Cancels the move, so that the old group keeps the slots. If they are already released, finishes the move
+    /// instead.
     Withdraw,
-    /// Deletes what a withdrawn move has brought to the new group.
+    /// Deletes the records that a withdrawn move has copied to the new group.
     Discard,
 }
 
@@ -98,7 +99,7 @@ impl Migration {
         by_groups.into_values().map(migration).collect()
     }
 
-    /// The moves whose slots have stayed at their old group so far.
+    /// The moves that have been withdrawn so far, whose slots stay with their old group.
     pub fn kept(&self) -> &[Move] {
         &self.kept
     }
@@ -113,7 +114,7 @@ impl Migration {
                 (current.to, Step::Discard { page_bytes: self.page_bytes })
             }
             (Some(from), None) if self.goal == Goal::Withdraw => (from, Step::Withdraw),
-            // The first export never releases the slots, because the new group may be down.
+            // The first export never releases the slots. The new group may be down, and no group would then serve them.
             (Some(from), None) => (from, self.export(Cursor::default(), Release::No)),
             (Some(_), Some(step @ Step::Install(_))) => (current.to, step.clone()),
             (Some(from), Some(step)) => (from, step.clone()),

@@ -47,14 +47,14 @@ const PAGE_BYTES: u32 = 24 << 10;
 
 /// A step that keeps failing is logged after this time, and again whenever the time has doubled.
 const WARN_AFTER: Duration = Duration::from_secs(2);
-/// The pause is long because each refused step costs a log entry, and only an operator can remove
-/// the cause.
+/// The delay before a refused step is retried. It is long because each refused step costs a log entry, and the cause
+/// may need an operator.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
 /// Carries out the moves from `placement.settled` to `placement.next`.
 pub(crate) struct Migrator<'a> {
     pub(crate) placement: &'a Placement,
-    /// Opens the ways to a group.
+    /// Creates the routes to a group.
     pub(crate) remote_of: &'a (dyn Fn(GroupId) -> Remote + Sync),
     /// The deadline or stop signal at which the migrator gives up.
     pub(crate) retries: Retries,
@@ -72,8 +72,8 @@ impl Migrator<'_> {
         self.run_all(self.placement.moves(), Goal::Finish).is_some()
     }
 
-    /// Withdraws all moves that can still be withdrawn, and finishes the others. Returns the former,
-    /// unless the migrator has had to give up.
+    /// Withdraws all moves that can still be withdrawn, and finishes the others. Returns the withdrawn moves, or `None`
+    /// if the migrator gave up.
     pub(crate) fn withdraw(&self) -> Option<Vec<Move>> {
         let kept = self.run_all(self.placement.moves(), Goal::Withdraw)?;
         self.run_all(self.placement.to_discard(&kept), Goal::Discard)?;
@@ -108,7 +108,8 @@ impl Migrator<'_> {
             let remote = remotes.entry(group).or_insert_with(|| (self.remote_of)(group));
             self.send_step(&mut migration, group, remote, &command)?;
 
-            // A change may be withdrawn at any step, and its migrator then makes room for the next.
+            // A change can be withdrawn at any step. This migrator then exits, so that another can perform the
+            // withdrawal.
             if (self.is_withdrawn)() {
                 return Err(Error::Superseded);
             }

@@ -1,6 +1,7 @@
-//! Finds out whether writes must wait for the eviction in a group that another node leads.
+//! Finds out whether writes must wait for key eviction in a group that another node leads.
 //!
-//! The node asks the group's leader, and only while its clients write under a policy. The regular beats are too rare.
+//! The regular heartbeats are too infrequent for this. So the node polls the group's leader, but only while its clients
+//! write under an eviction policy.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,13 +13,13 @@ use parking_lot::Mutex;
 
 use crate::config::GroupId;
 
-/// Asks a node whether its replica of a group lets writes wait.
+/// Asks a node whether its replica of a group is applying back-pressure to writes.
 pub(super) const BACK_PRESSURE: Method = Method::urgent("Census.BackPressure");
 
-/// An answer is renewed after this time.
+/// How long a reply is used before the leader is asked again.
 pub(super) const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What the leader of one group has said.
+/// The cached back-pressure state of one group's leader.
 #[derive(Clone, Default)]
 pub(super) struct RemotePressure(Arc<Mutex<State>>);
 
@@ -29,7 +30,8 @@ struct State {
 }
 
 impl RemotePressure {
-    /// Until when writes to `group` wait, by the last answer. Asks the `leader` again if that answer is old.
+    /// The time until which writes to `group` must wait, according to the cached reply. If that reply is stale, asks
+    /// the `leader` again without blocking.
     pub(super) fn holds_until(
         &self,
         heartbeat: &Arc<Heartbeat>,

@@ -1,5 +1,7 @@
-//! The section of the heartbeat that keeps the observed placement, and the service that answers it. With a single group
-//! it asks nothing.
+//! Collects the observed placement: as part of its heartbeat, each node polls every other node for a report on its
+//! replicas.
+//!
+//! This file has both the polling side and the service that replies. With a single group, no reports are requested.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -65,7 +67,8 @@ impl Section for Census {
 }
 
 fn own_report(groups: &LocalGroups) -> NodeReport {
-    // The version is read first. It promises that the members below are not older.
+    // Read the view before the members. The report's version guarantees that the replicas' states in it are no older
+    // than that version of the desired placement.
     let view = groups.view.get();
     let members = groups.members().into_iter();
     let running =
@@ -97,7 +100,7 @@ fn report_of(groups: &LocalGroups, view: &View, group: GroupId, member: &Member)
     ReplicaReport { figures: figures_of(&member.server, view, group), ..report }
 }
 
-/// Answers the census of the other nodes, and their questions about back-pressure.
+/// Serves the other nodes' requests for reports, and their back-pressure queries.
 pub(super) struct ReportService {
     pub(super) groups: Arc<LocalGroups>,
 }

@@ -14,8 +14,8 @@ use serde::{Deserialize, Deserializer};
 
 use super::messages::ShardCommand;
 
-/// Fails unless `bytes` decode as a command, here and in the other builds that know `level`. The keys and
-/// values of its operations are not copied.
+/// Fails unless `bytes` decode as a command in this release and in every other one that supports `level`. The
+/// operations' keys and values are not copied.
 pub(super) fn check_command(bytes: &[u8], level: Level) -> Result<(), CodecError> {
     let needed = match codec::decode_as::<ShardCommand, ShardCommand<NeededLevel>>(bytes)? {
         ShardCommand::Ops { ops: NeededLevel(needed), .. } => needed,
@@ -29,7 +29,8 @@ pub(super) fn check_command(bytes: &[u8], level: Level) -> Result<(), CodecError
     Ok(())
 }
 
-/// The level that a group needs for `op`. A note is a stray operation here, which only a clerk makes.
+/// The feature level that a group needs to decode `op`. Request metadata such as `Op::Callers` appears among the
+/// operations only if a clerk put it there.
 fn level_to_read<B>(op: &Op<B>) -> Level {
     let is_late = matches!(op, Op::Callers(_)) || op.is_settlement_above(Level::TWO);
     if is_late { Level::THREE } else { Level::ONE }

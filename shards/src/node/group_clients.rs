@@ -1,7 +1,7 @@
-//! The client of each group, at a node or a gateway. They need no replica in this process.
+//! The client for each group, at a node or a gateway. A client needs no replica in this process.
 //!
-//! A client finds its group's leader and retries a call there, under a session that lets the call take
-//! effect only once.
+//! A client finds its group's leader and retries calls there. Its session deduplicates the retries, so a call takes
+//! effect at most once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::config::{FIRST, GroupId};
 /// The error for a call that may or may not have taken effect.
 pub(super) const UNKNOWN_RESULT: ExecuteError = ExecuteError::UnknownResult { id: None, term: 0 };
 
-/// The client of a group that has left stays for this long, for its last requests and news.
+/// The client of a removed group is kept for this long, to finish its requests and deliver its last events.
 const CLIENT_LINGER: Duration = Duration::from_secs(5);
 
 pub(super) struct GroupClients {
@@ -33,22 +33,24 @@ pub(super) struct GroupClients {
     pub(super) first: Arc<GroupClient>,
     /// Only one thread changes these: the surveyor, or the heartbeat of a gateway.
     pub(super) others: RwLock<BTreeMap<GroupId, Client>>,
-    /// The clients of groups that have left, and when they did. That thread moves a client here while it
-    /// holds the lock of `others`.
+    /// The clients of removed groups, with the time of removal. The thread that changes `others` moves a client here
+    /// while it holds the lock of `others`.
     pub(super) departed: Mutex<Vec<(Instant, Client)>>,
-    /// Whether this is a gateway with a restricted user. A node gives each attempt of that user's change of settings a
-    /// new session, because the session's answer holds the password hashes.
+    /// Whether this is a gateway that runs as a restricted user.
+    ///
+    /// That user's changes of settings are not deduplicated: the node uses a new session for each attempt, because the
+    /// result stored in a session contains the password hashes.
     pub(super) is_restricted: AtomicBool,
 }
 
-/// The way to a group.
+/// The client of one group other than group 1.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) group: GroupId,
     pub(super) calls: Arc<GroupClient>,
-    /// The client knows only replicas of the bootstrap that began with this generation.
+    /// Identifies the bootstrap of the group that this client belongs to. It knows only replicas of that bootstrap.
     pub(super) first_generation: u16,
-    /// Whether the client relies on this node's member.
+    /// Whether the client can rely on this node's own replica of the group.
     pub(super) soundness: Soundness,
 }
 
@@ -74,7 +76,7 @@ impl GroupClients {
         self.others.read().get(&group).map(|client| Arc::clone(&client.calls))
     }
 
-    /// The client of `group`, also in the seconds after the group has left.
+    /// The client of `group`, even if the group was removed in the last few seconds.
     pub(super) fn present_or_departed(&self, group: GroupId) -> Option<Arc<GroupClient>> {
         self.client(group).or_else(|| {
             let departed = self.departed.lock();
@@ -83,8 +85,8 @@ impl GroupClients {
         })
     }
 
-    /// The groups that have left in the last seconds and are not in `view` again, with their clients. Requests may still
-    /// wait for them.
+    /// The recently removed groups that have not reappeared in `view`, with their clients. Requests may still be
+    /// waiting for them.
     pub(super) fn lingering(&self, view: &View) -> BTreeMap<GroupId, Arc<GroupClient>> {
         let groups = view.groups();
         let departed = self.departed.lock();
@@ -92,7 +94,8 @@ impl GroupClients {
         gone.map(|(_, client)| (client.group, Arc::clone(&client.calls))).collect()
     }
 
-    /// The client of `group`, or else a new one with the ends of `end_to`, which the caller must add to the others.
+    /// Returns the client of `group`, or starts a new one that connects through `end_to`. The caller must insert a new
+    /// client into `others`.
     pub(super) fn get_or_start(
         &self,
         view: &View,
@@ -119,7 +122,8 @@ impl GroupClients {
         }
     }
 
-    /// Drains the clients of the groups that `view` no longer has, and closes those that have lingered long enough.
+    /// Drains the clients whose groups have left `view` or were bootstrapped again, and closes those that were retired
+    /// at least `CLIENT_LINGER` ago.
     pub(super) fn retire_outdated(&self, view: &View) {
         let now = Instant::now();
         let groups = view.groups();
@@ -156,8 +160,10 @@ impl GroupClients {
         }
     }
 
-    /// `None` also if the group was founded anew, and the surveyor has yet to replace its client. The new client will
-    /// bring all the group's messages, so no subscription may begin before it.
+    /// The client of `group`, provided that it belongs to the group's latest bootstrap.
+    ///
+    /// Returns `None` if the group was bootstrapped again, and the surveyor has not replaced its client yet. The new
+    /// client will deliver all of the group's messages, so no subscription may begin before that client exists.
     fn current_client(&self, view: &View, group: GroupId) -> Option<Arc<GroupClient>> {
         if group == FIRST {
             return self.client(group);
@@ -175,7 +181,8 @@ impl GroupClients {
         Some(Arc::clone(&client.calls))
     }
 
-    /// Calls `done` once the listeners have the news of all groups but the first. The view must be current.
+    /// Calls `done` once the listeners have caught up with the events of all groups except group 1. The view must be
+    /// current.
     pub(super) fn catch_up_with_others(&self, done: CaughtUp) {
         let view = self.view.get();
         let others = view.open_groups().into_iter().skip(1);
@@ -187,8 +194,9 @@ impl GroupClients {
         drain_in_turn(leaving, Box::new(|| catch_up_in_turn(clients, done)));
     }
 
-    /// Calls `done` once the listeners have the news of the groups that own the `slots`. Gives `done` back if the view
-    /// does not tell which those are.
+    /// Calls `done` once the listeners have caught up with the events of the groups that own the `slots`.
+    ///
+    /// Returns `done` uncalled if `slots` is empty, or if one of the owners has no current client.
     pub(super) fn catch_up_with_owners(
         &self,
         slots: &[u16],
@@ -196,7 +204,7 @@ impl GroupClients {
     ) -> Result<(), CaughtUp> {
         let view = self.view.get();
         let owners: BTreeSet<_> = slots.iter().map(|slot| view.likely_owner(*slot)).collect();
-        // The first group has the users, so it goes first.
+        // Group 1 stores the users, so it catches up first. The list is consumed from its end.
         let clients = owners.into_iter().rev().map(|group| self.current_client(&view, group));
         match clients.collect::<Option<Vec<_>>>().filter(|_| !slots.is_empty()) {
             Some(clients) => catch_up_in_turn(clients, done),
@@ -205,9 +213,11 @@ impl GroupClients {
         Ok(())
     }
 
-    /// The clients of the groups that are not among the `present` ones. A new subscriber must not get the last
-    /// messages of those, which were answered before it came. The first group's applier calls this, so no group
-    /// can join between the reading of `present` and this call.
+    /// The clients of the groups that are not among the `present` ones.
+    ///
+    /// They must be drained before a subscription begins. Otherwise the new subscriber could receive their last
+    /// messages, which were acknowledged before it subscribed. The applier of group 1 calls this, so no group can be
+    /// added between the reading of `present` and this call.
     fn leaving_clients(&self, present: &[GroupId]) -> Vec<Arc<GroupClient>> {
         if NodeMistake::SubscribesBeforeDrain.is_made()
             || NodeMistake::ClosesGroupWithoutGap.is_made()
@@ -223,8 +233,11 @@ impl GroupClients {
         leaving.map(|client| Arc::clone(&client.calls)).collect()
     }
 
-    /// The subscribers are owed the messages of each group that was open, even if the surveyor never saw it so. They
-    /// get them by the drain of the group's client. Without a client of the right founding they are cut off.
+    /// Handles the queued departures of groups, so that no subscriber silently misses their messages.
+    ///
+    /// Subscribers must receive the messages of every group that was open, even if the surveyor never saw it open.
+    /// Draining the group's client delivers those messages. If there is no client for that bootstrap of the group, the
+    /// subscribers are disconnected instead.
     pub(super) fn prepare_drains(&self) {
         self.view.take_departures(|Departure { group, first_generation }| {
             match self.client_of_founding(group, first_generation) {
@@ -234,7 +247,7 @@ impl GroupClients {
         });
     }
 
-    /// Cuts this node's subscribers off, and lets its waiters ask again.
+    /// Handles a gap in the events: disconnects this node's subscribers, and makes its blocked clients retry.
     pub(super) fn on_missed_news(&self, why: &'static str) {
         self.context().listeners().on_missed_news(why);
     }
@@ -252,9 +265,11 @@ impl GroupClients {
         self.call_shared(group, command, None, None, None, done);
     }
 
-    /// Like [`call`](Self::call). A `batch` tells apart the clients whose operations are in `command`,
-    /// and `callers` names their users. If the request is late by `admitted_at` and goes back unexecuted, the output is
-    /// an empty list of answers.
+    /// Like [`call`](Self::call), for a `command` that may combine the operations of several clients.
+    ///
+    /// `batch` says which operations belong to which client, and `callers` names their users. If the request has passed
+    /// the lateness threshold, measured from `admitted_at`, and is returned unexecuted, the output is an empty list of
+    /// answers.
     pub(super) fn call_shared(
         &self,
         group: GroupId,
@@ -308,7 +323,7 @@ fn catch_up_in_turn(mut clients: Vec<Arc<GroupClient>>, done: CaughtUp) {
     }));
 }
 
-/// Unwraps the answer of a shard state.
+/// Decodes the output of a shard state from the store's reply.
 fn decode_output(outcome: RequestOutcome) -> Result<ShardOutput, ExecuteError> {
     let RequestOutcome::Answered(answers) = outcome else { return Err(UNKNOWN_RESULT) };
     match &*answers {

@@ -1,4 +1,4 @@
-//! This node as a place for replicas: its options, and whether it can take one.
+//! This node as a host of replicas: its placement options, and whether it can accept another replica.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -9,19 +9,21 @@ use parking_lot::Mutex;
 use crate::remote::new_identity;
 use crate::replicas::desired::ProcessId;
 
-/// A node that had no room for a new replica asks for none during this time. Deleting the partial copy
-/// makes room, and the next copy would fill the disk again.
+/// After running out of disk space for a new replica, a node reports itself as unfit for this long.
+///
+/// Free space alone would be misleading: deleting the partial copy frees space, and the next copy would fill the disk
+/// again.
 const UNFIT_FOR: Duration = Duration::from_secs(600);
 
-/// What a node has to say about the placement of replicas.
+/// A node's options for replica placement.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PlacementOptions {
     /// Nodes of one zone may fail together, so the replicas of a group go to different zones.
     /// Default: none, which makes the node a zone of its own.
     pub zone: Option<String>,
-    /// While this node leads the first group, it has the replicas of a node that has been silent for
-    /// this long made anew on other nodes. Default: 5 minutes.
+    /// How long a node must be unreachable before its replicas are recreated on other nodes. The value applies while
+    /// this node leads group 1. Default: 5 minutes.
     pub replace_after: Duration,
 }
 
@@ -34,9 +36,9 @@ impl Default for PlacementOptions {
 pub(super) struct Host {
     pub(super) options: PlacementOptions,
     pub(super) process: ProcessId,
-    /// Whether the node has applied all that the first group had committed when the node started.
+    /// Whether the node has applied everything that group 1 had committed when the node started.
     is_current: AtomicBool,
-    /// When the node last lacked the room for a new replica.
+    /// When the node last lacked the disk space for a new replica.
     lacked_room_at: Mutex<Option<Instant>>,
 }
 
@@ -54,7 +56,7 @@ impl Host {
         self.is_current.store(true, Ordering::Release);
     }
 
-    /// Notes whether a new replica has found room.
+    /// Records whether there was enough disk space for a new replica.
     pub(super) fn note_room(&self, has_room: bool) {
         *self.lacked_room_at.lock() = (!has_room).then(Instant::now);
     }
@@ -64,8 +66,7 @@ impl Host {
     }
 }
 
-/// Fails, with a sentence for the operator, if the node `me` lacks the memory for replicas of `groups`
-/// groups.
+/// Fails, with a message for the operator, if the node `me` has too little memory to host replicas of `groups` groups.
 pub(super) fn check_memory(me: PeerId, groups: usize) -> Result<(), String> {
     let groups_max = memory::peers_max();
     if groups as u64 <= groups_max {

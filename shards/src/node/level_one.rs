@@ -24,8 +24,8 @@ impl LocalGroups {
         !self.is_at_level_one()
     }
 
-    /// Fails, with a sentence for the operator, if the cluster's level does not know `change`. May wait
-    /// for the other nodes.
+    /// Fails, with a message for the operator, if the cluster's feature level does not support `change`. May block
+    /// while it queries the other nodes.
     pub(super) fn check_level_for(&self, change: &GroupChange) -> Result<(), String> {
         let needs_planner = matches!(change, GroupChange::Replicas(_) | GroupChange::Cancel);
         if needs_planner && self.is_at_level_one() {
@@ -37,11 +37,11 @@ impl LocalGroups {
 
     /// Fails if a group other than the first is known to stay below the level `needed`.
     pub(super) fn check_level_of_other_groups(&self, needed: Level) -> Result<(), String> {
-        // Nearly every command ends here.
+        // The fast path, which nearly every command takes.
         if self.lowest_level_of_members() >= needed {
             return Ok(());
         }
-        // A replica that the planner has copied here is at level 1 at first, and its group is not.
+        // A replica that the planner has just placed here starts at level 1, although its group is at a higher level.
         if self.first.level() >= needed && self.has_planner_taken_all_groups() {
             return Ok(());
         }
@@ -74,7 +74,7 @@ impl LocalGroups {
         Some(self.view.get().groups().into_iter().skip(1).all(has_followed))
     }
 
-    /// At level 1, a wait for each group of `placement` that has no leader. Otherwise the planner tells.
+    /// At level 1, reports each group of `placement` that has no leader. At higher levels the planner reports that.
     pub(super) fn waits_at_level_one(&self, placement: &Placement) -> Vec<Wait> {
         if !self.is_at_level_one() {
             return Vec::new();
@@ -83,8 +83,10 @@ impl LocalGroups {
         groups.filter(|group| self.leader(*group).is_none()).map(Wait::Leader).collect()
     }
 
-    /// Whether this node is at level 1 and has its leader's placement. A leader of the first release
-    /// tells no read index, so this must do as the sign that the node has caught up. Waits for the leader.
+    /// Whether this node is at level 1, and has the same placement as its leader. Blocks while it asks the leader.
+    ///
+    /// A leader of the first release provides no read index, so an equal placement has to serve as the evidence that
+    /// this node has caught up.
     pub(super) fn has_caught_up_at_level_one(&self) -> bool {
         if !self.is_at_level_one() {
             return false;

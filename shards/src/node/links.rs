@@ -56,7 +56,7 @@ impl Links {
         Some(Arc::new(GroupEnd { group, generation: replica.generation(), link }))
     }
 
-    /// The link to the node `peer`. Dials `address` only if no group has an end to that node.
+    /// The link to the node `peer`. Connects to `address` only if no group has an end to that node.
     fn link_to(&self, peer: PeerId, address: Option<&str>) -> Option<Arc<Link>> {
         let mut by_peer = self.by_peer.lock();
         let existing = by_peer.get(&peer);
@@ -77,7 +77,7 @@ impl Links {
 }
 
 impl Connect for Links {
-    /// Dials `peer` for the first group, and switches the other groups over to the new end.
+    /// Connects to `peer` for group 1, and switches the other groups over to the new end.
     fn connect(&self, peer: PeerId, address: &str) -> Option<Arc<dyn End>> {
         let end = self.dialer.connect(peer, address)?;
 
@@ -181,8 +181,8 @@ impl Service for MemberService {
 
         match self.groups.services(group, generation) {
             Some(services) => return services.handle(original_method, args, reply),
-            // The replica does not run here yet, or not any more. Without a reply, a client could not
-            // know that its request was not executed.
+            // The replica does not run here, either not yet or not any more. Reply explicitly, because a client that
+            // gets no reply cannot know that its request was not executed.
             None if [KV_REQUEST.name, KV_LONG_REQUEST.name].contains(&original_method) => {
                 reply.complete(codec::encode(&KvReply::NotLeader { leader: None }).ok());
             }

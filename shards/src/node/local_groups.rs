@@ -1,4 +1,4 @@
-//! This node's members of groups, and what it knows of the other nodes.
+//! The replicas that run on this node, and this node's knowledge of the replicas on other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl LocalGroups {
         Some(Arc::clone(&member.services))
     }
 
-    /// The members that run on this node, but for that of the first group.
+    /// The members that run on this node, except that of group 1.
     pub(super) fn members(&self) -> BTreeMap<GroupId, Member> {
         self.members.read().clone()
     }
@@ -111,7 +111,8 @@ impl LocalGroups {
         self.members.read().values().map(|member| member.server.clone()).collect()
     }
 
-    /// The member of `group`, if it runs on this node and knows the group's present state.
+    /// The member of `group`, if it runs on this node and the surveyor considers it healthy and in step. The member of
+    /// group 1 is always returned.
     pub(super) fn sound_server(&self, group: GroupId) -> Option<KvServer> {
         let is_sound = |client: &Client| client.soundness == Soundness::Sound;
         self.server(group).filter(|_| {
@@ -146,7 +147,7 @@ impl LocalGroups {
         if own.is_some() || (server.is_some() && self.leads(group)) {
             return own;
         }
-        // A follower's own replica may lag behind the writes that the leader has answered.
+        // Ask the leader, because a follower's replica may lag behind the writes that the leader has acknowledged.
         let remote = self.remote_pressures.lock().entry(group).or_default().clone();
         remote.holds_until(self.first.heartbeat(), group, || self.leader(group))
     }
@@ -156,7 +157,8 @@ impl LocalGroups {
         self.leader(group) == Some(self.me)
     }
 
-    /// The state of the store of `group`: at this node's member, or else at the replica that is furthest.
+    /// The statistics of `group`: from this node's member if that is healthy, and otherwise from the reported replica
+    /// with the highest applied index.
     pub(super) fn figures(&self, group: GroupId) -> Option<Figures> {
         let view = self.view.get();
         if let Some(server) = self.sound_server(group) {
@@ -177,7 +179,7 @@ impl LocalGroups {
         self.first.replicated().raft().configuration()
     }
 
-    /// Lets `judge` look at all that this node knows of the replicas.
+    /// Calls `judge` with this node's current knowledge of the desired and the observed placement.
     pub(super) fn look<T>(&self, judge: impl FnOnce(PlannerInput<'_>) -> T) -> T {
         let observed = self.observed.lock().clone();
         judge(PlannerInput {

@@ -1,4 +1,4 @@
-//! What a request in a group's log asks for, whether or not it has come through a router.
+//! Decodes the requests in a group's log, whether or not they came through a router.
 
 use oarlock_keyspace::shown::ShownCommand;
 use oarlock_kvserver::Op;
@@ -12,20 +12,20 @@ use crate::group::messages::Step;
 use crate::placement::Move;
 use crate::replicas::desired::PlacementStep;
 
-/// A request in one group that is tied to requests in others.
+/// A logged request that depends on, or must be consistent with, requests in other groups' logs.
 #[derive(Debug)]
 pub enum Tie {
-    /// A flush, which each group has in its log.
+    /// A flush, which appears in the log of every group.
     Flush,
-    /// The old group deletes the slots of this move, which the new group has taken over before.
+    /// The old group deletes the slots of this move. The new group has taken them over before that.
     Deletion(Move),
-    /// The first group lets this new group get slots.
+    /// Group 1 allows this new group to receive slots.
     Opening(GroupId),
     /// The first group begins to remove this group.
     Removal(GroupId),
 }
 
-/// How `request` is tied to other groups, if it is.
+/// The dependency between `request` and other groups, if it has one.
 pub fn tie_of(request: &LoggedRequest<'_>) -> Option<Tie> {
     match shard_command_of(request)? {
         ShardCommand::Broadcast(op) => ShownCommand::of(&op)?.is_flush().then_some(Tie::Flush),
@@ -40,7 +40,7 @@ pub fn tie_of(request: &LoggedRequest<'_>) -> Option<Tie> {
     }
 }
 
-/// Calls `visit` with each command of a client in `request`, and with its user if the log names that.
+/// Calls `visit` with each client command in `request`, and with the command's user if the log records it.
 pub fn visit_commands(
     request: &LoggedRequest<'_>,
     mut visit: impl FnMut(ShownCommand<'_>, Option<&[u8]>),
@@ -63,7 +63,7 @@ pub fn visit_commands(
     }
 }
 
-/// Whether `request` may change keys, and has no time.
+/// Whether `request` may change keys, but has no wall-clock timestamp.
 pub fn is_undated_write(request: &LoggedRequest<'_>) -> bool {
     request.wall_micros.is_none()
         && matches!(&request.action, Action::Execute(ops) if !ops.iter().all(Op::is_read))

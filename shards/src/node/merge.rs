@@ -7,9 +7,9 @@
 //! the most recent copy is at the group that has reached the highest configuration. If both the old
 //! and the new owner have reached it, the new owner has that copy.
 //!
-//! The data may be much larger than memory. Like a node, the replay and the merge therefore take a
-//! snapshot whenever the changes fill their share of the memory, and read on from that snapshot.
-//! These snapshots are in [`Scratch`] files.
+//! The data may be much larger than memory. So, like a node, the replay and the merge take a snapshot whenever unsaved
+//! changes fill their share of memory, and then read from that snapshot. These snapshots are stored in [`Scratch`]
+//! files.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -33,8 +33,7 @@ use crate::placement::Move;
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
-/// The most records that one step deletes from an incomplete slot. Even the longest keys then take
-/// little memory.
+/// The maximum number of records that one step deletes from incomplete slots. It bounds the memory for their keys.
 const DELETIONS_MAX: usize = 64;
 
 /// The state of a group after all entries of its log were applied, committed or not.
@@ -43,7 +42,7 @@ pub struct Replayed {
     state: NodeGroupState,
     /// The last applied entry, and the group's members at that entry.
     meta: SnapshotMeta,
-    /// The snapshot from which the store reads. The next one may keep parts of it.
+    /// The snapshot from which the store reads. The next snapshot may reuse its files.
     base: Option<Snapshot>,
 }
 
@@ -144,12 +143,12 @@ impl Replayed {
         Ok(config.groups().keys().copied().chain([FIRST]).map(slots_of).collect())
     }
 
-    /// Whether the controller in this first group has a further group, or is adding one.
+    /// Whether the controller has an additional group, or is adding one. `self` must be group 1.
     pub fn knows_further_groups(&self) -> bool {
         self.state.controller.groups().len() > 1
     }
 
-    /// The further groups that may have slots, according to the controller in this first group.
+    /// The other groups that may own slots, according to the controller. `self` must be group 1.
     #[doc(hidden)]
     pub fn open_groups(&self) -> Vec<GroupId> {
         let controller = &self.state.controller;
@@ -180,7 +179,7 @@ impl Replayed {
         self.store.unsaved_bytes()
     }
 
-    /// Lets the fencing numbers of the merged group go on above `number`.
+    /// Makes the fencing numbers of the merged group continue above `number`.
     #[doc(hidden)]
     pub fn skip_fencing_numbers(&mut self, number: u64) {
         self.state.index_offset = self.state.index_offset.max(number.saturating_sub(self.index()));
@@ -215,7 +214,7 @@ impl Replayed {
         Ok(replayed)
     }
 
-    /// Applies further `entries`. The changes go to `scratch` once they take too much memory.
+    /// Applies additional `entries`. The changes are saved to `scratch` once they take too much memory.
     #[doc(hidden)]
     pub fn extend(
         &mut self,
@@ -271,7 +270,8 @@ impl Replayed {
     ) -> Result<Vec<Slots>, String> {
         let plan = MergePlan::new(self, &others);
 
-        // Keys go only to a group of their level, and this copy of the first group may lag.
+        // Keys can only be installed in a group that has reached their feature level, and this copy of group 1 may lag
+        // behind the others.
         if let Some(level) = others.iter().map(|other| other.store.level()).max() {
             _ = self.store.apply_at(self.index(), Request::raise_level(level));
         }
@@ -334,8 +334,8 @@ impl Replayed {
         }
     }
 
-    /// Deletes the collections in `slots`. Any of them may lack chunks, or have those of another
-    /// copy. A long string goes too, if it may lack its last pieces.
+    /// Deletes the collections in the incomplete `slots`, because they may lack chunks or mix chunks of different
+    /// copies. Also deletes long strings that may be truncated.
     fn keep_only_strings(
         &mut self,
         slots: &Slots,

@@ -52,7 +52,7 @@ pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
     Script(Bytes),
 }
 
-/// A command whose keys and values are not copied out of its bytes.
+/// A command that borrows its keys and values from the encoded bytes.
 pub(super) type InPlace<'a> = ShardCommand<Vec<(u16, Op<&'a [u8]>)>>;
 
 impl ShardCommand {
@@ -68,7 +68,7 @@ impl ShardCommand {
         }
     }
 
-    /// What a request with this command asks of a group.
+    /// Encodes this command as the action of a request to a group.
     pub(super) fn to_action(&self) -> Result<sharding::Action, CodecError> {
         let command = codec::encode(self)?.into();
         let has_long_answer = self.may_have_long_answer();
@@ -95,7 +95,7 @@ impl ShardCommand {
 }
 
 impl Wire for ShardCommand {
-    // The request that carries the command has a limit.
+    // The size limit is that of the request which carries the command.
     const IS_LONG: bool = true;
 }
 
@@ -116,7 +116,8 @@ pub(super) enum ShardOutput {
     Configured { answer: Answer, settings: Settings },
     /// The answer to `Script`.
     Script(Option<Bytes>),
-    /// The first group's answer to a command on settings. It holds once the other `groups` have these.
+    /// The answer of group 1 to a settings command. It may be acknowledged to the client once the other `groups` have
+    /// these `settings`.
     ConfiguredFor { groups: Vec<GroupId>, answer: Answer, settings: Settings },
 }
 
@@ -145,8 +146,8 @@ pub const GROUPS_CALL: Method = Method::urgent("Groups.Call");
 
 /// Asks a node for a [`Report`], and optionally for a change first.
 ///
-/// The number beside the change is [`Report::settled`] from an earlier report. The change fails
-/// with [`Error::Superseded`] if another one has been made since.
+/// The number that accompanies the change is [`Report::settled`] from an earlier report. The change fails with
+/// [`Error::Superseded`] if another one has been made since.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GroupsCall(pub Option<(u64, GroupChange)>);
 
@@ -190,7 +191,7 @@ pub struct GroupReport {
 pub struct Tenure {
     /// The slots that the group serves.
     pub owned: Vec<Slots>,
-    /// The slots that the group no longer serves, and whose arrival at their new group it has not heard of.
+    /// The slots that the group has stopped serving, without knowing yet that their new group has taken them over.
     pub released: Vec<Slots>,
 }
 
@@ -203,21 +204,21 @@ pub const GROUPS_OVERVIEW: Method = Method::urgent("Groups.Overview");
 pub struct Overview {
     /// Like [`Report::settled`], as far as this node has applied the controller's log.
     pub settled: u64,
-    /// How many replicas each group is to have; `None` if every node is to have one.
+    /// The replication factor of each group; `None` if every node should have a replica.
     pub replicas: Option<u8>,
-    /// For each group but the first, the nodes on which it is to have replicas.
+    /// For each group except group 1, the nodes that should have its replicas.
     pub nodes_of: BTreeMap<GroupId, BTreeSet<PeerId>>,
-    /// Those of these nodes whose replicas do not vote yet, as far as the groups' leaders tell.
+    /// Those of these nodes whose replicas are not voters yet, according to the groups' leaders.
     pub arriving: BTreeMap<GroupId, BTreeSet<PeerId>>,
     /// The zones of the nodes that have one.
     pub zones: BTreeMap<PeerId, String>,
     /// The nodes that are being drained.
     pub leaving: BTreeSet<PeerId>,
-    /// Whether no replica is on its way, and no node is being drained.
+    /// Whether no replica is being moved, and no node is being drained.
     pub is_at_rest: bool,
-    /// Whether the change of slots that is under way has been withdrawn.
+    /// Whether the slot migration in progress is being rolled back.
     pub is_withdrawing: bool,
-    /// A sentence for each thing that is under way, or is waited for.
+    /// A message for the operator about each operation in progress, and each condition that is being waited for.
     pub waits: Vec<String>,
     /// The number of the configuration that was withdrawn last, and the reason.
     pub withdrawn: Option<(u64, String)>,

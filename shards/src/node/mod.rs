@@ -52,27 +52,27 @@
 //! | file | job |
 //! |---|---|
 //! | `server` | [`ShardedNode`], which starts and stops everything below |
-//! | `shard_state` | the replicated state that a group has beside its store |
+//! | `shard_state` | a group's replicated state outside its store |
 //! | `messages` | the commands for that state, and the calls of `oarlock group` |
-//! | `command_check` | finds the commands that a member could not read |
+//! | `command_check` | detects commands that a member could not decode |
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
 //! | `host`, `local_groups` | the replicas on this node |
-//! | `group_clients` | its client of each group |
-//! | `census`, `surveyor` | learn from the other nodes where replicas and leaders are, and tell those clients |
-//! | `router` | sends each operation of a client or a clerk to its group, and combines the groups' answers |
-//! | `store` | the router and this node's replicas, as the front end's store |
-//! | `settings` | carries the settings to all groups |
+//! | `group_clients` | this process's client for each group |
+//! | `census`, `surveyor` | poll the other nodes for replicas and leaders, and pass the results to those clients |
+//! | `router` | sends each operation of a client or a clerk to its group, and combines the groups' replies |
+//! | `store` | presents the router and this node's replicas to the front end as its store |
+//! | `settings` | propagates the settings to all groups |
 //! | `supervisor` | creates and deletes replicas, changes members and leaders, and runs the migrator |
-//! | `steps` | carries the migrator's steps to their groups, through another node if need be |
+//! | `steps` | delivers the migrator's steps to their groups, through another node if necessary |
 //! | `node_changes` | adds nodes, and drains those that are removed |
 //! | `level_one` | what a node does differently while the cluster is at level 1 |
 //! | `back_pressure` | asks a group's leader whether writes must wait for eviction |
 //! | `links` | lets all groups share one connection between two nodes |
-//! | `gateway` | the router in a process without a replica, and what a node does for it |
-//! | `operator_service` | answers `oarlock group` |
-//! | `roll_call` | asks nodes whether they are up now |
+//! | `gateway` | the router in a process without a replica, and the node's service for such a process |
+//! | `operator_service` | serves `oarlock group` |
+//! | `roll_call` | checks whether nodes are up right now |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
-//! | `logged` | what a request in a log asks for, for a restore or a person |
+//! | `logged` | decodes logged requests, for a restore or for display |
 //! | `stepped` | groups without a node, for the simulation |
 
 mod back_pressure;

@@ -1,7 +1,8 @@
-//! Changes the nodes of a cluster with several groups.
+//! Adds and removes nodes in a cluster with several groups.
 //!
-//! A node joins the first group first, and the planner then gives it replicas. It leaves the first group
-//! last: it is marked as leaving, the planner drains it, and then removes it.
+//! A new node joins group 1 first, and the planner then assigns it replicas of other groups. Removal works in the
+//! opposite order: the node is marked as leaving, the planner moves its replicas away (*drains* it), and only then
+//! removes it from group 1.
 
 use oarlock_raft::{Change, ChangeError, ChangeState, Stopped};
 
@@ -17,7 +18,7 @@ impl LocalGroups {
         let nodes = self.cluster_members();
         let removes_voter = change.remove.iter().any(|node| nodes.voters().contains(node));
         if removes_voter && self.leads(FIRST) {
-            // Until then this node may not know that there are other groups.
+            // Until this node has caught up with group 1, it may not know that there are other groups to drain.
             if !self.host.is_current() {
                 return Ok(ChangeState::Committing(nodes));
             }
@@ -49,7 +50,7 @@ impl LocalGroups {
         input: PlannerInput<'_>,
         change: &Change,
     ) -> Option<Result<ChangeState, ChangeError>> {
-        // A node whose first report is still to come would count as broken.
+        // Wait for every node's first report, because a node without one would be treated as failed.
         let is_surveyed = input.controller.groups().len() > 1;
         if is_surveyed && input.nodes.voters().iter().any(|it| input.awaits_first_report(*it)) {
             return Some(Ok(ChangeState::Committing(input.nodes.clone())));
@@ -81,7 +82,7 @@ impl LocalGroups {
         let mut has_leader = None;
         for (group, member) in self.members() {
             let raft = member.server.replicated().raft();
-            // A drained node's replicas are removed already, though they may not know.
+            // A drained node's replicas have already been removed from their groups, although they may not know it.
             let is_drained = view.replica_set(group).is_some_and(|it| it.has_dropped(member.id));
             let has_left = view.controller.has_left(group);
             if raft.stopped().is_none() && !is_drained && !has_left {

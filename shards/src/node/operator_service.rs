@@ -24,11 +24,11 @@ use crate::placement::Placement;
 use crate::replicas::desired::{PLACED_BY_CONTROLLER, ReplicaSet};
 use crate::replicas::plan::{Plan, Wait};
 
-/// How long the nodes may take to say that they are there, before a group is added.
+/// How long to wait for the nodes to confirm that they are up, before a group is added.
 const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// How long an overview waits for the nodes that have missed the surveyor's last question. It is short,
-/// because tools ask several times a second, also while a node hangs.
+/// How long an overview waits for the nodes whose last poll failed. It is short, because tools request overviews
+/// several times per second, even while a node hangs.
 const SECOND_LOOK_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub(super) struct OperatorService {
@@ -79,7 +79,7 @@ fn pass_on(groups: Arc<LocalGroups>, command: &ShardCommand, slot: ReplySlot) {
     });
 }
 
-/// Fails, with a sentence for the operator, if the nodes cannot carry out `change` now.
+/// Fails, with a message for the operator, if the nodes cannot perform `change` now.
 fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
     let view = groups.view.get();
     let with_slots = view.controller.placement.groups();
@@ -115,7 +115,7 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
     ))
 }
 
-/// The sentence for a `node` that cannot take a replica.
+/// The operator's message that explains why `node` cannot accept a replica, or `None` if it can.
 fn obstacle(node: PeerId, presence: &Presence) -> Option<String> {
     match presence {
         Presence::Silent => Some(format!(
@@ -134,8 +134,8 @@ fn obstacle(node: PeerId, presence: &Presence) -> Option<String> {
     }
 }
 
-/// Replies with the [`Overview`]. Before that calls a node silent, the node is asked once more: it may
-/// have started since the surveyor's last question.
+/// Replies with the [`Overview`]. A node is checked once more before it is reported as unreachable, because it may have
+/// started since the last poll.
 fn answer_overview(groups: Arc<LocalGroups>, slot: ReplySlot) {
     let silent = groups.look(|input| groups.plan(input).silent_nodes());
     if silent.is_empty() {
@@ -190,12 +190,12 @@ fn report(groups: &LocalGroups, placement: Placement) -> Report {
     }
 }
 
-/// What this node knows of the replicas, and that the nodes `answering` are up.
+/// Builds the overview from this node's knowledge of the replicas. The nodes in `answering` are known to be up.
 pub(super) fn overview(groups: &LocalGroups, answering: &BTreeSet<PeerId>) -> Overview {
     groups.look(|input| {
         let controller = input.controller;
         let placement = &controller.placement;
-        // A node that has just started has an old state until a leader tells it what is committed.
+        // A node that has just started has a stale state until a leader tells it what is committed.
         let is_informed = groups.host.is_current() && groups.leader(FIRST).is_some();
         let mut plan = if groups.has_planner() && !is_informed {
             Plan { action: None, waits: vec![Wait::Leader(FIRST)] }

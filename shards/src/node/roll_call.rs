@@ -17,11 +17,11 @@ use super::local_groups::LocalGroups;
 pub(super) enum Presence {
     Answers(Box<NodeStatus>),
     Silent,
-    /// This node has no end to it, as in the moment after it has learned of a new member.
+    /// This node has no RPC endpoint for it, for example just after learning of a new member.
     NotAsked,
 }
 
-/// Asks all `nodes` at once, and waits for at most `timeout`.
+/// Requests the status of all `nodes` in parallel, and waits for at most `timeout`.
 pub(super) fn roll_call(
     groups: &LocalGroups,
     nodes: &BTreeSet<PeerId>,

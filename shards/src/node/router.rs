@@ -1,5 +1,5 @@
-//! Sends each operation of a request to the group that owns its slot. It has a view of the placement and a client of each
-//! group, and needs no replica.
+//! Sends each operation of a request to the group that owns its slot. The router uses a view of the placement and a
+//! client for each group, and needs no local replica.
 //!
 //! A request is executed in *rounds*. A round makes one call to each group involved, so operations
 //! on the same slot keep their order, and a transaction becomes a single log entry.
@@ -61,7 +61,7 @@ use crate::config::GroupId;
 #[derive(Clone)]
 pub(super) struct Router {
     pub(super) clients: Arc<GroupClients>,
-    /// Leads to the router thread, which starts every round of a request but the first.
+    /// The channel to the router thread, which starts every round of a request except the first.
     pub(super) next_rounds: Sender<NextRound>,
     pub(super) scripts: Arc<KnownScripts>,
 }
@@ -72,7 +72,7 @@ pub(super) struct NextRound {
     request: PendingRequest,
 }
 
-/// The router thread before its start. A node with one group seldom needs it, so the surveyor starts it.
+/// The router thread before it is started. A node with one group rarely needs it, so the surveyor starts it on demand.
 pub(super) struct UnstartedRouter {
     pub(super) router: Router,
     pub(super) next_rounds: Receiver<NextRound>,
@@ -91,8 +91,7 @@ impl UnstartedRouter {
     }
 }
 
-/// A round in flight. Each of its calls holds a reference, and the last to finish ends the round by
-/// dropping it.
+/// A round in flight. Each of its calls holds a reference. The last call to finish drops the round, which ends it.
 struct Round {
     request: Mutex<Option<PendingRequest>>,
     /// The positions of the operations that this round should answer.
@@ -128,7 +127,7 @@ impl Router {
         !view.leaderless.is_empty() && ops.iter().any(lacks_leader)
     }
 
-    /// Who executes `ops`.
+    /// The group that is expected to execute `ops`, or `SeveralGroups` if no single group is.
     pub(super) fn destination_of(&self, ops: &[Op]) -> Destination {
         if !self.clients.view.is_sharded() {
             return Destination::OnlyGroup;
@@ -162,11 +161,12 @@ impl Router {
         self.clients.first.submit(request.on_behalf_of(origin.callers), done);
     }
 
-    /// The callback for a request that goes to the first group without routing, as it may while there
-    /// is only one group.
+    /// Builds the callback for a request that is sent to group 1 without routing, because this process knows only one
+    /// group.
     ///
-    /// If a second group was added that this node did not know of yet, the first group's client hands
-    /// the request back. The callback then routes it, by its batch or else by its `transactions`.
+    /// If a second group has been added meanwhile, the client of group 1 returns the request unexecuted. The callback
+    /// then routes it. The request's batch, if it has one, defines which operations are atomic; otherwise
+    /// `transactions` does.
     fn route_if_handed_back(
         &self,
         transactions: Vec<Range<usize>>,
@@ -239,7 +239,8 @@ impl Router {
         missing
     }
 
-    /// Brings the `missing` scripts to their groups, in a round that answers no operation of `request`.
+    /// Copies the `missing` scripts to their groups. This takes a round of its own, which executes no operation of
+    /// `request`.
     fn supply(&self, missing: BTreeSet<(GroupId, Hash)>, request: PendingRequest) {
         let request = Mutex::new(Some(request));
         let round =

@@ -46,7 +46,7 @@ pub struct ShardedNode {
     router: Router,
     /// The node's directory.
     dir: PathBuf,
-    /// Receives the supervisor's reason when a group cannot go on.
+    /// Receives the supervisor's reason when a group has failed on this node.
     failures: Receiver<String>,
     alarm: Arc<Alarm>,
     /// Dropping this stops the `threads`, and the census.
@@ -70,8 +70,8 @@ impl ShardedNode {
         Self::open_with(cluster, persister, options, dir, disk, extras, PlacementOptions::default())
     }
 
-    /// Like [`open`](Self::open), with further options for the first group, and for the placement
-    /// of the others. These follow the level of the first.
+    /// Like [`open`](Self::open), with additional options for group 1, and for the placement of the other groups. Those
+    /// follow the feature level of group 1.
     pub fn open_with(
         cluster: Cluster,
         persister: Box<dyn Persister>,
@@ -237,8 +237,8 @@ impl ShardedNode {
         view.groups().len() > 1 || !group_dirs(&self.dir).keys().all(has_left)
     }
 
-    /// The members of each group but the first. Returns `None` unless all of them have a leader, and
-    /// this node is sure to know all groups.
+    /// The members of each group except group 1. Returns `None` unless all those groups have a leader, and this node
+    /// has caught up with group 1 since it started.
     pub fn members_of_led_groups(&self) -> Option<Vec<Configuration>> {
         let members_of = |group| match self.groups.sound_server(group) {
             Some(server) => {
@@ -252,21 +252,21 @@ impl ShardedNode {
         is_current.then(|| others.map(members_of).collect())?
     }
 
-    /// Takes the next step of a change of the cluster's nodes, and returns at once. Only the leader of
-    /// the first group can do that.
+    /// Takes the next step of a change of the cluster's nodes, without waiting for it. Only the leader of group 1 can
+    /// do that.
     ///
-    /// A node that is removed first gives up its replicas, and leaves even if the caller does not ask
-    /// again. The change is done when the replicas of all groups have come to rest.
+    /// A node that is being removed is first drained of its replicas. Once that has begun, the removal completes even
+    /// if the caller does not call again. The change is done when no group's replicas are moving any more.
     pub fn pursue_change(&self, change: &Change) -> Result<ChangeState, ChangeError> {
         self.groups.pursue_change(change)
     }
 
-    /// Whether every group has finished following the last change of the cluster's nodes.
+    /// Whether every group's membership has converged after the last change of the cluster's nodes.
     pub fn groups_have_same_members(&self) -> bool {
         self.groups.have_groups_followed()
     }
 
-    /// Tells a node that the first group has removed whether other groups still need its vote.
+    /// Whether other groups still need this node's vote, after group 1 has removed the node.
     ///
     /// Returns `None` if the node is no longer a running member of any other group. Otherwise
     /// returns whether at least one of those groups has a leader.
@@ -274,7 +274,7 @@ impl ShardedNode {
         self.groups.is_needed()
     }
 
-    /// Receives the reason when a group other than the first cannot go on at this node.
+    /// Receives the reason when a group other than group 1 has failed on this node.
     pub fn failed(&self) -> &Receiver<String> {
         &self.failures
     }
@@ -301,7 +301,7 @@ impl ShardedNode {
         drop(self.stop.lock().take());
         self.first().kill();
 
-        // The surveyor may start the router until it has ended.
+        // Take the threads one at a time, because the surveyor may still add the router thread until it has exited.
         let next_thread = || self.threads.lock().pop();
         while let Some(thread) = next_thread() {
             drop(thread);

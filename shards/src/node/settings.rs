@@ -21,13 +21,13 @@ use crate::slots::SlotSet;
 
 type OnOutput = Box<dyn FnOnce(ShardOutput) + Send>;
 
-/// Holds back the first group's answer. Each call to another group has a reference, and the last one
-/// to finish sends the answer by dropping it.
+/// Delays the reply of group 1 until the other groups have responded. Each call to another group holds a reference, and
+/// dropping the last reference sends the reply.
 struct HeldAnswer {
     answer: Answer,
-    /// The groups that have not said that they have the settings.
+    /// The groups that have not acknowledged the settings.
     missing: Mutex<BTreeSet<GroupId>>,
-    /// The error of the first call that one of those groups has refused.
+    /// The first error with which one of those groups definitely rejected the call.
     refusal: Mutex<Option<ExecuteError>>,
     done: Mutex<Option<OnOutput>>,
 }
@@ -55,7 +55,8 @@ impl Drop for HeldAnswer {
 }
 
 impl GroupClients {
-    /// If `output` is that of a command on the settings, passes those on first. `done` gets an output without them.
+    /// If `output` is the result of a settings command, sends the settings to the other groups before calling `done`.
+    /// The output that `done` receives does not contain the settings.
     pub(super) fn finish_change_of_settings(
         &self,
         output: ShardOutput,
@@ -73,7 +74,7 @@ impl GroupClients {
         }
     }
 
-    /// Passes `settings` on to the other `groups`, and then gives `done` the first group's `answer`.
+    /// Sends `settings` to the other `groups`, and then calls `done` with the `answer` of group 1.
     fn spread_settings(
         &self,
         groups: Vec<GroupId>,

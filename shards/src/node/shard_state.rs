@@ -1,5 +1,6 @@
-//! The shard state: puts a [`GroupState`] in front of a node's store, and the controller too if the
-//! group is the first. Like the store, it depends on the log alone.
+//! The shard state: the [`GroupState`] that a node runs in front of a group's store, plus the controller in group 1.
+//!
+//! Like the store, it is deterministic and depends only on the log.
 //!
 //! A move must preserve three things besides keys and values:
 //!
@@ -57,8 +58,10 @@ pub(super) struct NodeGroupState {
 
 impl Wire for NodeGroupState {}
 
-/// Begins the extension of a first group whose controller has a [`ControllerState`]. Then follow the length
-/// of the encoded controller state in 4 bytes, that controller state, and the extension of level 1.
+/// The first byte of the snapshot extension of group 1, if its controller has a non-default [`ControllerState`].
+///
+/// It is followed by the length of the encoded controller state (4 bytes, little-endian), that state, and the extension
+/// in the format of level 1.
 const WITH_CONTROLLER_STATE: u8 = NodeGroupState::SCHEMA + 1;
 
 impl NodeGroupState {
@@ -179,7 +182,8 @@ impl NodeGroupState {
         let settings_before = store.settings().clone();
         let answer = store.execute_at(index, &alone(op, batch))[0].clone();
 
-        // A command that changes nothing may repeat one whose change has not reached every group.
+        // List the groups even if the command changed nothing. It may be the retry of a command whose change has not
+        // reached every group.
         if is_on_settings && names_groups_of_settings(store.level()) && !is_error(&answer) {
             let groups = self.controller.groups().into_iter().skip(1);
             let groups = groups.filter(|group| self.controller.is_open(*group)).collect();
@@ -244,7 +248,8 @@ impl NodeGroupState {
     }
 }
 
-/// The command in `call`, without the operations that their callers have lost the right to.
+/// Decodes the command in `call`, and rechecks its operations against the store's ACL, so that those which their users
+/// may no longer run are not executed.
 fn command_of(call: ShardCall<'_>, store: &KvMachine) -> Option<ShardCommand> {
     let mut command: ShardCommand = codec::decode(call.command).ok()?;
     match (&mut command, call.callers) {
@@ -259,7 +264,8 @@ fn command_of(call: ShardCall<'_>, store: &KvMachine) -> Option<ShardCommand> {
     Some(command)
 }
 
-/// Up to level 2, the node that took a command on settings decides which groups must get them.
+/// Whether the result of a settings command lists the groups that must receive the settings. Up to level 2, the node
+/// that received the command chooses those groups itself.
 fn names_groups_of_settings(level: Level) -> bool {
     level > Level::TWO
 }
@@ -278,8 +284,10 @@ fn alone(op: Op, batch: Option<&Batch>) -> Vec<Op> {
     with_batch(vec![op], batch.cloned())
 }
 
-/// Wraps `output` into the answer to a [`ShardCall`]. The postponement of a trial stays unwrapped,
-/// because the store and its leader act on it.
+/// Encodes `output` as the answer to a [`ShardCall`].
+///
+/// If the request exceeded its fast attempt (*trial*), the answer is a plain `NeedsTurn` error instead, because the
+/// store and its leader must recognise that case.
 fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
     if batch.is_some_and(|batch| batch.is_postponed_trial(output.answers())) {
         return Answer::Error(OpError::NeedsTurn);
@@ -366,7 +374,7 @@ impl GroupShardState {
 
 impl ShardState for GroupShardState {
     fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer {
-        // The check of callers may change operations, and so needs a copy of them.
+        // Rechecking the callers' permissions may modify operations, so it needs an owned copy of them.
         let answer = if call.callers.is_some_and(|it| it.are_older_than(store.settings().changes()))
         {
             command_of(call, store).map(|command| self.apply_command(store, index, command, call))
@@ -374,7 +382,7 @@ impl ShardState for GroupShardState {
             let command = codec::decode_as::<ShardCommand, InPlace<'_>>(call.command).ok();
             command.map(|command| self.apply_command(store, index, command, call))
         };
-        // The store decides whether a command that cannot be read stops the peer.
+        // If the command cannot be decoded, the store decides whether to skip it or to stop the peer.
         answer.unwrap_or(Answer::Nil)
     }
 

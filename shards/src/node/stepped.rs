@@ -1,4 +1,4 @@
-//! The groups of the program without a node around them, which the simulations step one entry at a time.
+//! A node's group state machines without the node, so that simulations can apply one entry at a time.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl GroupView {
             .and_then(|empty| empty.changed(&Change::join(FIRST, ["all nodes"])))
             .expect("the number of shards is valid");
         let mut controller = ClusterController::new();
-        // A snapshot leaves out a controller whose configuration has the initial number.
+        // Raise the number, because a snapshot omits a controller whose configuration has the initial number.
         controller.placement.settled = settled.with_num(settled.num() + 1);
 
         let view = SharedView::unwatched();
@@ -130,14 +130,15 @@ impl ShardRequest {
         self.0.is_read()
     }
 
-    /// The store's request for the entry at `index`. No session keeps it from being executed twice.
+    /// The store's request for the entry at `index`. Its sequence number is the index, so the store does not
+    /// deduplicate retries.
     pub fn to_entry(&self, index: Index) -> oarlock_kvserver::Request {
         let ops = self.0.to_action().expect("the command fits into an entry").into_ops();
         let client = ClientId { born: 0, nonce: 0 };
         oarlock_kvserver::Request { client, seq: index, acked_below: index, ops }
     }
 
-    /// Like [`to_entry`](Self::to_entry), as a batch whose pops note deliveries.
+    /// Like [`to_entry`](Self::to_entry), as a batch whose pops record leases on their elements.
     pub fn to_batch(&self, index: Index) -> oarlock_kvserver::Request {
         let mut batch = Batch::default();
         batch.notes_deliveries = true;
@@ -163,7 +164,7 @@ impl ShardRequest {
         }
     }
 
-    /// What the store's `answers` to a request say. A change that the controller accepts counts as done.
+    /// Decodes the store's `answers` to a request. A change that the controller accepts is reported as done.
     pub fn output_of(answers: &[Answer]) -> Output {
         let [Answer::Bytes(encoded)] = answers else { panic!("{answers:?} are of no shard state") };
         let response = match codec::decode(encoded) {

@@ -28,19 +28,20 @@ use crate::service::Reply;
 /// Asks a node to relay a [`StepCall`].
 const RELAY: Method = Method::bulk("Moves.Relay");
 
-/// The migrator tries this many other nodes. One cut link leaves at least one of two in touch with the
-/// migrator and with the leader.
+/// How many other nodes the migrator tries as relays. With one broken link, at least one of any two nodes can still
+/// reach both the migrator and the leader.
 const RELAYS: usize = 2;
 
-/// A step for `group`, and what the move's new group must have before any step is taken.
+/// A step for `group`, with the feature level and settings that the move's new group must have before any step is
+/// executed.
 #[derive(Serialize, Deserialize)]
 struct StepCall {
     group: GroupId,
     slot_move: Move,
     step: Step,
-    /// The level of the first group at the migrator's node. A relay's own may lag.
+    /// The feature level of group 1 at the migrator's node. It is sent along because a relay's own replica may lag.
     level: Level,
-    /// Likewise, how often the settings have been changed.
+    /// The version of the settings at the migrator's node, sent along for the same reason.
     settings_changes: u64,
 }
 
@@ -58,11 +59,14 @@ impl StepCall {
         Self { group, slot_move, step, level: groups.first.level(), settings_changes }
     }
 
-    /// Whether the new group can take the keys of any group. Its bootstrap must be over, and this node's
-    /// client must be of that bootstrap. No group is above the level of the first, and the others rise
-    /// to that level by themselves.
+    /// Whether the move's new group is ready to receive keys from any group.
     ///
-    /// Both the new group and that of the step must have the settings, with their shares of `maxmemory` during the move.
+    /// Its bootstrap must be complete, and this node's client must belong to that bootstrap. It must also have reached
+    /// the feature level of group 1. That is sufficient, because no group is above that level, and the other groups
+    /// raise theirs automatically.
+    ///
+    /// Both the new group and the step's group must have the current settings, which include their shares of
+    /// `maxmemory` during the move.
     fn is_new_group_ready(&self, groups: &LocalGroups) -> bool {
         let Move { num, to, .. } = self.slot_move;
         let view = groups.view.get();
@@ -84,7 +88,7 @@ impl StepCall {
     /// Passes the step to this node's client of its group. `done` gets the reply of a `GroupServer`.
     fn submit(self, groups: &LocalGroups, done: Completion) {
         if !matches!(self.step, Step::Withdraw) && !self.is_new_group_ready(groups) {
-            // A group's leader that is cut off from the first group cannot get the settings by itself.
+            // A group's leader that is partitioned from group 1 cannot get the settings itself, so send them to it.
             let open = groups.view.get().open_groups();
             for group in [self.slot_move.to, self.group].into_iter().filter(|it| open.contains(it))
             {
@@ -102,7 +106,7 @@ impl StepCall {
     }
 }
 
-/// The migrator's ways to `group`: the direct one, and then the relays.
+/// The migrator's routes to `group`: first the direct one, then the relays.
 pub(super) fn remote_of(groups: &Arc<LocalGroups>, group: GroupId) -> Remote {
     let direct =
         Arc::new(DirectEnd { groups: Arc::clone(groups), group, in_flight: Arc::default() });
@@ -113,11 +117,11 @@ pub(super) fn remote_of(groups: &Arc<LocalGroups>, group: GroupId) -> Remote {
     Remote::new(ends)
 }
 
-/// The way through this node's client of `group`.
+/// The direct route, through this node's client of `group`.
 struct DirectEnd {
     groups: Arc<LocalGroups>,
     group: GroupId,
-    /// How many of its calls have no outcome yet.
+    /// The number of its calls that have not completed.
     in_flight: Arc<AtomicUsize>,
 }
 
@@ -126,7 +130,8 @@ impl DirectEnd {
         node == self.groups.me || self.groups.observed.lock().report(node, Instant::now()).is_some()
     }
 
-    /// Whether no relay would do better with `call`: no step hangs, and this node hears the leaders.
+    /// Whether the direct route is healthy, so that a relay would not help with `call`: no step is outstanding, and the
+    /// leaders of the step's group and of the new group are reachable.
     fn is_sound_for(&self, call: &StepCall) -> bool {
         let hears_leader = |group| self.groups.leader(group).is_some_and(|node| self.hears(node));
         self.in_flight.load(Ordering::SeqCst) == 0
@@ -147,8 +152,8 @@ impl End for DirectEnd {
     }
 }
 
-/// The way through the `nth` of the other nodes that answer. It fails while the direct way is sound, so
-/// the migrator returns to that.
+/// The route through the `nth` reachable other node. It fails on purpose while the direct route is healthy, so that the
+/// migrator returns to that route.
 struct RelayEnd {
     direct: Arc<DirectEnd>,
     nth: usize,

@@ -1,4 +1,5 @@
-//! All groups as one [`Store`]. The router executes its requests, and this node's replicas tell how the store is.
+//! Presents all groups as one [`Store`]. The router executes its requests, and its status and settings come from this
+//! node's replicas and the other nodes' reports.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

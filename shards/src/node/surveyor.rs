@@ -1,5 +1,8 @@
-//! The surveyor thread tells this node's clients of the groups what the observed placement says of their leaders.
-//! With a single group it sleeps.
+//! The surveyor thread keeps this node's group clients up to date.
+//!
+//! It starts a client for each group, and tells it where the group's leader and replicas are, according to the nodes'
+//! latest reports (the observed placement, which `census` collects). It also starts the router thread when that is
+//! first needed. With a single group, the surveyor sleeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +32,7 @@ impl Surveyor {
         Self { groups, links }
     }
 
-    /// Works periodically and at each of the `wakeups`, until `stop` is closed.
+    /// Runs periodically and on each of the `wakeups`, until `stop` is closed.
     pub(super) fn run(
         mut self,
         router: UnstartedRouter,
@@ -53,7 +56,7 @@ impl Surveyor {
             self.tend_groups(&view);
 
             let has_work = is_sharded || !self.groups.clients.departed.lock().is_empty();
-            // The first waiter on a node may be woken up to one beat late.
+            // The first blocked client on a node may be woken up to one `BEAT` late.
             let next = if has_work { after(interval.min(BEAT)) } else { never() };
             let rounds = router.as_ref().map_or_else(never, |it| it.next_rounds.clone());
             select! {
@@ -67,7 +70,7 @@ impl Surveyor {
         self.groups.clients.close_others();
     }
 
-    /// Passes on what the observed placement says of the groups in `view`.
+    /// Updates the clients of the groups in `view`, and the list of leaderless groups, from the observed placement.
     pub(super) fn tend_groups(&mut self, view: &View) {
         self.tend_clients(view);
         self.note_leaderless(view);
@@ -127,9 +130,11 @@ impl Surveyor {
             self.groups.view.update(|view| _ = view.owned.insert(group, owned.clone()));
         }
 
-        // A client that a subscriber could not find when its group left must bring that subscriber no old messages.
+        // Register the client before it delivers events. If its group has left, a new subscriber may not have found the
+        // client, and must not receive old messages through it.
         self.groups.clients.others.write().insert(group, client.clone());
-        // At level 1 a group is open before its first election, whose time must not count as silence.
+        // At level 1 a group is open before its first election. The time until that election must not count as time in
+        // which the group is unreachable.
         let has_begun = replica_set.is_some() || leader.is_some() || view.slot_counts()[&group] > 0;
         if view.is_open(group) && has_begun && !self.groups.view.get().controller.has_left(group) {
             client.calls.tend(now);

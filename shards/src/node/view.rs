@@ -1,7 +1,7 @@
 //! This node's view of the placement, and of the slots that each group owns.
 //!
-//! The view may lag behind the groups' leaders. It
-//! only decides which group the router asks first; a group rejects slots that it does not own.
+//! The view may lag behind the groups' leaders. That is safe for routing: the view only decides which group the router
+//! tries first, and a group rejects slots that it does not own.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,19 +24,19 @@ pub(super) struct View {
     pub(super) owned: BTreeMap<GroupId, SlotSet>,
     /// The slots that each group has released and not begun to delete, according to its member on this node.
     pub(super) released: BTreeMap<GroupId, Vec<Slots>>,
-    /// The open groups that had no leader when the surveyor last looked.
+    /// The open groups that had no known leader at the surveyor's last check.
     pub(super) leaderless: Vec<GroupId>,
-    /// Computed at its first use after a change of the view.
+    /// A cache, computed on first use after each change of the view.
     pub(super) slot_counts: OnceLock<BTreeMap<GroupId, usize>>,
 }
 
 impl View {
-    /// The first group, and those of the settled and the next configuration, in ascending order.
+    /// Group 1 and the groups of the current (`settled`) and the next configuration, in ascending order.
     pub(super) fn groups(&self) -> Vec<GroupId> {
         self.controller.groups()
     }
 
-    /// The groups without those that are still being bootstrapped, and so have no slots.
+    /// The *open* groups: all except those that are still being bootstrapped, and so have no slots.
     pub(super) fn open_groups(&self) -> Vec<GroupId> {
         self.groups().into_iter().filter(|group| self.is_open(*group)).collect()
     }
@@ -46,7 +46,7 @@ impl View {
         self.controller.is_open(group)
     }
 
-    /// The replicas that `group` is to have, unless it follows the first group as at level 1.
+    /// The desired replicas of `group`; `None` if it mirrors the membership of group 1, as at level 1.
     pub(super) fn replica_set(&self, group: GroupId) -> Option<&ReplicaSet> {
         self.controller.desired().groups.get(&group)
     }
@@ -56,8 +56,10 @@ impl View {
         self.replica_set(group).map_or(0, |replica_set| replica_set.first_generation)
     }
 
-    /// The group that is asked for the settings and users. Every group that has slots has all changes
-    /// that were answered, so another one serves while this node knows no leader of the first.
+    /// The group from which to read the settings and users: normally group 1.
+    ///
+    /// Every group that owns slots has all acknowledged changes of the settings. So while this node knows no leader of
+    /// group 1, it can use such a group instead.
     pub(super) fn source_of_settings(&self) -> GroupId {
         if !self.leaderless.contains(&FIRST) {
             return FIRST;
@@ -66,7 +68,7 @@ impl View {
         owners.find(|(group, _)| !self.leaderless.contains(group)).map_or(FIRST, |(it, _)| *it)
     }
 
-    /// Whether the moves of a change are under way.
+    /// Whether a slot migration is in progress.
     pub(super) fn is_moving(&self) -> bool {
         self.controller.placement.next.is_some()
     }
@@ -127,8 +129,10 @@ impl View {
     }
 }
 
-/// How often a thread looks at the cluster. One step of a change leads to the next, so it looks more
-/// often while slots move, and for a while after the controller's state has changed.
+/// The polling interval of a thread that watches the cluster.
+///
+/// Each step of a change waits for the previous one to be observed. So the interval is shorter while slots move, and
+/// for a while after the controller's state has changed.
 #[derive(Default)]
 pub(super) struct Pace {
     seen: Option<(Arc<ClusterController>, Instant)>,
@@ -140,7 +144,7 @@ impl Pace {
     const MOVING: Duration = Duration::from_millis(100);
     const SLOW: Duration = Duration::from_millis(500);
 
-    /// The time until the next look, given the present `view`.
+    /// The time until the next poll, given the current `view`.
     pub(super) fn interval(&mut self, view: &View) -> Duration {
         self.seen.take_if(|(seen, _)| !Arc::ptr_eq(seen, &view.controller));
         let (_, since) =
@@ -169,12 +173,14 @@ pub(super) struct SharedView {
     view: Mutex<Arc<View>>,
     /// Whether the view has several groups. With one group, a request never takes the lock.
     is_sharded: AtomicBool,
-    /// Whether the view has a leader of another group, but none of the first.
+    /// Whether this node knows no leader of group 1, but does know one of another group that owns slots.
     lacks_first_leader: AtomicBool,
-    /// The departures that no thread has acted on. A node that catches up may apply a group's whole life
-    /// between two looks at the view.
+    /// The departures that no thread has handled yet.
+    ///
+    /// They are queued, because a node that is catching up may apply both the creation and the removal of a group
+    /// between two polls of the view.
     departures: Mutex<Vec<Departure>>,
-    /// The threads that act on the controller's state.
+    /// Wake-up channels of the threads that react to the controller's state.
     watchers: Vec<Sender<()>>,
 }
 
@@ -205,7 +211,8 @@ impl SharedView {
         self.is_sharded.load(Ordering::Relaxed)
     }
 
-    /// Whether this node reaches another group, but not the first. The first may then go on without it.
+    /// Whether this node can reach another group, but not group 1. Group 1 may then be making progress without this
+    /// node.
     pub(super) fn lacks_first_leader(&self) -> bool {
         self.lacks_first_leader.load(Ordering::Acquire)
     }
@@ -219,7 +226,7 @@ impl SharedView {
         self.lacks_first_leader.store(view.source_of_settings() != FIRST, Ordering::Release);
     }
 
-    /// Takes the next state of the controller. Only the first group's applier calls this.
+    /// Publishes a new state of the controller. Only the applier of group 1 calls this.
     pub(super) fn set_controller(&self, controller: ClusterController) {
         let before = self.get();
         let left = before.open_groups().into_iter().filter(|group| controller.has_left(*group));
@@ -231,12 +238,13 @@ impl SharedView {
         self.wake_watchers();
     }
 
-    /// Gives each departure to `act` once. A call returns only after all earlier departures were acted on.
+    /// Passes each departure to `act` exactly once. The lock is held meanwhile, so when a call returns, all earlier
+    /// departures have been handled, even if by another thread.
     pub(super) fn take_departures(&self, act: impl FnMut(Departure)) {
         self.departures.lock().unwrap_or_else(PoisonError::into_inner).drain(..).for_each(act);
     }
 
-    /// Tells the supervisor and the surveyor to look at once. Never blocks.
+    /// Wakes the supervisor and the surveyor. Never blocks.
     pub(super) fn wake_watchers(&self) {
         for watcher in &self.watchers {
             _ = watcher.try_send(());

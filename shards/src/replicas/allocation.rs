@@ -1,7 +1,8 @@
-//! Chooses nodes for replicas: first by zones, and then by how many replicas each node has.
+//! Chooses nodes for replicas. It first spreads each group over zones, and then balances the number of replicas per
+//! node.
 //!
-//! Each move of a replica lowers either the number of replicas that share a zone with another of their
-//! group, or else the difference between two nodes. So the moves end.
+//! Rebalancing terminates, because each move reduces either the number of replicas that share a zone with another of
+//! their group, or else the difference in load between two nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +27,8 @@ impl<'a> Allocation<'a> {
         Self { observed, loads }
     }
 
-    /// What a replica on `node` costs a group that is on `nodes`: how many of the others share its zone,
-    /// and how many replicas of other groups the node has.
+    /// The cost of a replica on `node` for a group on `nodes`: first the number of its other replicas in that zone,
+    /// then the node's number of replicas of other groups.
     fn cost(&self, node: PeerId, nodes: &BTreeSet<PeerId>) -> (usize, usize) {
         let zone = self.observed.zone(node);
         let is_neighbour = |it: &&PeerId| **it != node && self.observed.zone(**it) == zone;
@@ -37,7 +38,7 @@ impl<'a> Allocation<'a> {
         (neighbours, load.saturating_sub(nodes.contains(&node).into()))
     }
 
-    /// The best of the `spare` nodes for a further replica of a group that is on `nodes`.
+    /// The best of the `spare` nodes for an additional replica of a group that is on `nodes`.
     pub(super) fn best(
         &self,
         spare: &BTreeSet<PeerId>,
@@ -46,13 +47,13 @@ impl<'a> Allocation<'a> {
         spare.iter().copied().min_by_key(|node| self.cost(*node, nodes))
     }
 
-    /// The one of its `nodes` that a group does best without.
+    /// The node among a group's `nodes` whose replica has the highest cost, and should be dropped first.
     pub(super) fn worst(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
         nodes.iter().copied().max_by_key(|node| self.cost(*node, nodes))
     }
 
-    /// The spare node to which a group on `nodes` should move a replica, if that is an improvement, and
-    /// what that gains: in zones, and in load.
+    /// The best spare node to which a group on `nodes` could move a replica, with the gain in zone spread and in load.
+    /// Returns `None` if no move is an improvement.
     pub(super) fn improvement(
         &self,
         spare: &BTreeSet<PeerId>,

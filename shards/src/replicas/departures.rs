@@ -1,7 +1,7 @@
-//! How the first group's leader takes a change that removes nodes.
+//! How the leader of group 1 handles a membership change that removes nodes.
 //!
-//! It first makes the rest of the change. Then it marks the nodes as leaving, and the planner drains and
-//! removes them.
+//! It first applies the rest of the change, such as additions. Then it marks the nodes as leaving, and the planner
+//! moves their replicas away (*drains* them) and removes them.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,7 @@ use crate::config::GroupId;
 use crate::mistake::mistake;
 
 impl PlannerInput<'_> {
-    /// The part of `change` that comes before a drain; `None` if the first group may make the whole change
-    /// at once.
+    /// The part of `change` to apply before draining. Returns `None` if group 1 may apply the whole change at once.
     pub fn before_drain(&self, change: &Change) -> Result<Option<Change>, ChangeError> {
         let leaving = self.voters_removed_by(change);
         let groups = self.controller.groups();
@@ -23,8 +22,9 @@ impl PlannerInput<'_> {
         }
         change.check(self.nodes)?;
 
-        // A broken node is replaced in one step, so that the first group never needs more votes.
-        // But a node with a full disk still votes, and may have a group's only replica.
+        // A failed node is replaced in a single change, so that the quorum of group 1 does not grow meanwhile. But a
+        // node with a full disk is also unfit, although it still votes and may hold a group's only replica. So every
+        // other group must have a majority without the leaving nodes.
         let are_spare = groups.into_iter().skip(1).all(|group| self.does_without(group, &leaving));
         let are_broken = !leaving.iter().any(|node| self.is_fit(*node));
         if !change.add.is_empty() && are_spare && are_broken {
@@ -33,8 +33,8 @@ impl PlannerInput<'_> {
         Ok(Some(Change { remove: &change.remove - &leaving, ..change.clone() }))
     }
 
-    /// The step that begins to drain the nodes that `change` removes; `None` if they are being drained.
-    /// Fails unless most of the nodes that stay answer, and are sound.
+    /// The step that starts draining the nodes that `change` removes, or `None` if that has already started. Fails
+    /// unless a majority of the remaining nodes is reachable and fit.
     pub fn begin_drain(&self, change: &Change) -> Result<Option<PlacementStep>, ChangeError> {
         let leaving = self.voters_removed_by(change);
         if leaving.is_subset(&self.desired().leaving) {
@@ -51,7 +51,7 @@ impl PlannerInput<'_> {
         }
     }
 
-    /// Whether the replicas of all groups have followed the last change of the nodes.
+    /// Whether replica placement has converged after the last change of the cluster's nodes.
     pub fn have_groups_followed(&self) -> bool {
         let is_unheard = |node: &PeerId| self.observed().is_unheard(*node);
         let has_all_reports =
@@ -59,7 +59,7 @@ impl PlannerInput<'_> {
         has_all_reports && self.plan().is_at_rest()
     }
 
-    /// Whether `group` has a leader, and a majority that answers on other nodes than these.
+    /// Whether `group` has a leader, and a majority of reachable, intact voters outside `nodes`.
     fn does_without(&self, group: GroupId, nodes: &BTreeSet<PeerId>) -> bool {
         let counts = |voter: PeerId| {
             let report = self.observed().replica(group, voter, self.now);

@@ -11,22 +11,23 @@ use crate::mistake::mistake;
 /// The highest number of replicas that an operator can ask for.
 pub const REPLICAS_MAX: u8 = 9;
 
-/// Stands for the addresses of a group whose replicas only the desired placement names.
+/// A placeholder for the addresses of a group whose replicas are listed only in the desired placement.
 pub const PLACED_BY_CONTROLLER: &str = "on the roster";
 
-/// A random number that tells one run of a node's program from the next.
+/// A random number that identifies one run of a node's process.
 pub type ProcessId = u64;
 
-/// The replicas that are wanted, of all groups but the first.
+/// The desired replicas of all groups except group 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredPlacement {
-    /// Each change raises it.
+    /// Incremented by each change.
     pub version: u64,
-    /// How many replicas each group is to have. With `None`, every node has one.
+    /// The replication factor of each group. With `None`, every node has a replica.
     pub replicas: Option<u8>,
-    /// The nodes that give up their replicas, and then leave the cluster.
+    /// The nodes that are being drained of their replicas, and will then be removed from the cluster.
     pub leaving: BTreeSet<PeerId>,
-    /// A group is missing until the planner has placed it. One of level 1 follows the first group.
+    /// A group is absent until the planner has placed it. Until then, a group that was created at level 1 mirrors the
+    /// membership of group 1.
     pub groups: BTreeMap<GroupId, ReplicaSet>,
 }
 
@@ -35,13 +36,13 @@ pub struct DesiredPlacement {
 pub struct ReplicaSet {
     /// The version of the desired placement in which this last changed.
     pub version: u64,
-    /// At most one for each node.
+    /// The ids of the desired replicas, at most one for each node.
     pub wanted: BTreeSet<PeerId>,
     /// The highest generation that each node has had.
     generations: BTreeMap<PeerId, u16>,
-    /// Replicas of lower generations are of an abandoned bootstrap.
+    /// The generation with which the latest bootstrap began. Lower generations belong to an abandoned bootstrap.
     pub first_generation: u16,
-    /// Present until all replicas vote. The group gets no slot before.
+    /// The bootstrap in progress. It ends when all replicas are voters, and the group receives no slots before that.
     pub founding: Option<Founding>,
 }
 
@@ -50,7 +51,7 @@ pub struct ReplicaSet {
 pub struct Founding {
     /// The node that bootstraps the group.
     pub founder: PeerId,
-    /// The nodes of the first replicas, and the processes that they ran.
+    /// The nodes of the initial replicas, each with the process that it ran when the bootstrap was planned.
     pub processes: BTreeMap<PeerId, ProcessId>,
 }
 
@@ -60,15 +61,15 @@ pub struct Founding {
 pub enum PlacementStep {
     /// Begins the bootstrap of a group, or begins it again.
     Found(GroupId, Founding),
-    /// Ends the bootstrap.
+    /// Completes the bootstrap, so that the group may receive slots.
     Open(GroupId),
-    /// Takes over a group of level 1, whose members are these.
+    /// Puts a group that was created at level 1 under the planner's control, with these members.
     Adopt(GroupId, BTreeSet<PeerId>),
-    /// Wants a replica on this node.
+    /// Adds a desired replica on this node.
     Add(GroupId, PeerId),
-    /// Wants this replica no more.
+    /// Removes this replica from the desired placement permanently.
     Drop(GroupId, PeerId),
-    /// Wants the replica `old` no more, and one on `node` instead. The group exchanges the two in one change.
+    /// Drops the replica `old`, and adds one on `node`. The group swaps the two in a single membership change.
     Replace {
         /// The group.
         group: GroupId,
@@ -77,9 +78,9 @@ pub enum PlacementStep {
         /// The node that gets a replica.
         node: PeerId,
     },
-    /// These nodes are to leave.
+    /// Marks these nodes as leaving, so that their replicas are moved away.
     Drain(BTreeSet<PeerId>),
-    /// This node has left.
+    /// Clears the mark of a leaving node, once it has been removed from the cluster.
     Forget(PeerId),
 }
 
@@ -99,7 +100,7 @@ impl PlacementStep {
 }
 
 impl DesiredPlacement {
-    /// Takes `step`.
+    /// Applies `step`, and increments the version.
     pub fn apply(&mut self, step: PlacementStep) {
         self.version += 1;
         let replica_set = step.group().map(|group| self.groups.entry(group).or_default());
@@ -121,7 +122,7 @@ impl DesiredPlacement {
         self.leaving.clear();
     }
 
-    /// How many replicas each group is to have in a cluster with `hosts` nodes that stay.
+    /// The number of replicas that each group should have, given `hosts` nodes that are not leaving.
     pub fn replicas_among(&self, hosts: usize) -> usize {
         self.replicas.map_or(hosts, |replicas| hosts.min(replicas.into()))
     }
@@ -185,13 +186,14 @@ impl ReplicaSet {
         self.generations.get(&node).is_some_and(|highest| *highest >= self.first_generation)
     }
 
-    /// Whether `replica` will never be wanted again. A replica set that lags never says so wrongly.
+    /// Whether `replica` has been dropped permanently. A stale replica set may miss a drop, but never reports a false
+    /// one.
     pub fn has_dropped(&self, replica: PeerId) -> bool {
         let highest = self.generations.get(&replica.node());
         highest.is_some_and(|it| replica.generation() <= *it) && !self.wanted.contains(&replica)
     }
 
-    /// Whether `replica` is of an abandoned bootstrap, and so of no use to the group.
+    /// Whether `replica` belongs to an abandoned bootstrap, and so is not part of the group.
     pub fn has_abandoned(&self, replica: PeerId) -> bool {
         replica.generation() < self.first_generation
     }

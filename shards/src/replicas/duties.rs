@@ -1,9 +1,7 @@
-//! What each node does to bring its own replicas, and the groups that it leads, in line with the desired
-//! placement.
+//! What each node does to make its own replicas, and the groups that it leads, match the desired placement.
 //!
-//! A node must take these steps only after it has applied what the first group had committed when the
-//! node started. Before that, it may be replaying a desired placement that wants replicas which it has
-//! deleted.
+//! A node may take these steps only after it has applied everything that group 1 had committed when the node started.
+//! Until then it may be replaying an old desired placement, and would recreate replicas that it has already deleted.
 
 use oarlock_raft::{Change, Configuration, PeerId};
 
@@ -17,11 +15,11 @@ use crate::mistake::mistake;
 pub struct Held {
     /// Its id.
     pub id: PeerId,
-    /// What it does.
+    /// Whether it is running.
     pub activity: Activity,
 }
 
-/// What a held replica does.
+/// The run state of a replica that has a directory on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Activity {
@@ -41,7 +39,7 @@ pub enum HostDuty {
     Start {
         /// The replica's id.
         id: PeerId,
-        /// The voters until the log names them. A replica without them waits for a leader.
+        /// The initial voters, used until the log contains a configuration. If empty, the replica waits for a leader.
         initial: Configuration,
         /// Whether the replica may bootstrap the group with those voters.
         may_found: bool,
@@ -50,20 +48,21 @@ pub enum HostDuty {
     Delete,
 }
 
-/// What the leader of a group does.
+/// An action for the leader of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LeaderDuty {
-    /// Takes the next step of this change of members.
+    /// Takes the next step of this membership change.
     Change(Change),
-    /// Removes this learner for good.
+    /// Removes this learner permanently.
     Retire(PeerId),
     /// Passes the leadership to this voter.
     HandOver(PeerId),
 }
 
 impl PlannerInput<'_> {
-    /// What the node `me` does about `group`, of which it has `held`. The node runs `process`.
+    /// The action that the node `me` should take for `group`. `held` is its existing replica, if any, and `process`
+    /// identifies its current run.
     pub fn host_duty(
         &self,
         (me, process): (PeerId, ProcessId),
@@ -77,7 +76,8 @@ impl PlannerInput<'_> {
 
         let wanted = replica_set.replica_on(me);
         if let Some(held) = held.filter(|held| Some(held.id) != wanted) {
-            // The planner wants a new replica on a node only when the group has let the former go.
+            // If a newer replica is wanted here, the old one can be deleted: the planner assigns a new replica to a
+            // node only after the group has removed the previous one.
             let is_spent = wanted.is_some()
                 || held.activity == Activity::Removed
                 || replica_set.has_abandoned(held.id)
@@ -100,7 +100,8 @@ impl PlannerInput<'_> {
         Some(HostDuty::Start { id, initial, may_found })
     }
 
-    /// At level 1 every node has a replica, and the nodes of that time bootstrap a new group together.
+    /// At level 1 every node has a replica, and a new group is bootstrapped jointly by the nodes that were voters when
+    /// it was added.
     fn start_at_level_one(&self, me: PeerId, group: GroupId) -> Option<HostDuty> {
         let placement = &self.controller.placement;
         let voters = decode_voters(placement.servers(group))?;
@@ -113,8 +114,9 @@ impl PlannerInput<'_> {
         self.nodes.address(replica.node()).unwrap_or_default().to_owned()
     }
 
-    /// What the replica `me` does as the leader of `group`, whose latest configuration is `members`.
-    /// `can_lead` tells whether a voter answers and has nearly the whole log.
+    /// The action that the replica `me` should take as the leader of `group`, whose latest configuration is `members`.
+    ///
+    /// `can_lead` tells whether a voter is reachable and has nearly the whole log.
     pub fn leader_duty(
         &self,
         me: PeerId,
@@ -132,8 +134,8 @@ impl PlannerInput<'_> {
         if let Some(learner) = members.learners().iter().find(|it| replica_set.has_dropped(**it)) {
             return Some(LeaderDuty::Retire(*learner));
         }
-        // A leader that removed itself would leave its clients waiting for an election.
-        // A voter that has lost its data gets the log like any other, but cannot be elected.
+        // A dropped leader transfers its leadership, because removing itself would leave its clients waiting for an
+        // election. A voter that has lost its data is no candidate: it receives the log, but cannot be elected.
         let counts = |voter: &PeerId| {
             !self.observed().replica(group, *voter, self.now).is_some_and(|report| report.is_lost)
         };

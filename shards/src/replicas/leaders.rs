@@ -14,9 +14,9 @@ use super::plan::Plan;
 use super::planner::PlannerInput;
 use crate::config::{FIRST, GroupId};
 
-/// Leadership goes only to a member that lacks at most this many committed entries.
+/// Leadership is transferred only to a member that lacks at most this many committed entries.
 const LAG_ENTRIES_MAX: u64 = 64;
-/// Leadership goes only to a member that has answered the leader within this time.
+/// Leadership is transferred only to a member that has replied to the leader within this time.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
 
 /// Whether a leader with this `commit_index` may pass its leadership to a member that has the log up to
@@ -31,8 +31,8 @@ pub fn successor_on(preferred: PeerId, me: PeerId, members: &Configuration) -> O
 }
 
 impl PlannerInput<'_> {
-    /// The nodes to which leaders pass their groups now. Leaders are spread once slots and replicas have
-    /// come to rest.
+    /// The node to which each group's leadership should be transferred now. The map is empty while slots or replicas
+    /// are moving.
     pub fn due_leaders(
         &self,
         plan: &Plan,
@@ -42,8 +42,8 @@ impl PlannerInput<'_> {
         first_leader.filter(|_| may_spread).map(|it| self.preferred_leaders(it)).unwrap_or_default()
     }
 
-    /// The node that should lead each group. The first group stays with `first_leader`, and counts only
-    /// if it has slots.
+    /// The node that should lead each group. Group 1 stays with `first_leader`, and counts towards that node's load
+    /// only if it owns slots.
     pub fn preferred_leaders(&self, first_leader: PeerId) -> BTreeMap<GroupId, PeerId> {
         let has_slots = self.controller.placement.groups().contains(&FIRST);
         let mut nodes: Vec<PeerId> =
@@ -72,12 +72,15 @@ struct Dealer {
 }
 
 impl Dealer {
-    /// Gives `group` to one of its `candidates`. If that makes the nodes more even, this candidate passes
-    /// one of its groups on to another node, which may do the same.
+    /// Assigns the leadership of `group` to one of its `candidates`.
+    ///
+    /// This is an augmenting path search, as in bipartite matching. If it improves the balance, the chosen node passes
+    /// one of its other groups to another node, which may do the same, so that the least loaded node that the search
+    /// finds gains a group.
     fn deal(&mut self, group: GroupId, candidates: Vec<PeerId>) {
         self.candidates.insert(group, candidates);
 
-        // Each node that could get one group more, with the group that it would get, the nearest first.
+        // Breadth-first search for the nodes that could lead one more group, each with the group that it would receive.
         let mut reached: Vec<(PeerId, GroupId)> = Vec::new();
         let mut to_pass_on = VecDeque::from([group]);
         while let Some(group) = to_pass_on.pop_front() {

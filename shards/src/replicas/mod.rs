@@ -12,8 +12,8 @@
 //! |---|---|---|
 //! | `planner` | the leader of the first group | the next change of the desired placement |
 //! | `allocation` | the planner | which node gets a replica, and which loses one |
-//! | `departures` | the leader of the first group | when a node that is removed begins to be drained |
-//! | `duties` | every node | which replicas it creates and deletes, and whom its leaders add and remove |
+//! | `departures` | the leader of the first group | when to start draining a node that is being removed |
+//! | `duties` | every node | which replicas it creates and deletes, and which members its leaders add and remove |
 //! | `leaders` | every node | which replica should lead |
 //!
 //! # Moving a replica

@@ -1,4 +1,4 @@
-//! The observed placement: what each node has last said of itself and of its replicas.
+//! The observed placement: each node's latest report on itself and its replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,27 +13,27 @@ use super::desired::{ProcessId, ReplicaSet};
 use crate::config::GroupId;
 use crate::slots::SlotSet;
 
-/// A report counts for this long. Nodes ask each other four times as often.
+/// How long a report stays valid. Nodes poll each other at least four times in this period.
 pub const REPORT_LIFETIME: Duration = Duration::from_secs(2);
 
-/// What a node says of itself.
+/// A node's report on itself and its replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Its present process.
+    /// Identifies the node's current process, and so reveals a restart.
     pub process: ProcessId,
     /// Nodes of one zone may fail together. A node without one is a zone of its own.
     pub zone: Option<String>,
-    /// Whether it can take a replica: it has not lost its directory, and its disk has room.
+    /// Whether the node can accept a replica: it has not lost its data directory, and has free disk space.
     pub is_fit: bool,
     /// The version of the desired placement that it has applied.
     pub roster_version: u64,
-    /// Its replicas, but for that of the first group.
+    /// Its replicas, except that of group 1.
     pub replicas: BTreeMap<GroupId, ReplicaReport>,
 }
 
 impl Wire for NodeReport {}
 
-/// What a node says of one of its replicas.
+/// A node's report on one of its replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ReplicaReport {
     /// Its id in the group.
@@ -46,15 +46,16 @@ pub struct ReplicaReport {
     pub members: Configuration,
     /// Whether it leads, and `members` is committed and not joint.
     pub is_settled: bool,
-    /// Whether it has lost its data, so that it will never count in a majority again.
+    /// Whether it has lost its data, and so will never count towards a majority again.
     pub is_lost: bool,
-    /// What no rule here depends on.
+    /// Statistics of its store. The placement rules do not depend on them.
     pub figures: Figures,
 }
 
 impl ReplicaReport {
-    /// The report, without figures, of the replica `id`. `idle_change` is what Raft says of a change that
-    /// changes nothing.
+    /// Builds the report of the replica `id`, with empty `figures`.
+    ///
+    /// `idle_change` is Raft's result for an empty membership change, which shows whether `members` is committed.
     pub fn new(
         id: PeerId,
         (term, leader): (Term, Option<PeerId>),
@@ -91,10 +92,10 @@ pub struct ObservedPlacement(BTreeMap<PeerId, Contact>);
 
 #[derive(Clone, Debug)]
 struct Contact {
-    /// When the node last answered, or else when it was first expected to.
+    /// When the node last replied or, if it never has, when a report was first expected from it.
     heard_at: Instant,
     report: Option<Arc<NodeReport>>,
-    /// Whether a question has failed since that report.
+    /// Whether a poll has failed since that report.
     has_failed: bool,
 }
 
@@ -111,7 +112,7 @@ impl ObservedPlacement {
         }
     }
 
-    /// Takes the answer of `node`, or notes that none has come.
+    /// Records the result of polling `node`. `None` means that the poll failed.
     pub fn hear(&mut self, node: PeerId, report: Option<NodeReport>, now: Instant) {
         let Some(contact) = self.0.get_mut(&node) else { return };
         contact.has_failed = report.is_none();
@@ -121,33 +122,33 @@ impl ObservedPlacement {
         }
     }
 
-    /// Whether no question to `node` has ended yet, with an answer or without.
+    /// Whether no poll of `node` has completed yet, successfully or not.
     pub fn is_unheard(&self, node: PeerId) -> bool {
         self.0.get(&node).is_none_or(|contact| contact.report.is_none() && !contact.has_failed)
     }
 
-    /// For how long `node` has not answered.
+    /// The time since `node` last replied.
     pub fn silence(&self, node: PeerId, now: Instant) -> Duration {
         self.0.get(&node).map_or(Duration::ZERO, |it| now.saturating_duration_since(it.heard_at))
     }
 
-    /// The report of `node`, if that node answers.
+    /// The latest report of `node`, unless it has expired or a later poll has failed.
     pub fn report(&self, node: PeerId, now: Instant) -> Option<&NodeReport> {
         let contact = self.0.get(&node).filter(|contact| !contact.has_failed)?;
         contact.report.as_deref().filter(|_| self.silence(node, now) < REPORT_LIFETIME)
     }
 
-    /// The zone of `node`, even if it is silent now.
+    /// The zone of `node`, even if the node is currently unreachable.
     pub fn zone(&self, node: PeerId) -> Option<&str> {
         self.0.get(&node)?.report.as_ref()?.zone.as_deref()
     }
 
-    /// The report of `replica`, if its node answers and has it.
+    /// The report of `replica`, if its node has a valid report that lists it.
     pub fn replica(&self, group: GroupId, replica: PeerId, now: Instant) -> Option<&ReplicaReport> {
         self.report(replica.node(), now)?.replicas.get(&group).filter(|it| it.id == replica)
     }
 
-    /// The reports of all replicas of `group` whose nodes answer.
+    /// The valid reports of all replicas of `group`, except replicas of an abandoned bootstrap.
     pub fn replicas<'a>(
         &'a self,
         group: GroupId,
@@ -161,7 +162,7 @@ impl ObservedPlacement {
             .collect()
     }
 
-    /// The report of the leader of `group`.
+    /// The report of the leader of `group`. If several replicas claim to lead, the highest term wins.
     pub fn leader(
         &self,
         group: GroupId,
@@ -172,7 +173,10 @@ impl ObservedPlacement {
         leaders.max_by_key(|it| it.term)
     }
 
-    /// The committed members of `group`, if its leader knows `replica_set` and so adds no dropped replica.
+    /// The committed members of `group`, provided that its leader's node has applied `replica_set`.
+    ///
+    /// A leader with an older desired placement could still add a replica that has been dropped, so its membership is
+    /// not final.
     pub fn settled_members(
         &self,
         group: GroupId,

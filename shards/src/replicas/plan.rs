@@ -1,4 +1,4 @@
-//! What the planner does next and what it waits for, and the words for both.
+//! The planner's output: its next action, the conditions that it waits for, and the operator's messages for both.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,28 +8,28 @@ use oarlock_raft::PeerId;
 use super::desired::PlacementStep;
 use crate::config::GroupId;
 
-/// The result of one look at the cluster.
+/// The result of one run of the planner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The next thing to do.
     pub action: Option<Action>,
-    /// What else keeps the cluster from being as the desired placement wants it.
+    /// The other reasons why the cluster does not match the desired placement yet.
     pub waits: Vec<Wait>,
 }
 
-/// A step of the first group's leader.
+/// An action for the leader of group 1 to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
     /// Changes the desired placement.
     Steer(PlacementStep),
-    /// Withdraws the change of slots, because a new group waits for this silent node.
+    /// Cancels the slot migration, because a new group needs this node, which is unreachable.
     Withdraw(PeerId),
     /// Removes a drained node from the first group.
     Release(PeerId),
 }
 
-/// Something that only time or an operator can change.
+/// A condition that the planner cannot resolve itself. It ends with time, or through an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Wait {
@@ -39,7 +39,7 @@ pub enum Wait {
     Copy(GroupId, PeerId),
     /// The group has yet to commit a change of its members.
     Members(GroupId),
-    /// The group gets a replica when other copies are done.
+    /// The group needs a new replica, but must wait until other copies have finished.
     Turn(GroupId),
     /// The group needs this node, which does not answer.
     Silent(GroupId, PeerId),
@@ -52,7 +52,7 @@ pub enum Wait {
 }
 
 impl Plan {
-    /// Whether no replica is on its way. Nodes may be missing.
+    /// Whether no replica is being moved. The plan may still be waiting for unreachable or unfit nodes.
     pub fn is_at_rest(&self) -> bool {
         let is_for_node = |wait: &Wait| matches!(wait, Wait::Silent(..) | Wait::Unfit(..));
         self.action.is_none() && self.waits.iter().all(is_for_node)
@@ -65,7 +65,8 @@ impl Plan {
         self.waits.iter().filter_map(node_of).collect()
     }
 
-    /// Takes the news that `nodes` have answered another question just now, so they are not silent.
+    /// Records that `nodes` have just replied to another call. The plan then waits for their reports, instead of
+    /// calling them unreachable.
     pub(crate) fn note_answers_of(&mut self, nodes: &BTreeSet<PeerId>) {
         for wait in &mut self.waits {
             if let Wait::Silent(group, node) = *wait

@@ -1,14 +1,16 @@
-//! The planner compares the desired with the observed placement, and chooses one step. For each group it
-//! tries these, in this order:
+//! The planner compares the desired with the observed placement, and chooses one step.
 //!
-//! 1. Bootstrap a new group, or take over one of level 1.
-//! 2. Drop a replica that is of no use: it has lost its data, or its copy cannot end.
-//! 3. Add a replica, if too few are on nodes that stay. If it stands in for one on a silent node, drop
-//!    that in the same step: as a further voter beside a dead one, it would be needed for every majority.
-//! 4. Drop a replica, if there are enough without it.
+//! For each group, it tries these rules in order:
 //!
-//! When no group needs any of that, it adds a replica where that spreads them better. Rule 4 then drops
-//! the worst one.
+//! 1. Bootstrap a new group, or adopt a group that was created at level 1.
+//! 2. Drop a useless replica: one that has lost its data, or whose initial copy cannot finish.
+//! 3. Add a replica, if too few are on nodes that stay in the cluster. If it replaces a replica on an unreachable node,
+//!    drop that one in the same step. Otherwise the new replica would become an additional voter beside a dead one, and
+//!    every majority would need it.
+//! 4. Drop a replica, if the group has enough without it.
+//!
+//! When no rule applies to any group, the planner rebalances: it adds a replica where that improves the distribution,
+//! and rule 4 later drops the worst-placed one.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,10 +25,10 @@ use crate::config::GroupId;
 use crate::controller::cluster::{ClusterController, Direction};
 use crate::mistake::mistake;
 
-/// A copy or a bootstrap is given up if its node has been silent for this long.
+/// A replica's initial copy, or a bootstrap, is abandoned if its node has been unreachable for this long.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
-/// All that a node's decisions about replicas depend on.
+/// All inputs of a node's decisions about replica placement.
 #[derive(Clone, Copy, Debug)]
 pub struct PlannerInput<'a> {
     /// The controller's state, as far as this node has applied it.
@@ -35,7 +37,7 @@ pub struct PlannerInput<'a> {
     pub nodes: &'a Configuration,
     /// See [`observed`](Self::observed).
     pub census: &'a ObservedPlacement,
-    /// The replicas of a node that has been silent for this long are made anew on others.
+    /// The replicas of a node that has been unreachable for this long are recreated on other nodes.
     pub replace_after: Duration,
     /// The time.
     pub now: Instant,
@@ -50,12 +52,12 @@ fn reconcile(step: PlacementStep) -> Need {
 }
 
 impl<'a> PlannerInput<'a> {
-    /// The next step, and what is waited for. Only for a cluster at level 2.
+    /// Computes the next step, and the conditions to wait for. Requires feature level 2 or higher.
     pub fn plan(&self) -> Plan {
         let planner = Planner::new(*self);
         let groups = self.controller.groups().into_iter().skip(1);
         let of_groups = groups.map(|group| planner.tend(group));
-        // The first group may be unable to do without a sound node until a broken one has left.
+        // Remove failed nodes first. While one is still a voter, group 1 may need every healthy node for its majority.
         let mut leaving: Vec<PeerId> = self.desired().leaving.iter().copied().collect();
         leaving.sort_by_key(|node| self.is_fit(*node));
         let of_nodes = leaving.into_iter().map(|node| planner.drain(node));
@@ -73,7 +75,7 @@ impl<'a> PlannerInput<'a> {
         plan
     }
 
-    /// The replicas that are wanted.
+    /// The desired placement.
     pub fn desired(&self) -> &DesiredPlacement {
         self.controller.desired()
     }
@@ -84,7 +86,7 @@ impl<'a> PlannerInput<'a> {
         self.desired()
     }
 
-    /// What the nodes have said.
+    /// The observed placement: the nodes' latest reports.
     pub fn observed(&self) -> &'a ObservedPlacement {
         self.census
     }
@@ -95,7 +97,7 @@ impl<'a> PlannerInput<'a> {
         Some(&leader.members)
     }
 
-    /// Whether `node` answers, and can take a replica.
+    /// Whether `node` is reachable, and can accept a replica.
     pub fn is_fit(&self, node: PeerId) -> bool {
         self.observed().report(node, self.now).is_some_and(|report| report.is_fit)
     }
@@ -108,7 +110,7 @@ impl<'a> PlannerInput<'a> {
         !self.answers(node) && self.observed().silence(node, self.now) >= time
     }
 
-    /// Whether it is too early to tell if `node` is up, because the first question to it has not ended.
+    /// Whether it is too early to tell if `node` is up, because its first poll has not completed.
     pub(crate) fn awaits_first_report(&self, node: PeerId) -> bool {
         self.observed().is_unheard(node) && !self.is_silent_for(node, REPORT_LIFETIME)
     }
@@ -199,7 +201,7 @@ impl<'a> Planner<'a> {
             return Ok(None);
         }
 
-        // The nodes that answer first would otherwise get all new groups.
+        // Wait for every node's first report. Otherwise the nodes that reply first would receive all new groups.
         if let Some(node) = self.hosts.iter().find(|node| self.input.awaits_first_report(**node)) {
             return Err(Wait::Report(group, *node));
         }
@@ -232,7 +234,8 @@ impl<'a> Planner<'a> {
         Ok(founding.map(|founding| Action::Steer(PlacementStep::Found(group, founding))))
     }
 
-    /// Ends the bootstrap once all replicas vote, or begins it again if a node has failed it.
+    /// Completes the bootstrap once all replicas are voters. Starts it again if one of its nodes has restarted, is
+    /// leaving, or has become unreachable or unfit.
     fn finish_founding(
         &self,
         group: GroupId,
@@ -263,7 +266,7 @@ impl<'a> Planner<'a> {
         self.found(group, replica_set)
     }
 
-    /// A replica that the group will never be able to count on.
+    /// Finds a replica that will never be a useful voter of the group.
     fn useless_replica(
         &self,
         group: GroupId,
@@ -272,8 +275,8 @@ impl<'a> Planner<'a> {
     ) -> Option<PeerId> {
         let is_useless = |&replica: &PeerId| {
             let node = replica.node();
-            // The directory of a node that has lost all may be merely unmounted. It counts again when it
-            // is back, so its replica is kept until another can be made.
+            // A node that seems to have lost all its data may only have an unmounted volume, and counts again once that
+            // is back. So its replica is kept until a replacement can be created.
             let can_replace =
                 self.input.is_fit(node) || !self.spare_hosts(replica_set, members).is_empty();
             let cannot_copy = !self.hosts.contains(&node)
@@ -283,12 +286,13 @@ impl<'a> Planner<'a> {
                 || members.is_retired(replica)
                 || (cannot_copy && !members.is_voter(replica))
         };
-        // A leader at level 1 may have added a member after the group was taken over.
+        // A leader that is still at level 1 may have added a member after the planner adopted the group.
         let is_stray =
             |it: &PeerId| !replica_set.wanted.contains(it) && !replica_set.has_dropped(*it);
 
         let useless = replica_set.wanted.iter().copied().find(is_useless);
-        // If the last one is lost, a dropped replica leads. That one stays until another can lead.
+        // The last desired replica is dropped only if it has lost its data. In that case the leader is a dropped
+        // replica, which stays until another one can lead.
         let useless = useless.filter(|it| replica_set.wanted.len() > 1 || self.is_lost(group, *it));
         useless.or_else(|| members.members().into_iter().find(is_stray))
     }
@@ -300,7 +304,8 @@ impl<'a> Planner<'a> {
             .is_some_and(|report| report.is_lost)
     }
 
-    /// The nodes that stay, and that have nothing of a group.
+    /// The nodes that stay in the cluster, have neither a member nor a desired replica of the group, and have an unused
+    /// replica id.
     fn free_hosts(&self, replica_set: &ReplicaSet, members: &Configuration) -> BTreeSet<PeerId> {
         let taken: BTreeSet<PeerId> =
             members.members().union(&replica_set.wanted).map(|replica| replica.node()).collect();
@@ -314,7 +319,7 @@ impl<'a> Planner<'a> {
         spare
     }
 
-    /// Adds or drops a replica of a group all of whose wanted replicas vote.
+    /// Adds or drops a replica to reach the replication factor. All desired replicas of the group must be voters.
     fn resize(&self, group: GroupId, replica_set: &ReplicaSet, members: &Configuration) -> Need {
         let is_overdue = |node: &PeerId| {
             self.desired.replicas.is_some()
@@ -335,7 +340,7 @@ impl<'a> Planner<'a> {
 
         if let Some(node) = self.allocation.best(&self.spare_hosts(replica_set, members), &staying)
         {
-            // A drain is not urgent, so it leaves the clients as much as it can.
+            // Draining a live node is not urgent, so it waits for all other copies, to limit the impact on clients.
             let is_drain = staying.len()
                 + leaving.iter().filter(|it| self.input.answers(**it)).count()
                 >= self.replicas;
@@ -362,15 +367,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A broken node goes first, so that the others keep a majority.
+    /// Chooses the node to drop first. It prefers a failed one, so that the remaining replicas keep a majority.
     fn first_to_go(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
         nodes.iter().copied().min_by_key(|node| self.input.is_fit(*node))
     }
 
-    /// Drops the replica on `node`, provided that most of the others answer and count.
+    /// Drops the replica on `node`, provided that a majority of the other replicas is reachable and has its data.
     fn drop_from(&self, group: GroupId, replica_set: &ReplicaSet, node: PeerId) -> Need {
         let others = replica_set.wanted.iter().copied().filter(|other| other.node() != node);
-        // An emptied replica knows that it is lost only once a leader has sent it the members.
+        // A wiped replica learns that it has lost its data only when a leader sends it the membership. So `is_lost` is
+        // not enough: the replica must also list itself as a member.
         let counts = |replica: &PeerId| {
             let report = self.input.observed().replica(group, *replica, self.input.now);
             report.is_some_and(|report| !report.is_lost && report.members.is_member(*replica))
@@ -384,7 +390,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Lets the leaving `node` go once no group counts on it.
+    /// Removes the leaving `node` from the cluster once no group depends on it.
     fn drain(&self, node: PeerId) -> Need {
         if !self.input.nodes.is_member(node) {
             return reconcile(PlacementStep::Forget(node));
@@ -397,14 +403,14 @@ impl<'a> Planner<'a> {
             let members = self.input.observed().settled_members(group, replica_set, self.input.now);
             let has_let_go =
                 members.is_some_and(|it| it.members().iter().all(|it| it.node() != node));
-            // A group that the node has never been part of does without it even without a leader.
+            // A group that has never had a replica on the node does not depend on it, even if the group has no leader.
             !replica_set.has_had(node) || (replica_set.replica_on(node).is_none() && has_let_go)
         };
         let is_drained = self.input.controller.groups().into_iter().skip(1).all(does_without);
         if is_drained { Ok(Some(Action::Release(node))) } else { Err(Wait::Drain(node)) }
     }
 
-    /// The replica whose addition begins the most useful move, if any move is of use.
+    /// The step that starts the most beneficial rebalancing move by adding a replica, if any move improves the balance.
     fn balance(&self) -> Option<PlacementStep> {
         let improvement = |(&group, replica_set): (&GroupId, &ReplicaSet)| {
             let nodes = replica_set.nodes();

@@ -61,8 +61,8 @@ fn index_of_rejection(reply: &[u8]) -> Option<u64> {
     }
 }
 
-/// Executes `request` with `index` as its request number, and replies to the clerk. A request that is
-/// no batch is one transaction.
+/// Executes `request` with `index` as its request number, and replies to the clerk. A request without a batch is
+/// executed as one transaction.
 fn route(
     router: &Router,
     request: ServiceRequest,

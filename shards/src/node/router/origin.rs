@@ -1,7 +1,7 @@
-//! Where a request comes from, and what its sender is told if one of its groups fails.
+//! The origin of a request, and the result that it receives if one of the request's groups fails.
 //!
-//! An error other than an unknown result says that nothing was executed, and clients then send all again.
-//! So such an error is given only for operations of which none has written.
+//! Every error except an unknown result tells the client that nothing was executed, and the client may then send all
+//! its commands again. So such an error is returned only if none of the affected operations can have written.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -18,14 +18,14 @@ pub(in crate::node) struct Origin {
     /// Set for the request of a clerk.
     pub(in crate::node) id: Option<RequestId>,
     pub(in crate::node) callers: Option<Callers>,
-    /// See [`ServiceRequest::admitted_at`](oarlock_kvserver::sharding::ServiceRequest::admitted_at). `None` for a thread of
-    /// this process, which cannot have left.
+    /// See [`ServiceRequest::admitted_at`](oarlock_kvserver::sharding::ServiceRequest::admitted_at). `None` for a
+    /// thread of this process, which cannot disconnect.
     pub(in crate::node) admitted_at: Option<Instant>,
     pub(in crate::node) done: OnResult,
 }
 
 impl Origin {
-    /// A thread of this node, whose operations need no right.
+    /// A request from a thread of this node. Its operations are not subject to the ACL.
     pub(in crate::node) fn of_program(done: Done) -> Self {
         Self { id: None, callers: None, admitted_at: None, done: OnResult::Whole(done) }
     }
@@ -34,15 +34,16 @@ impl Origin {
 /// The callback that gets the result of a request.
 pub(in crate::node) enum OnResult {
     Whole(Done),
-    /// That of the front end, whose clients must not fail for each other's groups.
+    /// The front end's callback. It takes a result for each client, so that a failed group does not fail the clients
+    /// that only use other groups.
     ByClient(BatchDone),
 }
 
-/// What has become of one operation.
+/// The state of one operation of a request.
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) answer: Option<Answer>,
-    /// Why its own group has not answered.
+    /// The error with which the call to the operation's group failed.
     pub(super) error: Option<ExecuteError>,
     /// Whether the operation has changed the store, or may have, and must not be sent again.
     pub(super) may_have_written: bool,
@@ -57,7 +58,8 @@ impl OnResult {
         }
     }
 
-    /// Sends the result of a request with these `ops`. Those without an answer were stopped by `cause`.
+    /// Sends the result of a request with these `ops`. `cause` is the error for unanswered operations that have none of
+    /// their own.
     pub(super) fn conclude(
         self,
         mut ops: Vec<Progress>,
@@ -89,7 +91,7 @@ fn of_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, Execute
     let may_have_written = ops.iter().any(|op| op.may_have_written);
     Err(match (may_have_written, error.may_have_taken_effect()) {
         (true, false) => UNKNOWN_RESULT,
-        // The unknown result is that of another client's write.
+        // None of these operations can have written, so the unknown result concerns another client's write.
         (false, true) => {
             ExecuteError::NoLeader { reason: "one of the groups has not answered".to_owned() }
         }
@@ -97,8 +99,10 @@ fn of_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, Execute
     })
 }
 
-/// Like [`of_all`] for one client. If some of its writes are answered, they keep their answers: that of a
-/// pop is the only copy of its element.
+/// Like [`of_all`], for the operations of one client.
+///
+/// If one of its writes has an answer, all answers are kept, and only the other operations fail. A single error for all
+/// of them could lose data, because a pop's answer is the only copy of its element.
 fn of_client(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, ExecuteError> {
     if ops.iter().any(|op| op.may_have_written && op.answer.is_some()) {
         for op in ops.iter_mut().filter(|op| op.answer.is_none()) {

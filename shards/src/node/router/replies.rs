@@ -6,11 +6,12 @@ use oarlock_kvserver::{Answer, Op, OpError};
 use crate::remote::new_identity;
 use crate::slots::{SLOTS, SlotSet};
 
-/// The one answer to `op`, from each group's answer and the slots that the group owned then.
+/// Merges the groups' answers to `op`. Each answer comes with the slots that its group owned when it executed `op`.
 ///
 /// Returns `None` if the groups must be asked again, because a slot was moving between them.
 pub(super) fn merge(op: &Op, scope: Scope, mut answers: Vec<(SlotSet, Answer)>) -> Option<Answer> {
-    // Every broadcast may be repeated, so it does no harm that other groups have executed it.
+    // If one group postponed the broadcast, postpone it as a whole. Every broadcast may be repeated, so it is harmless
+    // that other groups have executed it.
     if let Some((_, postponed)) = answers.iter().find(|(_, answer)| answer.is_postponed()) {
         return Some(postponed.clone());
     }

@@ -1,7 +1,7 @@
-//! Brings a script to a group before the group gets an `EVALSHA` for it.
+//! Copies a script to a group before an `EVALSHA` for it is sent there.
 //!
-//! `EVAL` caches a script only in the group of its keys, and a new group has none. But a client that has
-//! sent a script once counts on it, and within a transaction it cannot recover from `NOSCRIPT`.
+//! `EVAL` caches a script only in the group that owns its keys, and a new group has no scripts. But a client that has
+//! sent a script once expects it to be cached, and cannot recover from `NOSCRIPT` inside a transaction.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use crate::config::GroupId;
 use crate::node::group_clients::GroupClients;
 use crate::node::messages::{ShardCommand, ShardOutput};
 
-/// With this many known scripts the router forgets them all.
+/// The capacity of `KnownScripts`. When it is reached, the whole set is cleared.
 const KNOWN_MAX: usize = 64 << 10;
 
-/// The SHA-1 of a script, in small hexadecimal digits.
+/// The SHA-1 of a script, in lowercase hexadecimal digits.
 pub(super) type Hash = [u8; 40];
 
 /// The script that `op` calls by its hash.
@@ -38,7 +38,7 @@ impl KnownScripts {
         self.0.lock().contains(&(group, hash))
     }
 
-    /// Forgets the scripts of `group` if one of its `answers` says that it has lost one.
+    /// Forgets all scripts of `group` if one of its `answers` is a `NOSCRIPT` error.
     pub(super) fn check(&self, group: GroupId, answers: &[Answer]) {
         if answers.iter().any(|it| matches!(it, Answer::Reply(it) if it.starts_with(b"-NOSCRIPT")))
         {
@@ -55,14 +55,15 @@ impl KnownScripts {
     }
 }
 
-/// The search for one script. It ends by being dropped, whether or not the script was found.
+/// Finds one script and loads it into a group. The value is dropped when that ends, whether or not the script was
+/// found.
 pub(super) struct Supply {
     pub(super) clients: Arc<GroupClients>,
     pub(super) known: Arc<KnownScripts>,
     /// The group that needs the script.
     pub(super) group: GroupId,
     pub(super) hash: Hash,
-    /// What waits for the end.
+    /// Keeps the request's round open. The request continues when the last reference is dropped.
     pub(super) _waiting: Arc<dyn Send + Sync>,
 }
 

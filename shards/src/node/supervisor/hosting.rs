@@ -28,10 +28,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// not heard of the change yet.
 const REMOVAL_DELAY: Duration = Duration::from_secs(5);
 
-/// The groups after the first get small log segments, because each keeps several in reserve.
+/// Groups other than group 1 use small log segments, because each group keeps several spare segments.
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
-/// They also get slow heartbeats, which are the main cost of an idle group. Followers still notice
-/// at once when their leader's process dies, because its connections close.
+/// They also use a long heartbeat interval, because heartbeats are the main cost of an idle group.
+///
+/// Followers still notice at once when their leader's process dies, because its connections close.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 const ELECTION_TIMEOUT: RangeInclusive<Duration> =
     Duration::from_millis(750)..=Duration::from_secs(1);
@@ -57,14 +58,14 @@ impl StartError {
     }
 }
 
-/// The way by which the node learns that it has to stop.
+/// Tells the node that it must stop, and why.
 pub(in crate::node) struct Alarm {
     pub(in crate::node) reasons: Sender<String>,
-    /// Whether a directory is damaged or foreign, so that a restart would fail again.
+    /// Whether a restart would fail again, for example because a directory is damaged or belongs to another node.
     pub(in crate::node) is_lasting: AtomicBool,
 }
 
-/// All that it takes to start a replica.
+/// The resources and options that are needed to start a replica.
 pub(in crate::node) struct ReplicaFactory {
     pub(in crate::node) links: Arc<Links>,
     /// The node's directory, which contains the directories of the groups.
@@ -114,8 +115,8 @@ impl Hosting {
         !self.dormant.is_empty() || !self.groups.members().is_empty()
     }
 
-    /// Starts the replicas that have a log. Their groups may need them before the first group has a
-    /// leader.
+    /// Starts the replicas that have a log. This does not wait for group 1 to have a leader, because their groups may
+    /// need them before that.
     pub(in crate::node) fn start_stored_replicas(&mut self) {
         for (group, dir) in group_dirs(&self.factory.dir).into_iter().filter(|(_, it)| it.is_dir())
         {
@@ -135,7 +136,7 @@ impl Hosting {
     fn start_stored(&mut self, group: GroupId) -> Result<(), StartError> {
         let me = self.groups.me;
         let identity = DiskPersister::read_identity(&group_dir(&self.factory.dir, group))?;
-        // The directory of another node's replica is refused when it is opened with this node's id.
+        // If the directory belongs to another node's replica, use this node's id, so that opening it fails.
         let id = identity.map(|it| PeerId(it.node_id)).filter(|id| id.node() == me).unwrap_or(me);
 
         let server = self.open(group, id, Configuration::default(), false)?;
@@ -159,8 +160,7 @@ impl Hosting {
         }
     }
 
-    /// Creates the replicas that the desired placement wants on this node, and deletes those that are of
-    /// no more use.
+    /// Creates the replicas that the desired placement assigns to this node, and deletes the obsolete ones.
     pub(in crate::node) fn reconcile_replicas(&mut self) {
         self.failed_at.retain(|_, time| time.elapsed() < RETRY_DELAY);
         let groups = Arc::clone(&self.groups);
@@ -228,7 +228,7 @@ impl Hosting {
         let connect = Arc::new(GroupLinks { links: Arc::clone(links), group });
         let cluster = Cluster { initial, connect };
 
-        // A cluster id of its own keeps a group's directory from being opened as another group's.
+        // Each group has its own cluster id, so that its directory cannot be opened as another group's.
         let cluster_id = disk.cluster_id.map(|id| id.wrapping_add(group.0).max(1));
         let segment_bytes = disk.segment_bytes.min(SEGMENT_BYTES_MAX);
         let disk = DiskOptions { node_id: id.0, cluster_id, segment_bytes, ..disk.clone() };
@@ -261,8 +261,9 @@ impl Hosting {
             if !is_due || self.failed_at.contains_key(&group) {
                 continue;
             }
-            // A node that replayed the placement from before would send its clients to the group. A
-            // full disk may have no room for the snapshot until the group is gone.
+            // Take a snapshot of group 1 first. Otherwise a restarted node could replay the old placement, and route
+            // its clients to the deleted group. If the snapshot fails, delete the group anyway: a full disk may have no
+            // space for the snapshot until the group is gone.
             let saved = self.groups.first.replicated().take_snapshot(REMOVAL_DELAY);
             if saved.is_err_and(|error| error != TakeSnapshotError::Failed) {
                 continue;
@@ -272,7 +273,7 @@ impl Hosting {
         }
     }
 
-    /// Stops the replica of `group`, and deletes its directory. The log says `why`.
+    /// Stops the replica of `group`, and deletes its directory. `why` is the reason for the log message.
     fn delete(&mut self, group: GroupId, why: &str) {
         let Some(Held { id, .. }) = self.held(group) else { return };
         if let Some(server) = self.groups.remove(group) {

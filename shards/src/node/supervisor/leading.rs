@@ -1,4 +1,5 @@
-//! What this node does for the groups that it leads.
+//! The supervisor's work for the groups that this node leads: membership changes, leadership transfers and, in group 1,
+//! the planner's actions.
 
 use std::time::Duration;
 
@@ -80,7 +81,8 @@ fn can_lead(leader: &KvServer, peer: PeerId) -> bool {
         })
 }
 
-/// Takes the planner's step, as the leader of the first group. A step that fails is planned again.
+/// Executes the planner's action, as the leader of group 1. A failed action needs no retry here, because it is planned
+/// again.
 fn act(groups: &LocalGroups, input: PlannerInput<'_>, action: &Action) {
     if let Action::Release(node) = *action {
         let raft = groups.first.replicated().raft();

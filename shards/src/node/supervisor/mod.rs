@@ -1,4 +1,4 @@
-//! The supervisor thread carries out this node's part of what the controller wants.
+//! The supervisor thread makes this node's replicas match the controller's desired state.
 //!
 //! It creates and deletes replicas (`hosting`), and changes the members and the leadership of the groups
 //! that this node leads (`leading`). While this node leads the first group, it also takes the planner's
@@ -29,7 +29,8 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
     hosting.start_stored_replicas();
 
     Thread::scope(|scope| {
-        // This node's replicas must vote meanwhile, and report their failures.
+        // Catch up on a separate thread, because this node's replicas must vote and have their failures reported
+        // meanwhile.
         let catch_up = Thread::needed("groups-catch-up");
         if let Err(error) = catch_up.spawn_scoped(scope, || catch_up_once(groups, stop)) {
             hosting.fail(format!("cannot start a thread: {error}"));
@@ -71,7 +72,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
     });
 }
 
-/// Waits until this node has applied all that the first group has committed by now, and notes that.
+/// Waits until this node has applied everything that group 1 has committed so far, and then marks the node as current.
 fn catch_up_once(groups: &LocalGroups, stop: &Receiver<()>) {
     const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 

@@ -15,10 +15,10 @@ use crate::node::steps;
 use crate::placement::Placement;
 use crate::remote::Retries;
 
-/// Carries out or withdraws the moves that `controller` has under way, and then reports that to the
-/// controller. Gives up when `stop` is closed.
+/// Performs or withdraws the pending moves of `controller`, and then reports the outcome to the controller. Gives up
+/// when `stop` is closed.
 ///
-/// It does no harm if that state is out of date: the groups then answer that the moves are done.
+/// A stale `controller` is harmless: the groups then reply that the moves are done.
 pub(super) fn carry_out(
     groups: &Arc<LocalGroups>,
     controller: &ClusterController,
@@ -58,7 +58,7 @@ pub(super) fn carry_out(
     }
 }
 
-/// How many slots move between which groups, as the log says it.
+/// Describes for a log message how many slots move between which groups.
 fn describe(placement: &Placement) -> String {
     let moves = placement.moves();
     let count: usize = moves.iter().map(|each| each.slots.len()).sum();

@@ -1,7 +1,7 @@
-//! Frees the disk of keys that have moved to other groups.
+//! Reclaims the disk space of keys that have migrated to other groups.
 //!
-//! Deleted keys stay in a snapshot until the next one, and only writes lead to that. A group that has
-//! given away its slots may get none.
+//! Deleted keys occupy disk space until the next snapshot, and snapshots are normally triggered by writes. A group that
+//! has given away its slots may receive no more writes, so the supervisor requests the snapshot explicitly.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,16 +10,18 @@ use crate::config::GroupId;
 use crate::node::local_groups::LocalGroups;
 use crate::node::view::View;
 
-/// A snapshot is worth its work if the data has shrunk by this many bytes, and by a third.
+/// A snapshot is requested only if the data has shrunk by at least this many bytes, and by at least a third.
 const FREED_BYTES_MIN: u64 = 4 << 20;
 
-/// The storage keeps the previous snapshot too, unless the log ends at the new one. So a second snapshot
-/// follows after this time, if the log has grown.
+/// The delay before a second snapshot, which is taken if the log has grown.
+///
+/// One snapshot may not free the space, because the storage also keeps the previous snapshot unless the log ends at the
+/// new one.
 const SECOND_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Reclaimer {
-    /// The most data that each replica has had while slots moved, since it last took such a snapshot.
+    /// The peak data size of each replica during slot migrations, since its space was last reclaimed.
     most_bytes: BTreeMap<GroupId, u64>,
     /// When each replica takes its second snapshot.
     seconds: Vec<(Instant, GroupId)>,
