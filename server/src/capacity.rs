@@ -1,4 +1,4 @@
-//! Measures what a node's machine has room for. The store's limits follow the members' capacities.
+//! Measures the capacity of a node's machine. The store's limits are derived from the members' capacities.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

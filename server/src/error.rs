@@ -1,4 +1,4 @@
-//! Why a node has not started, or has ended.
+//! Why a node failed to start, or has stopped.
 
 use std::io;
 
@@ -8,13 +8,13 @@ use oarlock_raft::{OpenError, Stopped};
 use oarlock_storage::StorageError;
 use oarlock_sync::threads::LostThread;
 
-/// Why a node has not started, or has ended. A message may name a field of [`Config`](crate::Config) by
-/// its flag of `oarlock serve`.
+/// Why a node failed to start, or has stopped. A message may refer to a field of [`Config`](crate::Config) by its flag
+/// of `oarlock serve`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The configuration is wrong, a file that it names is wrong, or another program has its HTTP address or
-    /// its directory. Correct it.
+    /// The configuration or a file that it names is invalid, or another program is using the node's HTTP address or
+    /// directory. Correct the cause.
     #[error("{0}")]
     Config(String),
     /// An address for clients or for nodes cannot be bound, or the directory cannot be opened.
@@ -37,15 +37,17 @@ pub enum Error {
     /// The node's peer of the first group has stopped: its disk has failed, or it was removed.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// The node has lost a further group, or its directory. Remove the cause, and start the node again.
+    /// The node has lost a group other than the first, or its directory. Remove the cause, and start the node again.
     #[error("{0}")]
     Failed(String),
     /// A thread that the node needs has panicked or failed. Start the node again, and report the message
     /// as a bug.
     #[error("{0}; the node has stopped")]
     ThreadLost(LostThread),
-    /// The directory of a node with a [list of members](crate::ListedMembers) is of no more use to its
-    /// cluster. Start the node again unchanged: it then sets its files aside, and joins as a new node.
+    /// The cluster can no longer use the directory of this node, which runs with a [list of
+    /// members](crate::ListedMembers).
+    ///
+    /// Start the node again unchanged: it then sets its files aside, and joins as a new node.
     #[error("this node must join anew; start it again")]
     MustRejoin,
 }

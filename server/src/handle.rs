@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use oarlock_sync::threads::{LossHandler, LostThread, ThreadSupervisor};
 use parking_lot::{Condvar, Mutex};
 
-/// A second request to stop cuts short what a removed node still waits for. More are of no use.
+/// A second stop request interrupts the remaining wait of a removed node. Additional requests have no effect.
 const STOP_REQUESTS_MAX: usize = 2;
 
 /// Lets any thread stop one node, such as a thread that waits for signals while another is in
@@ -59,18 +59,18 @@ pub(crate) enum Stop {
     AtOnce,
 }
 
-/// How far a node has come.
+/// The stage of a node's life cycle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// It checks its configuration, looks names up and reads its directory.
     #[default]
     Opening,
-    /// It has no place in a cluster yet, and waits for the listed nodes.
+    /// It has no identity in a cluster yet, and waits for the listed nodes.
     Waiting,
     /// Its directory is open, and its threads start.
     Starting,
     Serving(Serving),
-    /// It takes no more clients, and its threads end.
+    /// It accepts no more clients, and its threads are exiting.
     Stopping,
     Ended,
 }
@@ -98,12 +98,12 @@ impl Default for Handle {
 }
 
 impl Handle {
-    /// Asks the node to stop, and returns at once. A node that leads passes its leadership on first.
+    /// Asks the node to stop, and returns immediately. A leader first transfers its leadership.
     pub fn stop(&self) {
         self.0.request(Stop::AfterHandOver);
     }
 
-    /// Like [`stop`](Self::stop), but the node passes no leadership on. Use it to stop all nodes together.
+    /// Like [`stop`](Self::stop), but without a leadership transfer. Use it to stop all nodes together.
     pub fn stop_without_hand_over(&self) {
         self.0.request(Stop::AtOnce);
     }
@@ -113,14 +113,15 @@ impl Handle {
         self.0.progress.lock().node_id
     }
 
-    /// Whether the node has yet to open its directory. Until then it may hang in the look-up of a name,
-    /// and its process may simply end, because every step is safe against a crash.
+    /// Whether the node has not opened its directory yet.
+    ///
+    /// Until then, it may hang in a DNS lookup, and its process can simply exit, because every step is crash-safe.
     #[doc(hidden)]
     pub fn is_opening(&self) -> bool {
         matches!(self.0.progress.lock().stage, Stage::Opening | Stage::Waiting)
     }
 
-    /// Whether a request to stop has come that the node has not acted on, because it was ending already.
+    /// Whether a stop request is pending that the node has not acted on, because it was already shutting down.
     #[doc(hidden)]
     pub fn has_pending_stop(&self) -> bool {
         !self.0.stop_requests.is_empty()
@@ -143,7 +144,7 @@ impl Handle {
         self.0.stop_requests.recv_timeout(pause).is_ok()
     }
 
-    /// Gives this handle to a node. Returns `false` if another node has had it.
+    /// Assigns this handle to a node. Returns `false` if another node has already used it.
     pub(crate) fn take(&self) -> bool {
         !std::mem::replace(&mut self.0.progress.lock().is_taken, true)
     }

@@ -1,7 +1,7 @@
-//! One request: its signature, its errors and its repetitions.
+//! Signs and sends one request, and handles its errors and retries.
 //!
-//! A signature has a time in it, which the server compares with its own. So the client signs with the server's time, as
-//! the header `Date` has told it, and a wrong clock here costs one repetition.
+//! A signature contains a timestamp, which the server compares with its own clock. The client therefore signs with the
+//! server's time, which it learns from the `Date` header. A wrong local clock costs one retry.
 
 use std::path::PathBuf;
 use std::sync::Arc;

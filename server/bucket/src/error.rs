@@ -1,4 +1,4 @@
-//! Why a bucket has not done what it was asked.
+//! Why a request to a bucket failed.
 
 /// Why a bucket has not done what it was asked. Each text names the object or the setting.
 #[derive(Clone, Debug, thiserror::Error)]

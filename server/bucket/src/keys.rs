@@ -1,4 +1,4 @@
-//! Finds the keys. They are looked up for each request, so a file with renewed ones needs no restart.
+//! Finds the access keys. They are looked up for each request, so rotating the keys in a file needs no restart.
 
 use std::path::{Path, PathBuf};
 

@@ -1,14 +1,15 @@
 //! A small blocking client of S3-compatible storage: put, get, list and delete.
 //!
-//! `rusty-s3` signs, and `ureq` sends. Each object goes in one request, so no abandoned upload can take room. The client
-//! asks only its endpoint, and no metadata service. No error has a key or a signed address in it.
+//! `rusty-s3` signs the requests, and `ureq` sends them. Each object is uploaded in one request, so no abandoned
+//! multipart upload can use up space. The client contacts only its endpoint, and never a metadata service. Errors never
+//! contain credentials or a signed URL.
 //!
 //! | file | job |
 //! |---|---|
 //! | `bucket` | the objects below one prefix |
-//! | `client` | one request: its signature, its errors and its repetitions |
-//! | `keys` | finds the keys anew for each request |
-//! | `options` | the endpoint, the region and the authorities |
+//! | `client` | signs, sends and retries one request |
+//! | `keys` | looks up the credentials for each request |
+//! | `options` | the endpoint, the region and the certificate authorities |
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,4 +1,5 @@
-//! How a bucket is reached. What the options leave open comes from the variables that other clients of S3 read.
+//! The connection options for a bucket. Unset options are taken from the environment variables that other S3 clients
+//! use.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};

@@ -1,4 +1,4 @@
-//! Why a command that is executed once has no output, and the means to ask for it again.
+//! Why an exactly-once command returned no output, and how to retry it.
 
 use oarlock_raft::SubmitError;
 use oarlock_rpc::codec::Wire;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExecuteError<C> {
-    /// The command has no effect, for this reason. It is safe to execute it anew.
+    /// The command did not take effect, for this reason. It is safe to execute it again.
     #[error(transparent)]
     NotExecuted(SubmitError),
     /// The command may have taken effect, or may still do so.
@@ -18,7 +18,7 @@ pub enum ExecuteError<C> {
         "the command may or may not take effect; pass it to `repeat`, because `execute` could apply it twice"
     )]
     InDoubt(InDoubt<C>),
-    /// The command may have taken effect, and its answer cannot be had any more. It will not take effect later.
+    /// The command may have taken effect, but its result is no longer available. It will not take effect later.
     #[error(
         "the command may have taken effect, but its answer is not kept; read the state to find out"
     )]
@@ -27,8 +27,8 @@ pub enum ExecuteError<C> {
 
 /// A command whose result is unknown, with the number under which it was submitted.
 ///
-/// [`repeat`](crate::Node::repeat) takes it any number of times, and at any node of the cluster. It can be encoded, and
-/// so outlive its process.
+/// It can be passed to [`repeat`](crate::Node::repeat) any number of times, at any node of the cluster. It can be
+/// serialised, so it can outlive its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InDoubt<C>(pub(crate) Numbered<C>);
 

@@ -1,4 +1,4 @@
-//! Finds out that a list of members names the nodes of two clusters.
+//! Detects a member list that contains nodes of two different clusters.
 
 use std::collections::BTreeSet;
 

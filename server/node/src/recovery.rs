@@ -1,4 +1,5 @@
-//! Begins a new cluster of one node: from a backup, or from the directory of a node whose majority is lost.
+//! Disaster recovery: creates a new single-node cluster from a backup, or from the directory of a node whose cluster
+//! has lost its majority.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use crate::new_cluster::begin_new_cluster;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NewCluster {
-    /// Its id, which differs from that of the old cluster. The nodes of the two refuse each other.
+    /// The new cluster's id. It differs from the old cluster's, so the nodes of the two clusters reject each other.
     pub cluster_id: u64,
     /// The last entry that it has of the old cluster's log.
     pub last_entry: EntryId,
@@ -31,7 +32,7 @@ pub enum RecoveryError {
     /// The new node's id or address is invalid.
     #[error("{0}")]
     Member(String),
-    /// The old cluster has had the new node's id, or its members cannot be read.
+    /// The old cluster has already used the new node's id, or its membership cannot be read.
     #[error(transparent)]
     OldCluster(#[from] NewClusterError),
     /// The backup is damaged.
@@ -88,13 +89,15 @@ pub fn restore(
     Ok(cluster)
 }
 
-/// Makes the directory of a stopped node that of a new cluster's only node, after a majority is lost for good.
+/// Converts the directory of a stopped node into that of a new single-node cluster, after a majority is permanently
+/// lost.
 ///
 /// The node is `id`, which the old cluster must never have had, and its peers reach it at `address`. The old
 /// directory is kept beside the new one. If the call is interrupted, repeat it with the same `id`.
 ///
-/// **Answered commands that only the lost nodes had are gone,** and unanswered ones in this log take effect.
-/// Of several directories, take the one with the greatest [`last_entry`]. Never start a node of the old cluster again.
+/// **Acknowledged commands that only the lost nodes had are lost,** and unacknowledged commands in this log take
+/// effect. If several directories survive, use the one with the greatest [`last_entry`]. Never start a node of the old
+/// cluster again.
 ///
 /// ```
 #[doc = include_str!("node/example_setup.txt")]
@@ -122,8 +125,10 @@ pub fn recover(
     Ok(NewCluster { old_dir: Some(repaired.evidence), ..cluster })
 }
 
-/// The last readable entry in a backup, or in the directory of a stopped node. Of two directories of one cluster,
-/// the one with the greater entry has every answered command that the other has.
+/// Returns the last readable entry in a backup, or in the directory of a stopped node.
+///
+/// Given two directories of one cluster, the one with the greater entry has every acknowledged command that the other
+/// has.
 pub fn last_entry(dir: impl AsRef<Path>) -> Result<EntryId, StorageError> {
     Ok(Salvage::read_only(dir.as_ref())?.last())
 }

@@ -110,8 +110,8 @@ fn remedy(reason: &io::Error) -> &'static str {
     }
 }
 
-/// A node whose address is bound, whose directory is open and which can dial its peers, but which
-/// does not answer calls yet.
+/// A node whose address is bound, whose directory is open and which can connect to its peers, but which does not answer
+/// calls yet.
 pub struct Site {
     /// The ids of the cluster and of this node.
     pub identity: Identity,
@@ -313,6 +313,6 @@ fn derived_cluster_id(options: &SiteOptions) -> u64 {
 
 /// Hashes `what` to a cluster id. Different bytes almost always give different ids.
 pub fn cluster_id_of(what: &[u8]) -> u64 {
-    // Bit 32 keeps the id from being 0, and apart from the small ids that people choose.
+    // Setting bit 32 ensures that the id is not 0, and differs from the small ids that people choose.
     1 << 32 | u64::from(crc32fast::hash(what))
 }

@@ -1,11 +1,11 @@
-//! Admits a node to the cluster only if it offers the cluster's level, and has the memory for the limits that
-//! the operator has chosen.
+//! Admits a node to the cluster only if it supports the cluster's feature level, and has enough memory for the limits
+//! that the operator has configured.
 //!
-//! The leader asks the new node before each step of the change. So a node that cannot execute the log
-//! never receives it, and a learner that goes back to an older version never becomes a voter.
+//! The leader queries the new node before each step of the membership change. So a node that cannot execute the log
+//! never receives it, and a learner that is downgraded to an older version never becomes a voter.
 //!
-//! The reply to a change has no form for this refusal, and says that the node has not answered. The
-//! command then asks for the reason with a call of its own.
+//! The reply to a membership change cannot express this refusal, so it reports the node as not responding. The
+//! subcommand then fetches the real reason with a separate call (`ADMIT`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Wire for AdmitReply {}
 pub(crate) struct MemberCheck {
     required: Level,
     settings: Settings,
-    /// The nodes that are no voters yet, with their addresses.
+    /// The nodes that are not voters yet, with their addresses.
     new: BTreeMap<PeerId, String>,
     last_index: Index,
 }
@@ -51,11 +51,12 @@ struct Applicant {
     lack_of_memory: Option<String>,
 }
 
-/// A change cannot go on for now.
+/// Why a membership change cannot proceed at the moment.
 pub(crate) struct Refusal {
     /// The refused nodes, as the reply to the change reports them.
     pub(crate) waiting: Vec<CatchingUp>,
-    /// The words for the nodes that are behind; `None` if nodes have only not answered.
+    /// The explanation for nodes whose feature level or memory is insufficient. `None` if nodes have merely not
+    /// replied.
     pub(crate) why: Option<String>,
 }
 
@@ -74,8 +75,8 @@ impl MemberCheck {
         is_needed.then_some(Self { required, settings, new, last_index: status.last_index })
     }
 
-    /// Asks the nodes on a new thread, which then calls `done`. If no thread can be started, `done` is
-    /// dropped, and the command asks again.
+    /// Queries the nodes on a new thread, which then calls `done`. If the thread cannot be started, `done` is dropped,
+    /// and the subcommand retries.
     pub(crate) fn check_with(
         self,
         prober: &Arc<Prober>,

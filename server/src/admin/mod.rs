@@ -1,5 +1,5 @@
-//! The methods `Node.…`, by which tools and other nodes ask a node for its status, change the members and
-//! fetch backups.
+//! The `Node.…` RPC methods, which tools and other nodes use to query a node's status, change the membership and fetch
+//! backups.
 //!
 //! To add a method, declare its `Method` and its types in `messages.rs`, and handle it in `service.rs`. If tools call it
 //! on the client address, also state in `gate.rs` which permission it needs. During a rolling upgrade, some nodes do not
@@ -8,14 +8,14 @@
 //! | file | job |
 //! |---|---|
 //! | `messages` | the methods and their arguments |
-//! | `retry` | for how long a tool repeats a call |
-//! | `service` | answers them |
-//! | `gate` | decides which caller on the client address may call what |
+//! | `retry` | how long a tool retries a call |
+//! | `service` | handles the methods |
+//! | `gate` | decides which methods a caller on the client address may call |
 //! | `gateways` | decides whether a gateway may connect |
 //! | `admission`, `reach` | the leader's checks of a new member, and of one that has moved |
-//! | `verify` | the call that has the replicas of a group compared |
+//! | `verify` | the call that compares the replicas of a group |
 //! | `writes` | the number of writes that each node's clients have made |
-//! | `join` | a new node's questions before it joins |
+//! | `join` | the requests that a new node sends before it joins |
 
 pub mod admission;
 pub(crate) mod gate;

@@ -1,5 +1,7 @@
-//! Probes whether a moved member answers at its new address. The leader does the probing, because
-//! the cluster needs its nodes to reach each other; the machine of the command does not matter.
+//! Checks whether a member is reachable at its new address.
+//!
+//! The leader performs the check, because the nodes must be able to reach each other. Whether the machine that runs the
+//! subcommand can reach the member is irrelevant.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

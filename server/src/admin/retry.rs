@@ -1,7 +1,7 @@
-//! Decides for how long a tool repeats a request, and how long it pauses in between.
+//! Decides how long a tool retries a request, and how long it waits between attempts.
 //!
-//! `oarlock member`, `group`, `import` and `backup` all use it. It lies in this crate because a node's
-//! own schedule makes backups with the same code as `oarlock backup`.
+//! `oarlock member`, `group`, `import` and `backup` all use it. It is in this crate because a node makes its scheduled
+//! backups with the same code as `oarlock backup`.
 
 use std::thread;
 use std::time::{Duration, Instant};

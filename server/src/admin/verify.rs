@@ -1,4 +1,4 @@
-//! The call by which `oarlock verify` has the replicas of one group compared.
+//! The RPC that `oarlock verify` uses to compare the replicas of one group.
 
 use oarlock_kvserver::KvMachine;
 use oarlock_raft::{PeerId, Raft, Replicated, RoundId, VerifyState};

@@ -1,5 +1,7 @@
-//! Tells how many writes the clients of each node have made. An import compares that with the number of its own.
-//! A node also closes the connections that an import has abandoned, so that no further write comes from them.
+//! Reports how many writes the clients of each node have made, so that an import can compare that with the number of
+//! its own writes.
+//!
+//! A node also closes the connections that an import has abandoned, so that no more writes can arrive on them.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};

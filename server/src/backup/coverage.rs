@@ -4,7 +4,7 @@ use oarlock_kvserver::{MemberRole, MemberStatus, NodeStatus};
 
 use crate::admin::messages::{ClusterStatus, MemberReport};
 
-/// Why it is not known which writes were answered.
+/// Why it is impossible to determine which writes were acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
     Changing,
@@ -36,7 +36,7 @@ pub(super) fn has_leader(cluster: &ClusterStatus) -> bool {
     }
 }
 
-/// The nodes with a sound replica: first the one that was asked, and last the leader.
+/// The nodes with a healthy replica, in order of preference: the node that was asked comes first, and the leader last.
 pub(super) fn donors(cluster: &ClusterStatus) -> Vec<u64> {
     let voters = cluster.members.iter().filter(|member| member.role == MemberRole::Voter);
     let mut sound: Vec<&NodeStatus> = voters.filter_map(sound_status).collect();
@@ -66,7 +66,7 @@ fn voters<T>(
     members.filter(|(_, role)| *role != MemberRole::Learner)
 }
 
-/// What a replica has answered.
+/// A replica's reply to the status request.
 #[derive(Clone, Copy)]
 struct Witness {
     last_index: u64,
@@ -74,11 +74,11 @@ struct Witness {
     agrees: bool,
 }
 
-/// An index that covers every write answered so far, given each member's role and answer.
+/// Returns an index that covers every write acknowledged so far, given each member's role and reply.
 ///
-/// An answered write is on a majority of the voters, and any two majorities share a node. So the
-/// highest last index among a majority covers it. That majority must know of no other voters: replicas
-/// that the group has left behind may be a majority of its former ones.
+/// An acknowledged write is stored on a majority of the voters, and any two majorities share a node. So the highest
+/// last index among any majority covers it. All members of that majority must agree on who the voters are. Otherwise
+/// they could be replicas that the group has removed, which form a majority only of an old configuration.
 fn answered_through(members: &[(MemberRole, Option<Witness>)]) -> Result<u64, Obstacle> {
     let voters = || members.iter().filter(|(role, _)| *role != MemberRole::Learner);
     let witnesses = || voters().filter_map(|(_, witness)| *witness);

@@ -1,17 +1,19 @@
-//! Pins all groups as they were at one moment: a *cut*.
+//! Pins the state of all groups as of a single point in time, so that a backup is consistent across groups. This is
+//! called a *cut*.
 //!
-//! The maker asks each group's leader for its commit index. Once all have answered, at the moment T, it
-//! asks them again, and each confirms with a majority that it still leads. If no index has changed, each
-//! group had committed exactly the entries up to its index at T. So the backup has every write that was
-//! answered before T, and no write that began after T.
+//! The process that makes the backup asks each group's leader for its commit index. Let T be the time at which all have
+//! replied. It then asks them again, and each confirms with a majority that it is still the leader. Commit indexes
+//! never decrease, so if no index has changed, each group had committed exactly the entries up to its index at T. The
+//! backup therefore contains every write that was acknowledged before T, and no write that began after T.
 //!
-//! Under load the indexes would always change. So the first call also makes each leader hold its commits
-//! until the second. The argument does not depend on that: a hold that ends early, a new leader or a
-//! wrong clock only cost another attempt.
+//! Under load, the indexes would always change between the two calls. So the first call also makes each leader freeze
+//! its commit index until the second call (the *hold*). Correctness does not depend on the hold: if it ends early, the
+//! leader changes or a clock is wrong, the only cost is another attempt.
 //!
-//! The states are pinned after the hold, which keeps it short, and their logs are copied up to the
-//! indexes. If a snapshot has passed an index by then, the next attempt pins during the hold. Where
-//! snapshots are that frequent, logs are short, and pinning is quick.
+//! The replica from which a group is copied is its *donor*. To keep the hold short, the donors pin their final states
+//! after it, and their logs are copied only up to the recorded indexes. This fails if a donor's snapshot has advanced
+//! beyond the index in the meantime, so the next attempt then pins during the hold. That is affordable, because where
+//! snapshots are so frequent, logs are short and pinning is quick.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -28,20 +30,21 @@ use super::message::{
 use super::source::Source;
 use super::target::Target;
 
-/// After this many attempts the groups are copied one after the other.
+/// After this many failed attempts, the groups are copied one after another, without a common point in time.
 const ATTEMPTS_MAX: usize = 10;
-/// The pause between two attempts is random, from half of this up to this, so that two makers part.
+/// The pause between attempts is random, between half of this value and this value, so that two concurrent backups do
+/// not keep colliding.
 const ATTEMPT_PAUSE_MAX: Duration = Duration::from_millis(600);
 /// How long a leader or a donor may take to answer while no commits are held.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a donor that is behind is asked again.
 const BEHIND_PAUSE: Duration = Duration::from_millis(2);
 
-/// Why the groups of a backup are each of a moment of their own.
+/// Why a backup could not capture all groups at the same point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NoCut {
-    /// Some nodes may not know the calls.
+    /// The cluster is below feature level 3, so some nodes may not support the required calls.
     #[error("the cluster is not at level 3 yet; see `oarlock status`")]
     OlderNodes,
     /// The group has no leader, or none that answers in time.
@@ -50,16 +53,16 @@ pub enum NoCut {
     /// The group has committed an entry between the two calls.
     #[error("{0} has gone on before all groups had paused; make the backup nearer to the nodes")]
     WentOn(GroupId),
-    /// The donor has not committed the index in time.
+    /// The replica that is being copied did not commit the chosen index in time.
     #[error("the copied replica of {0} lags; ask another node, with --addr")]
     Behind(GroupId),
-    /// The donor has a snapshot beyond the index.
+    /// The replica that is being copied has a snapshot beyond the chosen index.
     #[error("a snapshot of {0} has passed the chosen moment; try again under less load")]
     Overtaken(GroupId),
 }
 
 impl NoCut {
-    /// The sentence for the operator.
+    /// The warning to show to the operator.
     pub fn warning(self) -> String {
         format!(
             "each group in this backup is of a moment of its own, so it may have a write and lack an \
@@ -87,13 +90,13 @@ pub(super) struct Cut<'a> {
     source: &'a Source<'a>,
     /// The id by which the donors know the parts of this backup.
     backup: u64,
-    /// One pin for all parts at each donor.
+    /// One pin for each donor, which refers to all groups that the donor has pinned for this backup.
     donors: Vec<Pin>,
     parts: Vec<Part>,
 }
 
 impl<'a> Cut<'a> {
-    /// Pins `groups` as they are at one moment. The donors that have `failed` are asked last.
+    /// Pins `groups` at a single point in time. The donors in `failed` are tried last.
     pub(super) fn make(
         source: &'a Source<'a>,
         groups: &[GroupId],
@@ -104,7 +107,7 @@ impl<'a> Cut<'a> {
             return Ok(Err(NoCut::OlderNodes));
         }
 
-        // All attempts have one id, so that a pin which arrives late does not block the next one.
+        // All attempts use the same backup id, so that a delayed pin request does not block the next attempt.
         let backup = fastrand::u64(..);
         let mut pinning = Pinning::AfterHold;
         let mut attempts = 0;
@@ -129,7 +132,8 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// Pins each group at a donor, at any moment. All waiting for donors happens here, before the hold.
+    /// Pins the current state of each group at a donor. Any wait for a donor to become available happens here, before
+    /// the hold.
     fn reserve(
         source: &'a Source<'a>,
         backup: u64,
@@ -154,8 +158,10 @@ impl<'a> Cut<'a> {
         Ok(cut)
     }
 
-    /// The donors that may have caused `miss`. A donor whose link to the leader is cut is not behind
-    /// while its group is idle, but it cannot forward a call.
+    /// Returns the donors that may have caused `miss`.
+    ///
+    /// A missing leader can be the donor's fault too: a donor that is disconnected from the leader does not lag while
+    /// its group is idle, but it cannot forward a call.
     fn suspects(&self, miss: NoCut) -> Vec<Option<u64>> {
         let (NoCut::Behind(group) | NoCut::NoLeader(group)) = miss else { return Vec::new() };
         let of_group = self.parts.iter().filter(|part| part.group == group);
@@ -166,9 +172,10 @@ impl<'a> Cut<'a> {
         self.source.keep_pinned(self.parts.iter().map(|part| part.pin));
     }
 
-    /// Makes one attempt to bring all parts to one moment.
+    /// Makes one attempt to bring all pinned states to the same point in time.
     fn align(&mut self, pinning: Pinning) -> Result<Result<(), NoCut>, Error> {
-        // No client has to wait for a group that has no leader.
+        // Check that every group has a leader before any commits are held, so that clients are not stalled by another
+        // group's missing leader.
         self.source.report("waiting for the leaders of all groups");
         if let Err(miss) = self.step(CommitsStep::Release, Instant::now() + ANSWER_TIMEOUT)? {
             return Ok(Err(miss));
@@ -195,7 +202,7 @@ impl<'a> Cut<'a> {
         self.pin_through(&held, Instant::now() + ANSWER_TIMEOUT)
     }
 
-    /// Takes `step` at all leaders at once, and returns their commit indexes in the order of the parts.
+    /// Sends `step` to all leaders in parallel, and returns their commit indexes in the order of `parts`.
     fn step(&self, step: CommitsStep, deadline: Instant) -> Result<Result<Vec<u64>, NoCut>, Error> {
         let call = |part: &Part| {
             let call = CommitsCall { group: part.group, step, is_forwarded: false };
@@ -208,7 +215,8 @@ impl<'a> Cut<'a> {
         Ok(self.parts.iter().zip(answers).map(index).collect())
     }
 
-    /// Makes each part end at its one of `indexes`. A part that ends earlier is pinned anew.
+    /// Makes each group's pinned log end at the corresponding index in `indexes`. A group whose pinned log ends earlier
+    /// is pinned again.
     fn pin_through(
         &mut self,
         indexes: &[u64],
@@ -252,8 +260,7 @@ impl<'a> Cut<'a> {
         Ok(Ok(()))
     }
 
-    /// Copies each group into `target`, and releases it. A donor whose copy has broken off
-    /// joins those that have `failed`.
+    /// Copies each group into `target`, and releases its pin. If a copy is interrupted, its donor is added to `failed`.
     pub(super) fn copy(
         mut self,
         target: &dyn Target,

@@ -1,7 +1,7 @@
-//! Rewords the errors of the storage engine for work on files that no node runs on.
+//! Rewords the storage engine's errors for files that do not belong to a running node.
 //!
-//! The engine advises the operator of a node. Some layers pass its errors on as text, so the advice is
-//! found by its words.
+//! The engine's messages contain advice for the operator of a node, which does not apply here. Some layers pass those
+//! errors on as text, so the advice is recognised by its wording.
 
 use std::error::Error;
 use std::iter::successors;

@@ -1,7 +1,7 @@
-//! The directory `NAME.incomplete`, in which a backup or an export is built before it gets its name.
+//! The staging directory `NAME.incomplete`, in which a backup or an export is built before it gets its final name.
 //!
-//! Its maker holds the lock of one file in it. So a directory whose maker was killed is told from one
-//! that is in use, and the next maker takes it over.
+//! The process that builds it holds a lock on a file inside it. This distinguishes a directory that is in use from one
+//! whose process was killed, which the next backup or export takes over.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};

@@ -8,19 +8,19 @@ use oarlock_shards::GroupId;
 use oarlock_storage::{Entry, EntryId, Payload};
 use serde::{Deserialize, Serialize};
 
-/// Begins a backup. The node pins its committed state, until the backup ends or falls silent.
+/// Begins a backup. The node pins its committed state until the backup ends or stops sending requests.
 pub(crate) const BEGIN: Method = Method::urgent("Node.Backup");
 
 /// Begins the backup of one group, on a node that has several.
 pub(crate) const BEGIN_GROUP: Method = Method::urgent("Node.BackupGroup");
 
-/// Like [`BEGIN_GROUP`], for a backup that pins all groups at once. Nodes know it from level 3 on.
+/// Like [`BEGIN_GROUP`], for a backup that pins all groups at once. Supported from feature level 3 on.
 pub(crate) const BEGIN_PART: Method = Method::urgent("Node.BackupPart");
 
-/// Holds or releases the commits of one group. Nodes know it from level 3 on.
+/// Holds or releases the commits of one group. Supported from feature level 3 on.
 pub(crate) const COMMITS: Method = Method::urgent("Node.BackupCommits");
 
-/// A leader ends a hold by itself after this time.
+/// A leader releases a hold automatically after this time.
 pub(super) const HOLD_MAX: Duration = Duration::from_millis(500);
 
 /// Fetches one piece of a backup. The same piece may be fetched again.
@@ -69,11 +69,13 @@ pub(super) fn encode(question: &impl Wire) -> Vec<u8> {
     codec::encode(question).expect("a few numbers fit")
 }
 
-/// A state that a node has pinned for a backup. With the id of a backup in parts as its number, it stands
-/// for all parts at that node.
+/// A state that a node has pinned for a backup.
+///
+/// If `number` is the id of a backup that pins several groups at once, it refers to all of that backup's pins at that
+/// node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Pin {
-    /// That node, unless it is the one that is asked.
+    /// The node that holds the pin. `None` if it is the node that is called directly.
     pub(super) donor: Option<u64>,
     pub(super) number: u64,
 }
@@ -97,7 +99,7 @@ pub(crate) struct BeginGroup {
     pub(crate) at_least: u64,
 }
 
-/// Pins `group` beside the other parts of `backup`, and in place of an earlier pin of the same group.
+/// Pins `group` in addition to the other groups of `backup`. This replaces an earlier pin of the same group.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BeginPart {
     /// The random id that the maker has chosen.

@@ -7,22 +7,22 @@
 //! consistency.
 //!
 //! A backup on a disk is a data directory with node id 0, which no member can have. So it cannot be started
-//! by mistake as a member that has forgotten its later writes. `oarlock restore` makes a node of it.
+//! by mistake as a member that has forgotten its later writes. `oarlock restore` creates a node from it.
 //!
 //! | file | job |
 //! |---|---|
-//! | `message`, `serving` | the calls, and the node's side of them |
+//! | `message`, `serving` | the RPCs, and the node's handlers for them |
 //! | `source`, `coverage` | the maker's side for one group: which replica is copied, and how far |
-//! | `cut` | one moment for all groups |
-//! | `copy`, `target`, `incomplete` | all groups, where they go, and the directory in which they are gathered |
-//! | `names` | the names that have a backup's time |
+//! | `cut` | finds a point in time that is consistent across groups |
+//! | `copy`, `target`, `incomplete` | the copying of all groups, its destination, and the staging directory |
+//! | `names` | the names that contain a backup's time |
 //! | `bucket` | backups and the archive in S3-compatible storage |
 //! | `readers` | who may read a backup besides its owner |
 //! | `error`, `disk_error` | why a backup has failed |
-//! | `schedule` | the thread that makes backups at a node |
-//! | `archive` | the logs between the backups |
-//! | `restore` | makes a node of backups and the archive |
-//! | `export` | makes an RDB file of a backup |
+//! | `schedule` | the thread that makes scheduled backups at a node |
+//! | `archive` | continuous archiving of the logs between backups |
+//! | `restore` | creates a node from backups and the archive |
+//! | `export` | converts a backup to an RDB file |
 
 pub(crate) mod archive;
 pub mod bucket;

@@ -1,8 +1,8 @@
-//! Who may read a backup besides its owner: the group of its directory, if that group may read the directory.
+//! Lets the Unix group that owns a backup's directory read the backup, if that group may read the directory.
 //!
-//! Files are created for their owner alone. The group gets its rights only after a file is known to belong to that
-//! group, so no other group ever gains any. Nothing here gives a right to all users or a right to write, and nothing
-//! takes a right away.
+//! Files are created with permissions for their owner only. Group permissions are added only once a file is known to
+//! belong to that group, so no other group ever gains access. This module never grants access to all users, never
+//! grants write permission, and never removes a permission.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};

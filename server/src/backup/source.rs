@@ -32,11 +32,11 @@ pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 const LAG_MAX: Duration = Duration::from_secs(20);
 /// How long one piece may take, perhaps over a slow link.
 pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a donor may fail to answer, before its group is begun again.
+/// How long a donor may fail to reply before the copy of its group is restarted.
 const DONOR_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How often a state that waits for its copy is asked for, so that its node keeps it pinned.
+/// How often a keep-alive request is sent for a pinned state that is waiting to be copied.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a copy may break off.
+/// How many times an interrupted copy is restarted.
 pub(super) const BREAKS_MAX: usize = 5;
 /// The pause before a request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -48,7 +48,7 @@ const MOVES_INTERVAL: Duration = Duration::from_millis(200);
 /// A change counts as stuck when no slot has arrived for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
-/// How the report begins while slots move.
+/// The prefix of the progress message while slots are being migrated.
 pub(super) const WAITING_FOR_MOVE: &str = "waiting for a move";
 
 /// Lets a node release the state that it has pinned. If this request is lost, the node does so after a
@@ -63,13 +63,13 @@ pub struct Source<'a> {
     end: Arc<dyn End>,
     time_limit: Duration,
     deadline: Instant,
-    /// The backup is given up once this channel is disconnected.
+    /// The backup is aborted once this channel is disconnected.
     stopped: Receiver<()>,
-    /// It is told what the backup is doing, many times a second.
+    /// The progress callback. It may be called many times per second.
     tell: &'a dyn Fn(&str),
-    /// What it was told last.
+    /// The last progress message.
     doing: RefCell<String>,
-    /// The states that wait for their copy, and when they were last asked for.
+    /// The pinned states that are waiting to be copied, and when their last keep-alive was sent.
     kept: RefCell<Vec<Pin>>,
     kept_at: Cell<Instant>,
 }
@@ -83,12 +83,12 @@ impl<'a> Source<'a> {
         Self { end, time_limit, deadline, stopped: never(), tell, doing, kept, kept_at }
     }
 
-    /// Gives the backup up at its next call once `stopped` is disconnected.
+    /// Aborts the backup at its next call after `stopped` is disconnected.
     pub(crate) fn until(self, stopped: Receiver<()>) -> Self {
         Self { stopped, ..self }
     }
 
-    /// Fails if the backup is to be given up.
+    /// Fails if the backup has been aborted.
     pub(super) fn check_not_stopped(&self) -> Result<(), Error> {
         match self.stopped.try_recv() {
             Err(TryRecvError::Disconnected) => Err(Error::Stopped),
@@ -122,15 +122,15 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Like [`groups_at_rest`](Self::groups_at_rest), if the node says at once that a configuration after
-    /// the one with the number `settled` has been settled.
+    /// Like [`groups_at_rest`](Self::groups_at_rest), but returns `None` unless the node promptly reports that a
+    /// configuration newer than number `settled` has taken full effect.
     pub(super) fn groups_after_change(&self, settled: u64) -> Option<Report> {
         let overview =
             ask_overview(&*self.end, self.deadline.min(Instant::now() + STATUS_TIMEOUT))?;
         (overview.settled > settled).then(|| self.groups_at_rest().ok())?
     }
 
-    /// What a change of slots waits for, and the way out, as the end of a sentence.
+    /// Describes what a slot migration is waiting for and how to cancel it, as a suffix for the progress message.
     fn waits_of_change(&self, is_stuck: bool) -> String {
         match ask_overview(&*self.end, Instant::now() + STATUS_TIMEOUT) {
             Some(mut overview) if is_stuck || !overview.waits.is_empty() => {
@@ -147,7 +147,8 @@ impl<'a> Source<'a> {
         release(&*self.end, pin);
     }
 
-    /// Keeps `pins` from now on, and no others, for as long as this source makes calls.
+    /// Replaces the set of pins that this source keeps alive. Keep-alives are sent only while the source makes other
+    /// calls.
     pub(super) fn keep_pinned(&self, pins: impl Iterator<Item = Pin>) {
         self.kept.replace(pins.collect());
     }
@@ -156,22 +157,23 @@ impl<'a> Source<'a> {
         if self.kept_at.get().elapsed() >= KEEP_ALIVE_INTERVAL {
             self.kept_at.set(Instant::now());
             for pin in &*self.kept.borrow() {
-                // The answer is an empty piece. A pin that is lost shows when it is copied.
+                // The reply is an empty piece, and is ignored. If the pin was lost, copying it will fail later.
                 let (method, args) = pin.call_for(Position::Log(u64::MAX));
                 drop(self.end.call(method, args));
             }
         }
     }
 
-    /// The level that the node has applied. All members know it.
+    /// The feature level that the node has applied. All members support it.
     pub(super) fn level(&self) -> Result<Level, Error> {
         // The releases without this call have level 1.
         let levels: Option<NodeLevels> = self.ask((LEVELS, encode(&Ask)))?;
         Ok(levels.map_or(Level::ONE, |levels| levels.report.level))
     }
 
-    /// Copies into `target` every write that `group` has answered by now. Without a `group` it copies
-    /// the node's only group, and returns `None` if the node has several.
+    /// Copies into `target` every write that `group` has acknowledged so far.
+    ///
+    /// Without a `group`, it copies the node's only group, and returns `None` if the node has several.
     pub(super) fn copy(
         &self,
         group: Option<GroupId>,
@@ -193,11 +195,12 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Begins the backup at a node, as soon as that has committed every answered write. The donors
-    /// that have `failed` are asked last.
+    /// Begins the backup at a node, as soon as that node has committed every acknowledged write. The donors in `failed`
+    /// are tried last.
     ///
-    /// A part of the `backup` with an id does not wait for another backup, which may wait for an earlier
-    /// part. It fails with [`Error::Busy`].
+    /// If `backup` has an id, this pins one of several groups, and fails with [`Error::Busy`] instead of waiting for
+    /// another backup. Waiting could deadlock, because the other backup may be waiting for a group that this one has
+    /// already pinned.
     pub(super) fn begin(
         &self,
         backup: Option<u64>,
@@ -220,7 +223,7 @@ impl<'a> Source<'a> {
             let mut is_busy = false;
             for (nth, &donor) in candidates.iter().enumerate() {
                 let Ok(at_least) = needed else { break };
-                // The others have had their time while the first was waited for.
+                // The other candidates had time to catch up during the wait for the first.
                 let time_max = if nth == 0 { recompute_in } else { Duration::ZERO };
                 match self.begin_at(donor, backup, group, at_least, time_max)? {
                     Some(BeginReply::Ready(contents)) => {
@@ -232,7 +235,8 @@ impl<'a> Source<'a> {
                         is_busy = true;
                     }
                     Some(BeginReply::Busy) => return Err(Error::Busy),
-                    // Without a leader the node cannot tell who may make a backup.
+                    // Without a leader, the node cannot tell who is permitted to make a backup. So a missing reply is
+                    // an error only if there is a leader.
                     None if donor.is_none() && has_leader(&cluster) => {
                         return Err(Error::Failed("no answer; has the node stopped?".to_owned()));
                     }
@@ -273,7 +277,7 @@ impl<'a> Source<'a> {
                 }
             };
             let reply = self.call(call)?;
-            // A state that the node has pinned must be returned, so that it is released.
+            // Return a pinned state even if the backup has been aborted, so that the caller releases it.
             if !matches!(reply, Some(BeginReply::Ready(_))) {
                 self.check_may_go_on()?;
             }
@@ -283,7 +287,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Tells what a backup waits for while the node reports `cluster` of `group`.
+    /// Reports what the backup is waiting for, given the node's status `cluster` for `group`.
     pub fn report_wait(&self, cluster: &ClusterStatus, group: Option<GroupId>) {
         let waiting = match needed_index(cluster) {
             Err(obstacle) => format!("waiting, because {}", obstacle.cause()),

@@ -1,7 +1,7 @@
 //! Parses and normalises the addresses in a configuration.
 //!
-//! A short form such as `127.1` is taken with a warning. The program parses its flags before it has a
-//! logger, so the functions that it shares take the means to warn as an argument.
+//! A short form such as `127.1` is accepted with a warning. The program parses its flags before it has a logger, so the
+//! functions that it shares with this crate take a warning callback as an argument.
 
 use std::net::Ipv6Addr;
 

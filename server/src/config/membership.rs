@@ -1,4 +1,5 @@
-//! Who a node is, and how it finds the other nodes: it is told all of them, or it has a list.
+//! A node's identity, and how it finds the other nodes: from a fixed set of members, or by discovery from a list of
+//! addresses.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;

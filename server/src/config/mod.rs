@@ -1,4 +1,4 @@
-//! [`Config`]: all that a node is told. Each field is a flag of `oarlock serve`.
+//! [`Config`]: the complete configuration of a node. Each field is a flag of `oarlock serve`.
 
 pub(crate) mod address;
 mod backups;

@@ -1,4 +1,4 @@
-//! The addresses that a list of members stands for at the moment, and which of those is this machine's.
+//! Resolves the member list to its current addresses, and finds which of them belongs to this machine.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};

@@ -17,9 +17,9 @@
 //! | file | job |
 //! |---|---|
 //! | `rules`, `leader` | the decisions, without a clock or I/O, and the arguments for their safety |
-//! | `report` | what nodes tell each other |
+//! | `report` | the reports that nodes exchange |
 //! | `list` | the listed addresses, and which of them belongs to this machine |
-//! | `record` | what a directory has promised, on disk |
+//! | `record` | stores a directory's promises and identity on disk |
 //! | `survey` | the calls between nodes |
 //! | `start` | discovery's part in the start of a node |
 //! | `newcomer` | the rounds of an empty node, until it has a node id |

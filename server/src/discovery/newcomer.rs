@@ -1,4 +1,5 @@
-//! The life of an empty node: it asks the listed nodes in rounds until it has a place in a cluster.
+//! Discovery at a node with an empty directory: it polls the listed nodes in rounds until it has a cluster id and a
+//! node id.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,7 +1,9 @@
-//! The thread `discovery` of a running node. At the leader it makes the changes of members that
-//! `leader.rs` decides. At any node it finds members that have moved, and learns of its own removal.
+//! The `discovery` thread of a running node.
 //!
-//! While the members are the listed nodes and all is well, it only looks the list up.
+//! On the leader, it performs the membership changes that `leader.rs` decides on. On every node, it finds members whose
+//! address has changed, and detects the node's own removal.
+//!
+//! While the members match the listed nodes and the cluster is healthy, it only resolves the list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,11 +26,11 @@ use super::rules::{Verdict, stays_out, verdict_on};
 use super::survey::{ReportService, Survey};
 use crate::config::ListedMembers;
 
-/// The pause between two rounds, and that after a step of a change.
+/// The pause between two rounds, and the shorter pause after a step of a membership change.
 const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_IN_CHANGE: Duration = Duration::from_millis(50);
 const LOOK_UP_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the leader waits for a majority, or pursues one decision, before it looks again.
+/// How long the leader pursues one decision before it evaluates the situation again.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the node must end.
@@ -38,7 +40,7 @@ pub(crate) enum Dismissal {
     SetAside(&'static str),
     /// The node was removed, by an operator or by the leader. Its directory is to be set aside.
     Removed { is_by_hand: bool },
-    /// Most listed nodes are of other clusters, such as this one.
+    /// Most listed nodes belong to other clusters. The fields identify one of those clusters.
     Foreign { cluster: u64, address: String },
 }
 
@@ -52,7 +54,7 @@ pub(super) struct Reconciler {
     pub(super) memory: Memory,
 }
 
-/// What the thread keeps from round to round.
+/// The state that the thread keeps between rounds.
 #[derive(Default)]
 pub(super) struct Memory {
     /// The term in which this node has chosen `numbers`.
@@ -73,14 +75,16 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// The memory before the first round, of a node that has got its place at `placed_at`, if that was
-    /// since its start.
+    /// The state before the first round. `placed_at` is when the node got its identity, if that happened since it
+    /// started.
     pub(super) fn new(placed_at: Option<Instant>) -> Self {
         Self { led_at: placed_at, ..Self::default() }
     }
 
-    /// Notes that this node was removed, and returns whether an operator has done that. The leader by
-    /// itself removes only a node that it has not heard for `remove_after`, or that it replaces.
+    /// Records that this node was removed, and returns whether an operator removed it.
+    ///
+    /// The leader automatically removes only a node that it replaces, or has not heard from for `remove_after`. So if
+    /// this node was in contact with a leader more recently than that, it concludes that the removal was manual.
     fn note_removal(&mut self, remove_after: Duration) -> bool {
         let was_in_touch = self.led_at.is_some_and(|at| at.elapsed() < remove_after);
         *self.is_removed_by_hand.get_or_insert(was_in_touch)
@@ -88,8 +92,8 @@ impl Memory {
 }
 
 impl Reconciler {
-    /// Runs until the node must end, or until `stopped` is closed.
-    /// The thread is not joined, because a look-up may hang.
+    /// Runs until the node must stop, or until `stopped` is closed. The thread is not joined, because resolving the
+    /// member list may hang.
     pub(super) fn run(mut self, stopped: &Receiver<()>) -> Option<Dismissal> {
         let mut look_up_at = Instant::now();
         loop {
@@ -108,8 +112,11 @@ impl Reconciler {
         }
     }
 
-    /// Makes one round before the node serves, if it is the only voter of a cluster that should have
-    /// more. A restored node is that, and would take writes before the thread could stop it.
+    /// Runs one round before the node serves clients, if it is the only voter of a cluster that is expected to have
+    /// more.
+    ///
+    /// A restored node is in that situation, and would otherwise accept writes before the background thread could stop
+    /// it.
     pub(super) fn check_if_alone(&mut self) -> Result<(), Dismissal> {
         if self.raft().configuration().voters().len() != 1 || self.members.expected() == 1 {
             return Ok(());
@@ -122,7 +129,7 @@ impl Reconciler {
         self.groups.first().replicated().raft()
     }
 
-    /// Asks the other nodes if need be, and acts. Returns the pause until the next round.
+    /// Queries the other nodes if necessary, and acts on their reports. Returns the pause until the next round.
     fn round(&mut self) -> Result<Duration, Dismissal> {
         let status = self.raft().status();
         let is_led = self.raft().stopped().is_none() && self.raft().hears_leader();
@@ -163,7 +170,7 @@ impl Reconciler {
         Ok(if has_acted { PAUSE_IN_CHANGE } else { PAUSE })
     }
 
-    /// No address while all is well, as far as this node is concerned.
+    /// The addresses to query in this round. Empty while this node sees nothing that needs attention.
     fn addresses_to_ask(&self, own: &Report, status: &Status, is_led: bool) -> BTreeSet<String> {
         let configuration = &status.configuration;
         let members = configuration.members();
@@ -186,7 +193,7 @@ impl Reconciler {
         [recorded, listed, callers, self.memory.leaders.clone()].into_iter().flatten().collect()
     }
 
-    /// Follows the members that have moved, and warns of listed nodes of other clusters.
+    /// Redirects connections to members whose address has changed, and warns about listed nodes of other clusters.
     fn learn_from(&mut self, own: &Report, answers: &Answers) {
         let mut strangers = Vec::new();
         let mut of_strangers = BTreeSet::new();
@@ -209,8 +216,9 @@ impl Reconciler {
         self.memory.of_strangers.set((!strangers.is_empty()).then(|| strangers.join("; ")));
     }
 
-    /// The committed configuration, if this node leads and no change is under way. Forgets the
-    /// numbers that were chosen in another term, or are no learners' any more.
+    /// Returns the committed configuration, if this node is the leader and no membership change is in progress.
+    ///
+    /// Also forgets the node ids that were assigned in another term, or that no longer belong to learners.
     fn settled_configuration(&mut self) -> Option<Configuration> {
         let (term, _) = self.raft().get_state();
         let state = self.raft().pursue_change(&Change::default());
@@ -226,7 +234,8 @@ impl Reconciler {
         Some(configuration)
     }
 
-    /// Renews the rulings in this node's report. Those of a change under way stay as they were.
+    /// Updates the leader's decisions (`Rulings`) in this node's report. They are left unchanged while a membership
+    /// change is in progress.
     fn publish_rulings(&mut self) {
         let Some(configuration) = self.settled_configuration() else {
             if !self.raft().get_state().1 {
@@ -253,8 +262,11 @@ impl Reconciler {
         self.reports.update(|report| report.rulings = Some(rulings));
     }
 
-    /// Whether each of the other `groups` has removed the retired `node` too, or has a majority among the `first`
-    /// group's voters that answer. A group may be unable to remove it before the node has joined anew.
+    /// Whether the other `groups` can do without the retired `node`.
+    ///
+    /// Each group must either have removed it from its voters, or have a majority on nodes that are reachable voters of
+    /// the `first` group. Requiring the removal would be too strict, because a group may be unable to remove the node
+    /// until it has joined again.
     fn is_spared(&self, node: PeerId, first: &Configuration, groups: &[Configuration]) -> bool {
         let status = self.raft().status();
         let is_present = |replica: PeerId| {
@@ -270,7 +282,7 @@ impl Reconciler {
         })
     }
 
-    /// Takes the next step of a change, if one is due. Returns whether one was.
+    /// Performs the next step of a membership change, if one is due. Returns whether a change is in progress.
     fn lead(&mut self, answers: &Answers) -> bool {
         let Some(configuration) = self.settled_configuration() else { return true };
         let status = self.raft().status();
@@ -365,7 +377,8 @@ fn describe(decision: &Decision) -> String {
     }
 }
 
-/// A warning if the list has a member's client address. That member would count as no longer listed.
+/// Returns a warning if the list contains a member's client address instead of its peer address, because that member
+/// would count as no longer listed.
 fn listed_client_addr(own: &Report, configuration: &Configuration) -> Option<String> {
     let listed = own.listed.as_ref()?;
     configuration.members().into_iter().find_map(|member| {

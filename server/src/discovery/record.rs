@@ -1,7 +1,7 @@
-//! The file in a node's directory that records its [`Standing`], and the setting aside of a directory.
+//! Stores a directory's discovery state ([`Standing`]) in a file, and sets a directory's data aside.
 //!
-//! The directory itself may be a mount point, so it is never renamed. Its files move into a
-//! subdirectory instead.
+//! The directory may be a mount point, so it is never renamed. To set it aside, its files are moved into a
+//! subdirectory.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use super::report::{Place, Standing};
 use crate::error::Error;
 
-/// How far the store in the directory has come.
+/// The lifecycle state of the store in the directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Store {
     /// No store has served under this record.
     #[default]
     Unused,
-    /// A store may have voted. If it is missing, the directory has lost its place.
+    /// The store may have voted. If it is missing, the directory has lost its identity.
     Used,
     /// The store is being set aside.
     Leaving,
@@ -33,7 +33,7 @@ struct Content {
     store: Store,
 }
 
-/// The record of a directory. No other process has it while this value lives.
+/// A directory's discovery record. A lock keeps other processes from using it while this value exists.
 pub(super) struct Record {
     dir: PathBuf,
     content: Content,
@@ -42,7 +42,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Reads the record of `dir`, or makes one. Finishes setting the directory aside, if that is due.
+    /// Reads the record of `dir`, or creates one. If the store is marked as leaving, first finishes setting it aside.
     pub(super) fn open(dir: &Path) -> Result<Self, Error> {
         let handle = create_durably(dir).and_then(|()| File::open(dir));
         let handle =
@@ -108,7 +108,7 @@ impl Record {
         self.mark(Store::Leaving)
     }
 
-    /// Notes the state of the store durably. An unchanged state needs no room on the disk.
+    /// Durably records the state of the store. An unchanged state is not written, so it needs no free disk space.
     pub(super) fn mark(&mut self, store: Store) -> Result<(), Error> {
         if std::mem::replace(&mut self.content.store, store) == store {
             return Ok(());
@@ -168,7 +168,8 @@ fn read(path: &Path) -> Result<Option<Content>, Error> {
     Ok(Some(content))
 }
 
-/// An id from the kernel. Clones of one image may agree in all that seeds other generators.
+/// Gets a random id from the kernel. Other generators could be seeded identically on machines that were cloned from one
+/// image.
 fn random_id() -> Result<u64, Error> {
     getrandom::u64()
         .map_err(|reason| Error::io("the system gives no random bytes", io::Error::other(reason)))

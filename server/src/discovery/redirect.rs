@@ -1,7 +1,7 @@
-//! Lets Raft reach a member at the address where it was found, before the configuration has that
-//! address. If all nodes have moved at once, no leader could be elected to record it otherwise.
+//! Lets Raft connect to a member at the address where discovery found it, before that address is in the configuration.
 //!
-//! The handshake checks the cluster and the node, so a wrong address does no harm.
+//! Without this, a cluster in which all addresses changed at once could not elect the leader that is needed to record
+//! the new ones. A wrong address is harmless, because the handshake checks the cluster id and the node id.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

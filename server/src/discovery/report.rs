@@ -1,4 +1,4 @@
-//! What nodes tell each other to find their cluster, and what one round of questions has found.
+//! The reports that nodes exchange to find their cluster, and the result of one round of requests.
 //!
 //! Reports travel as JSON, so that a later version may add fields.
 
@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 /// The random id of a directory. A directory that is wiped or set aside gets another.
 pub(super) type DirectoryId = u64;
 
-/// A node's place in a cluster.
+/// A node's identity: its cluster id and its node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Place {
     pub(super) cluster: u64,
     pub(super) node: u64,
 }
 
-/// A proposal of the directories that bootstrap a cluster. Plans are ordered by their ballots first.
+/// A proposal that lists the directories which bootstrap a cluster. Plans are ordered by ballot number first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) ballot: u64,
-    /// The nodes' addresses and directories, in the order of their numbers.
+    /// The address and directory id of each initial member. The first gets node id 1, the second node id 2, and so on.
     pub(super) founders: Vec<(String, DirectoryId)>,
 }
 
@@ -33,7 +33,7 @@ impl Plan {
         1 << 52 | self.founders.iter().fold(self.ballot, mix) >> 12
     }
 
-    /// The place that this plan gives to `directory`.
+    /// The cluster id and node id that this plan assigns to `directory`.
     pub(super) fn place_of(&self, directory: DirectoryId) -> Option<Place> {
         let (node, _) = (1..).zip(&self.founders).find(|(_, (_, id))| *id == directory)?;
         Some(Place { cluster: self.cluster(), node })
@@ -44,7 +44,8 @@ impl Plan {
     }
 }
 
-/// What a directory has promised and become. It is on disk before any other node is told of it.
+/// A directory's durable discovery state: its promises and its identity. It is written to disk before any other node
+/// learns of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Standing {
     pub(super) directory: DirectoryId,
@@ -52,15 +53,17 @@ pub(super) struct Standing {
     pub(super) agreed: Vec<Plan>,
     /// The cluster that the directory has seen in its list, and wants to join.
     pub(super) wants: Option<u64>,
-    /// `None` while the directory is empty. A place never changes.
+    /// `None` while the directory is empty. Once set, it never changes.
     pub(super) place: Option<Place>,
-    /// Whether an operator has removed the node that ran here last. Its own list may be an old one.
+    /// Whether an operator removed the node that last ran here. If so, the node's own member list may be stale, and is
+    /// not sufficient for it to rejoin.
     #[serde(default)]
     pub(super) was_removed_by_hand: bool,
 }
 
 impl Standing {
-    /// The plan by which this directory has its place. A node that has joined later has none.
+    /// The plan from which this directory got its identity. `None` if it has no identity yet, or joined an existing
+    /// cluster.
     pub(super) fn founded(&self) -> Option<&Plan> {
         let place = self.place?;
         self.agreed.iter().find(|plan| plan.place_of(self.directory) == Some(place))
@@ -72,18 +75,18 @@ impl Standing {
     }
 }
 
-/// What only a leader knows. All of it is committed.
+/// The membership decisions that only a leader reports. All of them are committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Rulings {
-    /// The numbers of the learners that this leader has added for empty directories.
+    /// The node ids of the learners that this leader has added for empty directories.
     pub(super) numbers: BTreeMap<DirectoryId, u64>,
     /// The removed nodes that no group needs any more.
     pub(super) released: BTreeSet<u64>,
-    /// The level that a new node must know.
+    /// The feature level that a new node must support.
     pub(super) level: u32,
 }
 
-/// One node's account of itself.
+/// The state that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) standing: Standing,
@@ -93,7 +96,7 @@ pub(super) struct Report {
     pub(super) listed: Option<BTreeSet<String>>,
     /// How many nodes it expects.
     pub(super) expect: usize,
-    /// The highest level that it offers.
+    /// The highest feature level that it supports.
     pub(super) level: u32,
     /// The peer address of its leader.
     pub(super) leader: Option<String>,
@@ -101,7 +104,7 @@ pub(super) struct Report {
     /// Whether the node has not found itself listed, so that no leader may add it.
     #[serde(default)]
     pub(super) stays_out: bool,
-    /// Whether the node has yet to find out whether it may serve.
+    /// Whether the node is still starting, and has not yet determined whether it may serve.
     #[serde(default)]
     pub(super) is_starting: bool,
 }

@@ -1,51 +1,60 @@
-//! Decides what becomes of a directory: it bootstraps a cluster with others, joins one, or is set
-//! aside. These rules have no clock and no I/O. `leader.rs` has the leader's side.
+//! Decides whether a data directory bootstraps a cluster with others, joins an existing cluster, or is set aside.
 //!
-//! # The bootstrap
+//! These rules read no clock and do no I/O. `leader.rs` contains the leader's side.
 //!
-//! An empty directory *agrees* to a plan, which names all founders by their directories' random ids.
-//! It does so only if every listed address answers, at least the expected number of directories
-//! answer, and none of them knows a cluster. It *founds* the planned cluster, by taking its number in
-//! it, once it has seen that all founders have agreed. Raft's own bootstrap follows, and needs a
-//! majority of the founders. Each step is on disk before another node learns of it, so a crash only
-//! repeats a step. A wiped directory has a new id, and its earlier agreement does not count for it.
+//! # Bootstrap
 //!
-//! A plan must be replaced if a founder is wiped, moves, or was missing from a list. But some founder
-//! may have seen all agreements already. Three rules keep that from making two clusters:
+//! Bootstrap is an agreement by ballots. A proposal (`Plan`) has a ballot number, and lists the initial members, or
+//! *founders*, by the random ids of their data directories. Each directory takes two steps:
 //!
-//! 1. A directory agrees to plans in ascending order, and to none after it has founded.
-//! 2. It agrees only to a plan that has a majority of each plan that it has agreed to before.
-//! 3. It founds its latest plan. It founds an earlier plan P only behind a *witness*: a directory that
-//!    has founded P as its own latest plan, and that is in each later plan of the follower.
+//! - It *agrees* to a plan. It does so only if every listed address replies, at least the expected number of
+//!   directories reply, and none of them knows of an existing cluster.
+//! - Once it has seen that all founders have agreed, it *founds* the cluster: it takes the node id that the plan
+//!   assigns to it. Raft's own bootstrap follows, and needs a majority of the founders.
 //!
-//! Let P < Q be plans that share a directory, each with the agreement of all its founders. By rule 2,
-//! Q has a majority of P. Each directory of that majority has agreed to Q, so by rule 3 it founds P
-//! only behind a witness in Q. There is none, because a witness has never agreed to Q. So P has no
-//! majority of its founders, and never elects a leader: P is *void*. A founder of P that meets a
-//! founder of Q sets its directory aside, which holds no write, and joins.
+//! Each step is on disk before another node learns of it, so a crash only causes a step to be repeated. A wiped
+//! directory gets a new id, so an agreement from before the wipe does not count for it.
 //!
-//! Plans that share no directory know nothing of each other. So the expected number must exceed half
-//! of the nodes that start empty at once; with a fixed list it is all of them. If all directories of a
-//! cluster are missing at once, no rule can tell that from a first start.
+//! A plan must be replaced if a founder is wiped, changes its address, or was missing from a list. However, another
+//! founder may already have seen all agreements to the old plan, and have founded it. Three rules prevent a split
+//! brain:
 //!
-//! Crashes alone leave no node stuck: a later plan keeps every founder that is merely silent, so the
-//! first directory that founds is a witness for all others.
+//! 1. A directory agrees to plans in ascending order, and agrees to no plan after it has founded one.
+//! 2. It agrees to a plan only if that plan includes a majority of the founders of every plan that it agreed to
+//!    earlier.
+//! 3. It normally founds only its latest plan. It may found an earlier plan P only if there is a *witness*: another
+//!    directory that has founded P as its own latest plan, and is included in every later plan that this directory has
+//!    agreed to.
+//!
+//! To see why this is safe, let P < Q be two plans that share a directory, and suppose that each has the agreement of
+//! all its founders. By rule 2, Q includes a majority of P's founders. Each directory in that majority has agreed to Q,
+//! so by rule 3 it can found P only with a witness that is in Q. No such witness exists, because all of Q's founders
+//! have agreed to Q, whereas a witness's latest plan is P. So P is never founded by a majority, and never elects a
+//! leader: P is *void*. A founder of P therefore holds no write. When it meets a founder of Q, it sets its directory
+//! aside and joins Q's cluster.
+//!
+//! These rules do not constrain plans that share no directory. The expected number of nodes must therefore be more than
+//! half of the nodes that start empty at the same time; with a fixed list, it is all of them. If all directories of a
+//! cluster are lost at once, no rule can distinguish that from a first start.
+//!
+//! Crashes alone cannot block the bootstrap forever. A later plan keeps every founder that is merely unreachable, so
+//! the first directory that founds a plan is a witness for all the others.
 //!
 //! # Joining
 //!
-//! A directory that has seen a cluster in its list never agrees to a plan again. It takes only a
-//! number that a leader has committed for this very directory, and starts as a learner. So no number
-//! serves two directories, and no empty directory votes or acknowledges in the name of an earlier one.
+//! Once a directory has seen an existing cluster at a listed address, it never agrees to a plan again. It accepts only
+//! a node id that a leader has committed for this particular directory, and starts as a learner. So two directories
+//! never share a node id, and an empty directory never votes or acknowledges entries in the name of an earlier one.
 //!
-//! A node asks for a number, and takes one, only while its own list has it. That list is enough, so
-//! that a node with a longer fixed list can join. But a node that an operator has removed must also be
-//! in the list of a member. Both conditions only delay a step, so the arguments above need neither.
+//! A node requests and accepts a node id only while it appears in its own list. Its own list is sufficient, so that a
+//! node whose fixed list is longer than the members' can join. A node that an operator has removed must also appear in
+//! a member's list. Both conditions can only delay a step, so the safety arguments above do not depend on them.
 //!
-//! # Setting aside
+//! # Setting a directory aside
 //!
-//! A directory that may hold writes is set aside in two cases, and in both no majority counts on it:
-//! its removal is committed and each group has a majority without it, or Raft has found that it was
-//! rolled back.
+//! A directory that may hold writes is set aside in only two cases, and in neither does a majority depend on it. Either
+//! the node's removal is committed and every group has a majority without it, or Raft has detected that the directory
+//! was rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,9 +66,9 @@ use super::report::{Answers, DirectoryId, Place, Plan, Report, Standing, peer_of
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Agree(Plan),
-    /// Ask to join this cluster, and never bootstrap.
+    /// Ask to join this cluster, and never bootstrap from now on.
     Want(u64),
-    /// Make a store for this place, as a founder or as a learner.
+    /// Create a store with this cluster id and node id, as a founder or as a learner.
     Take(Place),
     Wait(Obstacle),
 }
@@ -67,29 +76,30 @@ pub(super) enum Step {
 /// What an empty directory waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// The name or the file cannot be read, or lacks this node.
+    /// The DNS name or the file with the member list cannot be read, or does not include this node.
     NotListed,
     /// An operator has removed this node, and no member lists it.
     Removed,
     /// These addresses do not answer.
     Silent(Vec<String>),
-    /// Only so many nodes are listed.
+    /// Only this many distinct nodes were found, which is not enough to bootstrap.
     TooFew(usize),
     /// The other founders have not all agreed yet.
     Agreement,
-    /// Most founders of an earlier plan are gone, and may have bootstrapped.
+    /// A new plan would not include a majority of the founders of an earlier plan. The missing founders may have
+    /// bootstrapped a cluster.
     FoundersGone,
     /// The node may not bootstrap, and no cluster answers.
     NoCluster,
     /// The node at this address knows a cluster, which is not in this node's list.
     KnowsCluster(String),
-    /// The listed nodes are of these clusters, each with one of its addresses.
+    /// The listed nodes belong to several clusters. Maps each cluster id to the address of one of its nodes.
     Clusters(BTreeMap<u64, String>),
     /// No leader of this cluster answers.
     NoLeader(u64),
-    /// The cluster is at this level, which the node does not offer.
+    /// The cluster is at this feature level, which the node does not support.
     Level(u32),
-    /// The leader has not committed a number yet.
+    /// The leader has not committed a node id for this directory yet.
     Number,
 }
 
@@ -111,15 +121,16 @@ impl Obstacle {
     }
 }
 
-/// What an empty node knows beside the reports.
+/// The inputs to an empty node's decision, other than the reports.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Circumstances {
     pub(super) may_bootstrap: bool,
-    /// Whether the latest plan is so old that a founder which is neither listed nor answers is gone.
+    /// Whether the latest plan is old enough to stop waiting for a founder that is no longer listed and does not reply.
     pub(super) is_plan_overdue: bool,
 }
 
-/// The next step of the empty node that has reported `own`, and has then got `answers`.
+/// Returns the next step of an empty node. `own` is its report, and `answers` are the reports that it received
+/// afterwards.
 pub(super) fn step_of_empty(own: &Report, answers: &Answers, circumstances: Circumstances) -> Step {
     let me = &own.standing;
     if let Some(place) = place_as_founder(me, answers) {
@@ -148,12 +159,12 @@ pub(super) fn step_of_empty(own: &Report, answers: &Answers, circumstances: Circ
     }
 }
 
-/// Whether no leader may add the node that has reported `own`, and has then got `answers`.
+/// Whether the node with the report `own` does not count as listed, in which case no leader may add it.
 pub(super) fn stays_out(own: &Report, answers: &Answers) -> bool {
     list_with_self(own, answers).is_err()
 }
 
-/// The list of the node that has reported `own`, if that node counts as listed.
+/// Returns the member list from the report `own`, if that node counts as listed.
 fn list_with_self<'a>(
     own: &'a Report,
     answers: &Answers,
@@ -176,7 +187,8 @@ fn list_with_self<'a>(
     Ok(listed)
 }
 
-/// The place of `me` in a plan that all founders have agreed to, if rule 3 lets `me` found it.
+/// Returns the cluster id and node id of `me` in a plan that all founders have agreed to, if rule 3 allows `me` to
+/// found that plan.
 fn place_as_founder(me: &Standing, answers: &Answers) -> Option<Place> {
     let others = || answers.values().map(|report| &report.standing);
     let latest = me.agreed.last()?;
@@ -214,7 +226,7 @@ fn obstacle_to_joining(own: &Report, cluster: u64, answers: &Answers) -> Obstacl
     }
 }
 
-/// The plan that the node should newly agree to.
+/// Returns the next plan that the node should agree to, or the reason why it must wait.
 fn agreement(
     own: &Report,
     listed: &BTreeSet<String>,
@@ -265,19 +277,20 @@ fn agreement(
     Ok(plan)
 }
 
-/// Why a node that has a place cannot keep it.
+/// Why a node cannot continue with its current cluster id and node id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The node was removed. It sets its directory aside.
     Released,
     /// The node has founded a void plan. It sets its directory aside.
     Void,
-    /// Most listed nodes are of other clusters, such as this one, and the node's own cluster does not
-    /// have most of the expected nodes. It stops.
+    /// Most listed nodes belong to other clusters, and no majority of the expected nodes belongs to the node's own
+    /// cluster. The node stops. The fields identify one of the other clusters.
     Foreign { cluster: u64, address: String },
 }
 
-/// Judges the node that has reported `own`, and has then got `answers`.
+/// Decides whether a node must give up its identity or stop. `own` is its report, and `answers` are the reports that it
+/// received afterwards.
 pub(super) fn verdict_on(own: &Report, answers: &Answers) -> Option<Verdict> {
     let me = &own.standing;
     let place = me.place?;
@@ -302,9 +315,10 @@ pub(super) fn verdict_on(own: &Report, answers: &Answers) -> Option<Verdict> {
         return None;
     }
 
-    // The founder of a void plan gives up by itself.
+    // A founder of a void plan does not count as another cluster, because it will set its own directory aside.
     let is_void = |other: &Standing| other.founded().is_some_and(|plan| supersedes(me, plan));
-    // A node that serves must not give way to one that starts, which would then find no stranger and serve.
+    // A serving node ignores nodes that are still starting. If it stopped because of them, they would no longer see a
+    // conflicting cluster, and would begin to serve in its place.
     let counts = |other: &&Report| own.is_starting || !other.is_starting;
     let listed = own.listed.as_ref()?;
     let foreign = |address: &String| {

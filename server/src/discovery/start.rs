@@ -1,5 +1,5 @@
-//! The start of a node with `--members`: it finds its address and its place, and then hands its
-//! store to the thread `discovery`.
+//! Starts a node with `--members`: determines its address and identity, and then hands its store to the `discovery`
+//! thread.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Exchanges reports with other nodes, at their peer addresses.
 //!
-//! An empty node has no identity yet, so the asking node dials as a client. The handshake checks the
-//! nodes' secret all the same.
+//! An empty node has no identity yet, so the requesting node connects as a client. The handshake still checks the
+//! nodes' shared secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

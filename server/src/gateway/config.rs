@@ -1,4 +1,4 @@
-//! [`GatewayConfig`]: all that a gateway is told.
+//! [`GatewayConfig`]: the complete configuration of a gateway.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! [`Gateway`]: one plain Redis address beside an application, behind which nodes may fail unnoticed.
+//! [`Gateway`]: gives an application a single plain Redis address, and hides node failures from it.
 
 mod config;
 

@@ -15,31 +15,32 @@ use super::restorable::Restorable;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Health {
-    /// The node that judges.
+    /// The node that made this assessment.
     pub node: u64,
     /// The state of the whole cluster in one sentence.
     pub summary: String,
-    /// The worst first.
+    /// The findings, most severe first.
     pub findings: Vec<Finding>,
-    /// What the controller is doing with replicas, or waits for. None of that is a fault.
+    /// The controller's current work on replicas, and what it is waiting for. None of these is a fault.
     #[serde(default)]
     pub under_way: Vec<String>,
-    /// What the operator should know, and may have chosen. It changes no exit code, on which rollouts wait.
+    /// Conditions that the operator should know about, but may have chosen deliberately. They do not affect the exit
+    /// code, because rollouts wait on that.
     #[serde(default)]
     pub advice: BTreeSet<String>,
     pub verdict: Verdict,
     pub readiness: Readiness,
     pub nodes: Vec<Node>,
     pub groups: Vec<Group>,
-    /// Those that reach the node that judges. Only tools and the console get them.
+    /// The gateways that are connected to the assessing node. Filled in only for tools and the console.
     #[serde(default)]
     pub gateways: Vec<Gateway>,
-    /// `None` if the node that judges makes no backups.
+    /// `None` if the assessing node makes no backups.
     #[serde(default)]
     pub backups: Option<Restorable>,
 }
 
-/// Which nodes may be stopped, one at a time, while every group keeps a sound majority.
+/// Which nodes may be stopped, one at a time, while every group keeps a healthy majority.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Verdict {
     /// Whether that holds for every node.
@@ -49,11 +50,11 @@ pub struct Verdict {
     pub sentence: String,
 }
 
-/// Whether the node that judges should get clients.
+/// Whether the assessing node should receive client traffic.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Readiness {
     pub is_ready: bool,
-    /// Whether the node is a sound voter in each of its groups.
+    /// Whether the node is a healthy voter in each of its groups.
     pub is_sound_voter: bool,
     pub sentence: String,
 }
@@ -68,7 +69,7 @@ pub struct Node {
     pub resources: Option<Resources>,
     #[serde(default)]
     pub zone: Option<String>,
-    /// Whether it gives up its replicas, and then leaves the cluster.
+    /// Whether the node is being drained of its replicas, after which it leaves the cluster.
     #[serde(default)]
     pub is_leaving: bool,
 }
@@ -78,7 +79,7 @@ pub struct Group {
     pub id: u64,
     pub slots: usize,
     pub leader: Option<u64>,
-    /// Whether the node that judges can send requests to the leader.
+    /// Whether the assessing node can send requests to the leader.
     pub is_served_here: bool,
     pub term: u64,
     pub keys: u64,
@@ -93,12 +94,12 @@ pub struct Member {
     pub state: State,
     /// How many committed entries the member's disk lacks, according to the leader.
     pub lag_entries: Option<u64>,
-    /// Whether the controller no longer wants it. It counts until its group has removed it.
+    /// Whether the controller intends to remove this replica. It still counts until its group has removed it.
     #[serde(default)]
     pub is_leaving: bool,
 }
 
-/// The state of a member of a group, the worst first.
+/// The state of a member of a group, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
@@ -115,10 +116,10 @@ pub enum State {
     /// It is seconds behind the other members.
     Lagging,
     Stopping,
-    /// It has missed the latest question, or has just lost its leader.
+    /// It did not reply to the latest request, or has just lost its leader.
     Unknown,
     Sound,
-    /// It is a new replica, which gets its data and has no vote yet. That is no fault of its node.
+    /// It is a new replica that is still receiving its data, and has no vote yet. This is not a fault of its node.
     Copying,
 }
 
@@ -155,7 +156,7 @@ impl Health {
         self.nodes.iter().find(|it| it.id == node)?.client_addr.clone()
     }
 
-    /// The part that `INFO`, `CLUSTER` and `SENTINEL` go by.
+    /// The summary that `INFO`, `CLUSTER` and `SENTINEL` use.
     pub fn for_redis_clients(&self) -> HealthSummary {
         let unserved =
             self.groups.iter().filter(|group| group.is_needed() && !group.is_served_here);

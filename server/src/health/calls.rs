@@ -1,7 +1,8 @@
-//! The calls by which tools ask a node for the health, and for its turn to stop.
+//! The calls that tools use to request a node's health, and permission to stop the node.
 //!
-//! The health is JSON, so that a later version can add fields and findings. The turn is asked for at the HTTP
-//! address, which answers also while the node starts, and whatever has become of its certificate.
+//! The health is sent as JSON, so that a later version can add fields and findings. Permission to stop is requested at
+//! the HTTP address, because that address also responds while the node is starting, and regardless of the state of its
+//! certificate.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;

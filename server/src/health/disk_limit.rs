@@ -1,4 +1,4 @@
-//! Keeps the store's capacity current, and shows how near a node's data is to what its disk has room for.
+//! Keeps the store's capacity up to date, and reports how close a node's data is to the size that its disk can hold.
 
 use super::finding::{Finding, Kind};
 use super::monitor::{Gauge, Monitor, Notes};

@@ -1,4 +1,4 @@
-//! A finding: one thing that is wrong, in a sentence, with its cure.
+//! A finding: one problem, described in a sentence, together with advice on how to fix it.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The gateways as `oarlock status`, `oarlock health` and the console show them.
 //!
-//! A gateway connects to every node, so any node lists all that reach it. No finding is about one: a gateway belongs to
-//! its application, and must not hold up the upgrade of a node.
+//! A gateway connects to every node, so any node can list all gateways that reach it. Gateways never cause findings,
+//! because a gateway belongs to its application and must not block the upgrade of a node.
 
 use oarlock_kvserver::resp::gateway::{ConnectedGateway, GatewayProfile};
 use oarlock_rpc::{Call, End, Method};

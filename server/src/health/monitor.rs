@@ -1,8 +1,7 @@
-//! Keeps a node's picture of its cluster up to date, with each round of reports. `oarlock health` gets a
-//! round at once.
+//! Updates a node's view of the cluster after each round of reports. `oarlock health` triggers a round immediately.
 //!
-//! A reader of the health never waits for another node. It gets the latest answers of the others,
-//! together with this node's own state of that moment.
+//! Reading the health never waits for another node. The result combines the other nodes' latest replies with this
+//! node's current state.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -34,10 +33,10 @@ use super::stop_turn::StopTurn;
 use super::trends::Trends;
 use crate::reports::rounds::Rounds;
 
-/// At most this many tools wait for the next round. Further ones get the picture of the last.
+/// At most this many health requests wait for the next round. Additional ones are answered from the last round.
 const ASKERS_MAX: usize = 64;
 
-/// What the other parts of a node have to add to its health and to its metrics.
+/// The findings, gauges and other data that a node's components contribute to its health and metrics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notes {
     /// All nodes show these.
@@ -79,7 +78,7 @@ pub(crate) struct Monitor {
     is_stopping: AtomicBool,
     stop_turn: Mutex<StopTurn>,
     has_member_list: AtomicBool,
-    /// The front end holds the monitor.
+    /// A weak reference, because the front end holds the monitor.
     front: OnceLock<Weak<FrontEnd>>,
     /// The calls of `oarlock health` that wait for the next round.
     askers: (Sender<ReplySlot>, Receiver<ReplySlot>),
@@ -104,7 +103,7 @@ impl Monitor {
         })
     }
 
-    /// Lets `front` show the health, and adds what the node uses of its machine. `dir` is the node's directory.
+    /// Supplies `front` with the health, and starts reporting the node's resource usage. `dir` is the node's directory.
     pub(crate) fn watch(self: &Arc<Self>, front: &Arc<FrontEnd>, dir: PathBuf) {
         let summary = {
             let monitor = Arc::clone(self);
@@ -141,22 +140,22 @@ impl Monitor {
         self.me
     }
 
-    /// Calls `source` in each round, so that it can add findings and gauges. It must not wait.
+    /// Calls `source` in each round, so that it can add findings and gauges. It must not block.
     pub(crate) fn add_source(&self, source: impl Fn(&mut Notes) + Send + 'static) {
         self.sources.lock().push(Box::new(source));
     }
 
-    /// Says whether the node runs with `--members`, which changes the cures of some findings.
+    /// Records whether the node runs with `--members`, which changes the advice of some findings.
     pub(crate) fn set_has_member_list(&self, has_member_list: bool) {
         self.has_member_list.store(has_member_list, Ordering::Relaxed);
     }
 
-    /// From now on this node is not ready, and no verdict counts on it.
+    /// Marks this node as not ready, so that no verdict counts on it for a majority.
     pub(crate) fn set_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that this node is about to be stopped, and returns whether its turn has come.
+    /// Records that a tool wants to stop this node, and returns whether the stop is granted.
     pub(crate) fn ask_stop_turn(&self) -> bool {
         let stage = self.stop_turn.lock().ask(Instant::now());
         self.rounds.request();
@@ -198,7 +197,7 @@ impl Monitor {
         self.groups.store().settings().maxmemory()
     }
 
-    /// Whether eviction makes room, so that data near `maxmemory` is no fault.
+    /// Whether key eviction frees memory, in which case data near `maxmemory` is not a fault.
     fn evicts(&self) -> bool {
         let store = self.groups.store();
         store.settings().evicts(store.key_counts().expiring.iter().any(|count| *count > 0))
@@ -228,8 +227,10 @@ impl Monitor {
         self.peers.clone()
     }
 
-    /// Answers a tool's question for the health, after a new round. A script that stops one node after
-    /// the other must not get a verdict from before its last stop.
+    /// Answers a tool's health request after a new round of reports.
+    ///
+    /// The last round is not good enough: a script that stops nodes one after another must not get a verdict that
+    /// predates its last stop.
     pub(crate) fn answer_health(&self, reply: ReplySlot) {
         if let Err(TrySendError::Full(reply)) = self.askers.0.try_send(reply) {
             reply.complete(serde_json::to_vec(&self.full_health()).ok());
@@ -295,14 +296,14 @@ impl Monitor {
         }
     }
 
-    /// Prepares a round whose questions are not sent yet. Returns the tools' calls that it serves.
+    /// Prepares a round, before its requests are sent. Returns the waiting health requests that this round will answer.
     pub(crate) fn begin_round(&self) -> Vec<ReplySlot> {
         let askers = self.askers.1.try_iter().collect();
         self.collect_notes();
         askers
     }
 
-    /// Takes in the round that `began` then, and answers its `askers`.
+    /// Processes the results of the round that started at `began`, and answers its `askers`.
     pub(crate) fn end_round(&self, began: Instant, askers: Vec<ReplySlot>) {
         self.peers.end_round(began);
         let now = Instant::now();
@@ -339,8 +340,10 @@ impl Monitor {
     }
 }
 
-/// A lost or diverged member and a learner do not campaign, and so go on naming a leader that is long gone. Their
-/// reports name a leader only while they hear it.
+/// Builds the report on one replica.
+///
+/// A learner, or a member that has lost its data or diverged, never starts an election, so its status keeps naming a
+/// leader that may be long gone. Its report therefore names a leader only while it actually hears from that leader.
 fn report_of(server: &KvServer, tenure: Tenure) -> MemberReport {
     let raft = server.replicated().raft();
     let mut status = server.status();

@@ -1,4 +1,5 @@
-//! What a node knows of all members of all groups: the input of the assessment.
+//! A node's view of the cluster (its *picture*): what it knows about all members of all groups. This is the input of
+//! the health assessment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,55 +16,56 @@ use super::finding::Finding;
 /// The number of the first group, whose members are the nodes of the cluster.
 pub(crate) const FIRST: u64 = oarlock_shards::node::FIRST.0;
 
-/// What one node says of itself. It travels as JSON, so that later versions can add fields.
+/// The state that a node reports about itself. It is sent as JSON, so that later versions can add fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeReport {
-    /// `None` if the node's version makes no report. Then only the statuses of its members are known.
+    /// `None` if the node runs a version that sends no report. In that case, only the statuses of its replicas are
+    /// known.
     pub(crate) version: Option<String>,
     pub(crate) is_stopping: bool,
     /// `None` unless a tool has asked for the node's turn to stop.
     pub(crate) stop_stage: Option<StopStage>,
     /// Whether a tool waits for the node's turn, or has been told that all nodes may stop.
     pub(crate) asks_to_stop: bool,
-    /// The nodes that it finds dead. `None` if its version does not tell.
+    /// The nodes that this node considers down. `None` if its version does not report that.
     pub(crate) unheard: Option<BTreeSet<u64>>,
     /// All groups that the node knows of, each with the number of its slots.
     pub(crate) slots: BTreeMap<u64, usize>,
-    /// The node's member of each group that it runs.
+    /// The node's replica of each group that it runs.
     pub(crate) members: BTreeMap<u64, MemberReport>,
     pub(crate) resources: Option<Resources>,
-    /// What only this node can find.
+    /// The findings that only this node can detect.
     pub(crate) findings: Vec<Finding>,
     pub(crate) advice: Vec<String>,
     /// The setting `maxmemory`, as far as the node has applied it. 0 means no limit.
     pub(crate) maxmemory: u64,
     /// `None` if the node runs without `--members`.
     pub(crate) listing: Option<Listing>,
-    /// The node's `--replace-after`. That of the first group's leader counts.
+    /// The node's `--replace-after`. Only the value at the leader of the first group takes effect.
     pub(crate) replace_after: Option<Duration>,
     /// Whether the node runs without `--zone`.
     pub(crate) lacks_zone: bool,
-    /// The nodes that only seem dead or lost, because they are on two sides of a refusal. One of
-    /// `findings` says so.
+    /// The nodes that appear to be down or to have lost their data only because connections between them are refused.
+    /// One of `findings` reports that.
     pub(crate) apart: BTreeSet<u64>,
-    /// The length of the snapshots in its directory, also of one that it is getting.
+    /// The size of the snapshots in the node's directory, including one that it is still receiving.
     pub(crate) snapshot_bytes: u64,
 }
 
 impl NodeReport {
-    /// Whether the node finds `peer` dead, if it tells.
+    /// Whether the node considers `peer` down. `None` if its version does not report that.
     pub(crate) fn misses(&self, peer: u64) -> Option<bool> {
         self.unheard.as_ref().map(|unheard| unheard.contains(&peer))
     }
 }
 
-/// How far a node has come towards its turn to stop.
+/// The stage of a node's request for permission to stop (see `stop_turn`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StopStage {
-    /// The other nodes may count on this one.
+    /// The node has not claimed a turn, so the other nodes may count on it for their majorities.
     Waiting,
-    /// The node takes the turn, unless its next round shows another claim.
+    /// The node intends to stop. It is granted the turn unless its next round of reports shows a conflicting claim.
     Claimed,
     Granted,
 }
@@ -80,13 +82,13 @@ pub(crate) struct Listing {
     pub(crate) strangers: BTreeSet<String>,
 }
 
-/// What a node says of its member of one group.
+/// A node's report on its replica of one group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct MemberReport {
     pub(crate) status: NodeStatus,
-    /// How long the write to the log that is under way has taken so far.
+    /// How long the current write to the log has been running.
     pub(crate) writing_for: Duration,
-    /// `None` if the node's version does not tell.
+    /// `None` if the node's version does not report this.
     #[serde(default)]
     pub(crate) tenure: Option<Tenure>,
     #[serde(default)]
@@ -94,7 +96,7 @@ pub(crate) struct MemberReport {
     /// The name of the long command that the member is executing, and for how long it has done so.
     #[serde(default)]
     pub(crate) long_command: Option<(String, Duration)>,
-    /// The size of the state for which the group's disks have room, if the state is larger.
+    /// The state size that the group's disks have space for. Set only if the state is larger than that.
     #[serde(default)]
     pub(crate) exceeded_disk_limit: Option<u64>,
     /// Why the node is too small for a limit that the operator has chosen, if it is.
@@ -117,7 +119,7 @@ impl MemberReport {
     }
 }
 
-/// What the comparisons of a group's replicas have told one member.
+/// What one replica knows from the digest comparisons of its group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Integrity {
@@ -127,14 +129,14 @@ pub(crate) struct Integrity {
     pub(crate) damaged_files: Vec<String>,
     /// The latest comparison that it knows of.
     pub(crate) round: Option<RoundId>,
-    /// The nodes whose replicas that comparison has found wrong, as far as they are still members.
+    /// The nodes whose replicas diverged according to that comparison, and that are still members.
     pub(crate) diverged: Vec<u64>,
-    /// Likewise, the nodes whose replicas differ without a majority.
+    /// Likewise, the nodes whose replicas differ, where no majority shows which of them is right.
     pub(crate) disputed: Vec<u64>,
 }
 
 impl Integrity {
-    /// What a member with this `consistency` says of a group that has these `members` now.
+    /// Summarises a replica's `consistency`, ignoring replicas that are not among the current `members`.
     pub(crate) fn of(consistency: Consistency, members: &Configuration) -> Self {
         let Consistency { is_diverged, damaged_files, latest, .. } = consistency;
         let with = |verdict: Verdict| {
@@ -155,7 +157,7 @@ impl Integrity {
     }
 }
 
-/// What a node uses of its machine.
+/// A node's resource usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
@@ -164,11 +166,11 @@ pub struct Resources {
     /// The size of the file system that holds the node's directory.
     pub(crate) disk_bytes: u64,
     pub(crate) disk_free_bytes: u64,
-    /// The Unix time at which its certificate or its authority expires.
+    /// The Unix time at which its certificate or its certificate authority expires.
     pub(crate) certificate_expires_at: Option<u64>,
 }
 
-/// The outcome of the latest question to a node.
+/// The outcome of the latest request to a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Contact {
     Answers(Arc<NodeReport>),
@@ -176,10 +178,10 @@ pub(crate) enum Contact {
     Silent(Duration),
 }
 
-/// What has been going on in one group for a while.
+/// The state of one group over time, which a single round of reports cannot show.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trend {
-    /// A member that has not applied this entry lags: another member had applied it seconds ago.
+    /// A member lags if it has not applied this index, because another member applied it several seconds ago.
     pub(crate) due_index: u64,
     /// For how long the group has had a learner, or a joint configuration.
     pub(crate) changing_for: Duration,
@@ -194,7 +196,8 @@ pub(crate) struct Release {
     pub(crate) slots: Slots,
 }
 
-/// What the controller wants and does. It looks after the replicas of further groups from level 2 on.
+/// The controller's desired placement and current work. From feature level 2 on, it manages the replicas of all groups
+/// except the first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reconciliation {
     pub(crate) overview: Overview,
@@ -213,7 +216,7 @@ impl Reconciliation {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Picture {
     pub(crate) me: u64,
-    /// An id that no node has or had.
+    /// A node id that has never been used.
     pub(crate) unused_id: u64,
     /// Whether this node runs with `--members`, so that empty nodes join without a command.
     pub(crate) has_member_list: bool,
@@ -231,12 +234,13 @@ pub(crate) struct Picture {
 }
 
 impl Picture {
-    /// Whether both nodes answer this one, but not each other.
+    /// Whether this node can reach both nodes, but they cannot reach each other.
     pub(crate) fn is_link_cut(&self, one: u64, other: u64) -> bool {
         let (Some(first), Some(second)) = (self.report(one), self.report(other)) else {
             return false;
         };
-        // A node that has just returned is missed for a moment longer, but misses no other.
+        // After a node returns, others may briefly still report it as down, while it reports none of them as down. So
+        // the link counts as cut only if neither side says that it works.
         let answers = [first.misses(other), second.misses(one)];
         answers.contains(&Some(true)) && !answers.contains(&Some(false))
     }
@@ -246,7 +250,7 @@ impl Picture {
         self.reports().any(|(_, report)| report.apart.contains(&node))
     }
 
-    /// What `node` says of its member of `group`.
+    /// The report of `node` on its replica of `group`.
     pub(crate) fn member(&self, node: u64, group: u64) -> Option<&MemberReport> {
         self.report(node)?.members.get(&group)
     }
@@ -268,17 +272,17 @@ impl Picture {
         self.nodes.keys().filter_map(|&node| Some((node, self.report(node)?)))
     }
 
-    /// What `node` says of its member of `group`.
+    /// The status that `node` reports for its replica of `group`.
     pub(crate) fn status(&self, node: u64, group: u64) -> Option<&NodeStatus> {
         Some(&self.report(node)?.members.get(&group)?.status)
     }
 
-    /// What comparisons have told the member of `group` on `node`.
+    /// What the replica of `group` on `node` knows from digest comparisons.
     pub(crate) fn integrity(&self, node: u64, group: u64) -> Option<&Integrity> {
         Some(&self.report(node)?.members.get(&group)?.integrity)
     }
 
-    /// What the member of `group` says that knows of the latest comparison.
+    /// The integrity report of the replica of `group` that knows the most recent comparison.
     pub(crate) fn latest_comparison(&self, group: u64) -> Option<&Integrity> {
         let all = self.nodes.keys().filter_map(|&node| self.integrity(node, group));
         all.max_by_key(|integrity| integrity.round)
@@ -303,16 +307,16 @@ impl Picture {
         }
     }
 
-    /// The slots of `group`, according to the member that has applied the most. `None` if no member
-    /// answers, or if that member does not tell.
+    /// The slots of `group`, according to the replica with the highest applied index. `None` if no replica replies, or
+    /// if that replica does not report its slots.
     fn tenure(&self, group: u64) -> Option<&Tenure> {
         let members = self.reports().filter_map(|(_, report)| report.members.get(&group));
         let furthest = members.max_by_key(|it| (it.status.last_applied, it.tenure.is_some()))?;
         furthest.tenure.as_ref()
     }
 
-    /// The slots that are between two owners, or whose new owner does not answer. Every move has them
-    /// for a moment.
+    /// The slots that one group has released and no other is known to own, possibly because the new owner is
+    /// unreachable. This occurs briefly in every slot migration.
     pub(crate) fn open_releases(&self) -> Vec<Release> {
         let mut tenures = BTreeMap::new();
         for group in self.slots().into_keys() {
@@ -324,7 +328,7 @@ impl Picture {
             }
         }
 
-        // The slots of a release arrive together.
+        // The slots of one release are taken over together, so it is enough to check the first.
         let mut releases = Vec::new();
         for (&by, tenure) in &tenures {
             let is_taken = |slots: &&Slots| {

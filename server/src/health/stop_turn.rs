@@ -1,10 +1,13 @@
-//! Lets nodes that are all about to be stopped take turns: `oarlock health --before-stop`.
+//! Coordinates nodes that are about to be stopped, so that every group keeps its majority
+//! (`oarlock health --before-stop`).
 //!
-//! The verdict alone would let two nodes stop that ask at the same moment. So a node first shows a claim in its
-//! report, and grants the stop after a later round, if each group has a majority without all nodes that claim. Of two
-//! such nodes at least one sees the other's claim. The higher id then withdraws.
+//! The health verdict alone is not enough: two nodes that ask at the same moment could each be told that it is safe to
+//! stop, because each counts on the other. So a node first publishes a *claim* in its report. It grants the stop only
+//! after a later round of reports, and only if every group has a majority without all the nodes that have a claim. If
+//! two nodes claim concurrently, at least one of them sees the other's claim. If they cannot both stop, the one with
+//! the higher id withdraws.
 //!
-//! A turn changes nothing but the turns of other nodes.
+//! A permission to stop is called a *turn*. Its only effect is on the turns of other nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,24 +15,26 @@ use std::time::{Duration, Instant};
 use super::picture::{Contact, Picture, StopStage};
 use super::rules::assess;
 
-/// A node forgets a tool that has not asked for this long. A tool asks four times a second.
+/// A node forgets a stop request that the tool has not repeated for this long. The tool polls four times per second.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
 
-/// Once a tool has been told its turn, it has this long to stop the node.
+/// Once a tool has been granted a turn, it has this long to stop the node.
 const TURN_LASTS: Duration = Duration::from_secs(30);
 
-/// All nodes must ask for this long before all may stop. By then, a tool that has given up is forgotten.
+/// The whole cluster may stop only after all nodes have been asking for this long. This exceeds `FORGOTTEN_AFTER`, so
+/// that the request of a tool that has given up does not count.
 const ALL_ASK_FOR: Duration = Duration::from_secs(6);
 
-/// A node that has been silent for less than this may only be slow, and counts as one that stays.
+/// A node that has been unreachable for less than this may only be slow, so it is assumed to keep running.
 const ABSENT_AFTER: Duration = Duration::from_secs(10);
 
-/// What this node knows of its own stop.
+/// The state of the stop requests for this node.
 #[derive(Debug, Default)]
 pub(super) struct StopTurn {
-    /// What a tool asks for now. It is judged anew, since a node may have failed after the last turn.
+    /// The pending request. Each new request is evaluated from the start, because another node may have failed since
+    /// the last turn was granted.
     asked: Option<Stop>,
-    /// The last turn that a tool has been told.
+    /// The last turn that was granted to a tool.
     told: Option<Stop>,
 }
 
@@ -37,9 +42,10 @@ pub(super) struct StopTurn {
 struct Stop {
     stage: StopStage,
     asked_at: Instant,
-    /// Since when all nodes that answer have been asking too.
+    /// Since when all reachable nodes have been asking to stop too.
     all_ask_since: Option<Instant>,
-    /// Whether it is granted because no node means to stay. Waiting for a majority would never end then.
+    /// Whether the stop is granted because the whole cluster is shutting down. In that case, waiting for a majority to
+    /// remain would never end.
     is_of_all: bool,
 }
 
@@ -49,7 +55,8 @@ impl StopTurn {
         self.told.take_if(|stop| now >= stop.asked_at + TURN_LASTS);
     }
 
-    /// The stage that other nodes must reckon with, and whether this node would stop together with all.
+    /// Returns the stage to report to other nodes, and whether this node would take part in a shutdown of the whole
+    /// cluster.
     pub(super) fn report(&mut self, now: Instant) -> (Option<StopStage>, bool) {
         self.forget_old(now);
         let asks = self.asked.is_some() || self.told.is_some_and(|stop| stop.is_of_all);
@@ -72,7 +79,9 @@ impl StopTurn {
         stop.stage
     }
 
-    /// Takes one step. Call this once at the end of each round, so that a whole round follows a claim.
+    /// Advances the pending request by one stage at most, unless the whole cluster is shutting down.
+    ///
+    /// Call this once at the end of each round of reports, so that a complete round separates a claim from its grant.
     pub(super) fn advance(&mut self, picture: &Picture, now: Instant) {
         self.forget_old(now);
         let Some(stop) = &mut self.asked else { return };
@@ -99,7 +108,8 @@ fn next_stage(stage: StopStage, picture: &Picture) -> StopStage {
     }
 }
 
-/// Whether the nodes that do not answer this one have long been silent, and answer no other node either.
+/// Whether every node that this one cannot reach has been unreachable for `ABSENT_AFTER`, and is unreachable from all
+/// other nodes too.
 fn are_silent_nodes_absent(picture: &Picture) -> bool {
     picture.nodes.iter().all(|(node, contact)| match contact {
         Contact::Answers(_) => true,

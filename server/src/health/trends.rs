@@ -1,4 +1,4 @@
-//! Remembers enough of earlier pictures to tell a lasting fault from a passing one.
+//! Keeps enough history from earlier rounds to distinguish a persistent fault from a transient one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

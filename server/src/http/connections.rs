@@ -1,7 +1,7 @@
-//! Gives each HTTP connection a thread, and limits their number and their time.
+//! Runs each HTTP connection on its own thread, and limits the number and duration of connections.
 //!
-//! A new connection is never refused. If there are too many, the oldest is closed. So clients that are
-//! slow or silent cannot keep a probe from being answered.
+//! A new connection is never refused. If there are too many, the oldest is closed instead, so slow or idle clients
+//! cannot block a liveness or readiness probe.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};

@@ -1,8 +1,9 @@
-//! Finds the longest queues for the console. It works only when the page asks, and then only a little.
+//! Finds the longest queues for the console. It runs only when the page requests it, and does a limited amount of work
+//! each time.
 //!
-//! Each look measures the longest queues so far again, and advances two searches in each group of this
-//! node: one for long queues, which skips most keys, and one through all keys. A step runs on the
-//! group's applier, between two entries. It reads this node's own state, and asks no leader.
+//! Each request measures the longest known queues again, and advances two incremental scans in each of this node's
+//! groups: one that looks for long queues and skips most keys, and one that visits all keys. Each step runs on the
+//! group's applier, between two entries. It reads this node's local state, without contacting a leader.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! How a node ends: what it waits for, and what it does before it stops.
+//! A node's shutdown: the events that cause it, and the work that the node does before it exits.
 
 use std::time::{Duration, Instant};
 

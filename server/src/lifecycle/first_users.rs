@@ -1,4 +1,5 @@
-//! Gives a cluster without users those of the node's configuration. The node serves no client before that.
+//! Creates the users from the node's configuration if the cluster has none. The node serves no clients until this is
+//! done.
 
 use std::sync::Arc;
 use std::time::Duration;

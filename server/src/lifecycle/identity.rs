@@ -1,4 +1,4 @@
-//! Settles who a node is: its id and its addresses are in its configuration, or the node finds them.
+//! Determines a node's id and addresses, either from its configuration or by discovery.
 
 use crate::config::{Config, FixedMembers, Membership};
 use crate::discovery::Discovery;

@@ -1,7 +1,7 @@
-//! Keeps the users in this node's snapshot.
+//! Ensures that this node's snapshot contains the current ACL users.
 //!
-//! A node that starts without a majority applies no entry. Without this it would not know the latest users,
-//! and would answer commands about itself for clients that have no password.
+//! A node that restarts without a majority applies no log entries, so it knows only the users in its snapshot. If those
+//! were stale, it could answer commands about itself for clients that have not authenticated.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! The report that a node gives the other nodes, and the methods that ask for it.
+//! The report that a node sends to the other nodes, and the RPC methods that request it.
 //!
-//! A report is one JSON object, so that a later version can add fields. It has the fields of the health's
-//! [`NodeReport`], and the field `sections`. A node that knows no sections ignores that field. It asks for
-//! each section, and tells it, by a method of its own.
+//! A report is one JSON object, so that a later version can add fields. It has the fields of the health module's
+//! [`NodeReport`], and the field `sections`. A node of a version without sections ignores that field, and uses a
+//! separate method to request and to serve each section.
 
 use oarlock_rpc::Method;
 use serde::{Deserialize, Serialize};

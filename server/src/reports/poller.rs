@@ -1,11 +1,11 @@
-//! Sends the questions of a round, and passes each answer on to the part of the node that uses it.
+//! Sends the requests of a round, and passes each reply to the component that uses it.
 //!
-//! One call brings a node's whole report. A node whose last report had no sections is also asked for each
-//! section that this node uses. A node without any report is also asked for the status of each group,
-//! which every version gives.
+//! Normally, one call fetches a node's whole report. Nodes of earlier versions need more calls. If a node's last report
+//! had no sections, each section that this node uses is requested separately. If a node gives no report at all, the
+//! status of each group is requested, which every version supports.
 //!
-//! The health and the addresses for TLS take an answer whenever it comes. A standing counts only in the
-//! round that has asked for it.
+//! Replies about health and TLS addresses are used whenever they arrive. The state of a node's backup schedule (its
+//! *standing*) is used only in the round that requested it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

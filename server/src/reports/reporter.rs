@@ -1,4 +1,4 @@
-//! Answers the other nodes' questions for this node's report, or for one of its sections.
+//! Handles the other nodes' requests for this node's report, or for one of its sections.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Numbers the rounds, so that another thread can wait for answers to questions that are sent after a
-//! given moment.
+//! Numbers the rounds of reports, so that another thread can wait for replies to requests that were sent after a given
+//! moment.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

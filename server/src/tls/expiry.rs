@@ -1,11 +1,11 @@
-//! Finds out when a node's TLS stops working: at the end of its certificate, or of an authority.
+//! Determines when a node's TLS will stop working, because its certificate or a certificate authority (CA) expires.
 //!
-//! Of the authorities in `--tls-ca`, those count that have signed the node's certificate. If none has,
-//! all count. Of those that count, the last end decides. So an old authority beside a new one is no
-//! reason to warn once the node's certificate is of the new one.
+//! Among the CAs in `--tls-ca`, only those that have signed the node's certificate are considered, or all of them if
+//! none has. The latest expiry among these is used. So during a CA rotation, the old CA causes no warning once the node
+//! has a certificate from the new one.
 //!
-//! An intermediate authority is *spare* if the node's certificate can be verified by those that end later. If the
-//! chain's root is not in `--tls-ca`, clients may trust any of those.
+//! An intermediate CA is *spare* if the node's certificate can be verified using only intermediates that expire later.
+//! If the chain's root is not in `--tls-ca`, it is assumed that clients may trust any of those later intermediates.
 
 use std::fs;
 use std::path::Path;
@@ -21,20 +21,21 @@ use rustls::server::ParsedCertificate;
 use super::host::shown_by;
 use crate::health::certificate::{Expiry, Holder, WARNING_PERIOD};
 
-/// The first end among all certificates, and among those that are not spare.
+/// The earliest expiry among all certificates, and the earliest among those that are not spare.
 pub(super) struct Ends {
     of_all: Expiry,
     of_needed: Expiry,
 }
 
 impl Ends {
-    /// A spare authority must not hide the end of a certificate that is needed.
+    /// The expiry to report. A spare CA that expires first must not hide the imminent expiry of a certificate that is
+    /// needed.
     pub(super) fn most_urgent(&self, now: SystemTime) -> Expiry {
         if self.of_needed.at < now + WARNING_PERIOD { self.of_needed } else { self.of_all }
     }
 }
 
-/// The ends for `server`, whose authorities are in the file `authorities`.
+/// Computes the expiry times for `server`, whose CA certificates are in the file `authorities`.
 pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Ends {
     let own = Expiry { at: server.expires_at(), of: Holder::Node };
     let only_own = Ends { of_all: own, of_needed: own };
@@ -84,7 +85,8 @@ fn is_any_named(authorities: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]
     roots_of(authorities).roots.iter().any(|root| is_named(&root.subject))
 }
 
-/// The certificates in a file that the server has accepted. None for a pipe, which it has emptied.
+/// Reads the certificates from a file that the server has already loaded. Returns none for a pipe, because the server
+/// has consumed its contents.
 fn read(path: &Path) -> Vec<CertificateDer<'static>> {
     let bytes = path.is_file().then(|| fs::read(path).ok()).flatten().unwrap_or_default();
     // Dropping all but ASCII undoes byte-order marks and UTF-16.

@@ -1,4 +1,4 @@
-//! Takes renewed files for TLS, and tells the log of them and of a certificate that is about to expire.
+//! Reloads renewed TLS files, logs each renewal, and logs a warning when a certificate is about to expire.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -38,8 +38,10 @@ pub(super) enum NotAccepted {
 }
 
 impl<M: StateMachine<Output: Wire>> Node<M> {
-    /// Takes the place of [`execute`](Self::execute) for a machine without [`Once`](crate::Once), such as one
-    /// with a database of its own. Sends `command` to the leader at most once, and returns its output.
+    /// Sends `command` to the leader at most once, and returns its output.
+    ///
+    /// Use this instead of [`execute`](Self::execute) for a state machine without [`Once`](crate::Once), such as one
+    /// with its own database.
     ///
     /// Waits for a leader for up to the options' time-out (5 s by default), and then returns
     /// [`SubmitError::NotLeader`]: the command has no effect. After some other errors the command
@@ -83,9 +85,10 @@ pub(super) fn has_no_effect<T>(answer: &Result<T, SubmitError>) -> bool {
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Runs `f` on this node's state as a linearizable read: `f` sees every command that any node
-    /// answered before this call. A follower asks the leader for the read index, and waits until it
-    /// has applied that index.
+    /// Runs `f` on this node's state as a linearizable read: `f` sees every command that any node acknowledged before
+    /// this call.
+    ///
+    /// A follower asks the leader for the read index, and waits until it has applied that index.
     ///
     /// No command is applied while `f` runs, so `f` should be short and must not wait for other
     /// threads. If `f` panics, this call panics. The whole read, including any wait for a leader,
@@ -158,7 +161,8 @@ impl<M: StateMachine> Node<M> {
         decode_read_index(&self.wait_while_led(term, deadline, asked, Call::wait_until).flatten()?)
     }
 
-    /// The way to `leader`. Without a connection nothing is sent, so that the request certainly has no effect.
+    /// The route to `leader`, or `None` if there is no connection. Nothing is sent in that case, so the caller knows
+    /// that the request had no effect.
     pub(super) fn reach(&self, leader: PeerId) -> Option<Leader> {
         if leader == self.id {
             return Some(Leader::Local);

@@ -11,10 +11,12 @@ use crate::backup_error::BackupError;
 use crate::new_cluster::BACKUP_NODE_ID;
 
 impl<M: StateMachine> Node<M> {
-    /// Writes a backup into `dir`, which must be new or empty, and returns its last entry. It has every command
-    /// that any node answered before this call. [`restore`](crate::restore) makes a new cluster of it.
+    /// Writes a backup into `dir`, which must be new or empty, and returns its last entry.
     ///
-    /// Any node can do this while a majority runs, and it goes on serving meanwhile. The directory gets its name
+    /// The backup contains every command that any node acknowledged before this call. [`restore`](crate::restore)
+    /// creates a new cluster from it.
+    ///
+    /// Any node can make a backup while a majority is running, and keeps serving meanwhile. The directory gets its name
     /// only when the backup is complete and durable.
     ///
     /// ```

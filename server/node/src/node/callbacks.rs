@@ -1,4 +1,4 @@
-//! Commands and reads at any node, for callers that cannot wait. Each makes one attempt at the present leader.
+//! Non-blocking commands and reads at any node. Each makes one attempt at the current leader.
 
 use std::sync::Arc;
 
@@ -51,7 +51,8 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         leader.start(READ_INDEX, read_index_args(), read);
     }
 
-    /// `None` unless another node leads, and can be reached. This node's own peer then serves or refuses.
+    /// The connection to the leader, if that is another node and is reachable. Otherwise `None`, and the local peer
+    /// serves or refuses the request.
     fn end_to_leader(&self) -> Option<Arc<dyn End>> {
         match self.reach(self.replicated.leader().1?)? {
             Leader::Remote(end) => Some(end),

@@ -1,4 +1,5 @@
-//! The gate for new commands: each node states a level, and a call returns the lowest of all members.
+//! Feature gating for new commands: each node declares a feature level, and a call returns the lowest level among all
+//! members.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use super::stated_level::{LEVEL_MIN, STATED_LEVEL};
 
 /// # New kinds of commands
 impl<M: StateMachine> Node<M> {
-    /// States which commands this build of your program knows, as a number that you raise with each
-    /// new kind of command. Until this call a node states 1, and so does a lower number.
+    /// Declares which commands this build of your program supports, as a number that you raise with each new kind of
+    /// command. The default and minimum is 1.
     pub fn set_level(&self, level: u32) {
         self.level.set(level);
     }
@@ -25,7 +26,7 @@ impl<M: StateMachine> Node<M> {
     ///
     /// The call fails like a [`read`](Self::read) if there is no leader.
     pub fn lowest_level(&self) -> Result<u32, ReadError> {
-        // After a read, this node's log has every change of members that was committed before.
+        // After a linearizable read, this node's log contains every membership change that was committed before it.
         let deadline = oarlock_sync::deadline_in(self.timeout);
         self.read_until(|_| (), deadline)?;
 

@@ -14,7 +14,7 @@ use crate::execute_error::{ExecuteError, InDoubt};
 /// The output of a numbered command, or the reason why there is none.
 type Executed<M> = Result<<Once<M> as StateMachine>::Output, SubmitError>;
 
-/// How the attempts with one number have ended.
+/// The outcome of all attempts to submit a command under one number.
 enum Ending<T> {
     Output(T),
     NotExecuted(SubmitError),
@@ -39,14 +39,16 @@ impl<T> Ending<T> {
 
 /// # Commands and reads
 impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
-    /// Executes `command` once through the leader, and returns the state machine's output. If a leader fails before it
-    /// answers, the command is submitted again under the same number, and only its first copy is executed.
+    /// Executes `command` exactly once through the leader, and returns the state machine's output.
+    ///
+    /// If a leader fails before it replies, the command is submitted again under the same number, and only its first
+    /// copy is executed.
     ///
     /// Waits at most for the options' time-out (5 s by default). If the result is unknown then, the error holds the
     /// command for [`repeat`](Self::repeat).
     ///
-    /// A node may have 1,024 such commands in flight. A further one waits for the oldest, and is refused with
-    /// [`SubmitError::Busy`] if its time runs out.
+    /// A node may have 1,024 such commands in flight. An additional one waits for the oldest, and is refused with
+    /// [`SubmitError::Busy`] if it times out.
     ///
     /// ```
     #[doc = include_str!("example_setup.txt")]
@@ -65,7 +67,8 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         command: M::Command,
         deadline: Instant,
     ) -> Result<M::Output, ExecuteError<M::Command>> {
-        // Later commands of this session would acknowledge the answer, so they get a session of their own.
+        // If the command stays in doubt, later commands must use a new session. In the same session, they would
+        // acknowledge its result, which `repeat` still needs.
         self.number_and_pursue(command, deadline, |number| number.expire(self.last_applied()))
     }
 
@@ -125,7 +128,7 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         self.replicated.status().last_applied
     }
 
-    /// `on_doubt` gets the number of a command that stays in doubt.
+    /// Assigns a number to `command`, and submits it. If the result stays unknown, `on_doubt` receives that number.
     fn number_and_pursue(
         &self,
         mut command: M::Command,
@@ -150,7 +153,7 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         }
     }
 
-    /// Submits `numbered` until it has a result. It `is_in_doubt` once an attempt has got no answer.
+    /// Submits `numbered` until it has a result. `is_in_doubt` is true once any attempt has had an unknown outcome.
     fn pursue(
         &self,
         numbered: &Numbered<M::Command>,
@@ -163,7 +166,8 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
                 is_in_doubt = true;
                 return None;
             };
-            // A refusal now says nothing about an earlier attempt, so ask until there is a result.
+            // A refusal of this attempt does not show whether an earlier attempt took effect, so keep retrying until
+            // there is a result.
             if let Err(error @ (SubmitError::TooLarge { .. } | SubmitError::Encode(_))) = &executed
             {
                 lasting_refusal = Some(error.clone());

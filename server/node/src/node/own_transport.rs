@@ -1,4 +1,4 @@
-//! A node on a transport and a storage of the program's own.
+//! A node that uses a transport and a storage supplied by the embedding program.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The service by which a node tells the other members the level that its program has stated.
+//! The service that reports to the other members which feature level this node's program has declared.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

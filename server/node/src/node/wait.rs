@@ -10,10 +10,10 @@ impl<M: StateMachine> Node<M> {
     /// Waits until `condition` gives a result for the state, and returns that result. Returns `None` at the
     /// `deadline`. The caller sleeps between changes, and sends no message meanwhile.
     ///
-    /// The first look is a linearizable [`read`](Self::read), and fails like one if no majority answers before the
-    /// deadline. After that, `condition` is called whenever this node has applied further commands, perhaps
-    /// several at once. So wait for something that lasts, and change it only with a command: other callers see
-    /// the same state.
+    /// The first check is a linearizable [`read`](Self::read), and fails like one if no majority replies before the
+    /// deadline. After that, `condition` is called whenever this node has applied more commands, possibly several at
+    /// once, so it may miss a state that lasts only briefly. Wait for a condition that persists. Other callers see the
+    /// same state, so use a command to act on it.
     ///
     /// `condition` runs on the calling thread while no command is applied. It should be short, and must not call
     /// the node.

@@ -1,7 +1,7 @@
-//! The content of an archive's file: a *mark*, and then blocks of entries. Numbers are little-endian.
+//! The format of an archive file: a header (the *mark*), followed by blocks of entries. Numbers are little-endian.
 //!
-//! The mark is overwritten after each sync. So a file that ends before the marked entry was cut off later, and not by a
-//! crash of its writer.
+//! The mark is overwritten after each sync, and records the last synced entry. So if a file ends before that entry, it
+//! was truncated later, and not by a crash of its writer.
 //!
 //! ```text
 //! "OAM1"  the format
@@ -20,7 +20,7 @@
 //! the entries, encoded as in a message
 //! ```
 //!
-//! The files are read and never mapped, so a failing disk ends no process.
+//! The files are read and never memory-mapped, so a failing disk causes an I/O error instead of crashing the process.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write};

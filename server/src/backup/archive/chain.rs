@@ -1,8 +1,10 @@
-//! Reads one group's log from archives, and changes to another file or object wherever one ends or is damaged.
+//! Reads one group's log from archives, and switches to another file or object wherever one ends or is damaged.
 //!
-//! An archive may hold two histories of one group: after an abandoned bootstrap, or if all nodes were set back to
-//! earlier copies. So each file begins with the last entry of its writer's previous one, and the chain goes on only in
-//! a file that has the same entry as it has. A file that merely begins with the next index is the last choice.
+//! An archive may contain two different histories of one group: after an abandoned bootstrap, or if all nodes were
+//! rolled back to earlier copies. Consecutive indexes therefore do not prove that two files belong together. So each
+//! file begins by repeating the last entry of its writer's previous file, and the reader continues in a file that
+//! contains the same entry as the one it last read. A file that merely begins at the next index is used only as a last
+//! resort.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -16,7 +18,8 @@ use super::names::ArchiveFile;
 use crate::backup::bucket::log_objects::{LogCursor, mark_of};
 use crate::backup::error::Error;
 
-/// Running nodes rename and remove files. The folders are listed this often for one entry.
+/// The maximum number of times that the folders are listed to find one entry. One listing is not enough, because
+/// running nodes rename and delete files.
 const LISTINGS_MAX: usize = 3;
 
 /// Where the log of one group is.
@@ -27,15 +30,15 @@ pub(in crate::backup) struct Folders {
 }
 
 pub(in crate::backup) struct Chain {
-    /// Empty if the chain keeps to the files that it was given.
+    /// Empty if the chain reads only the files that it was given.
     folders: Vec<PathBuf>,
     files: Vec<ArchiveFile>,
     cursors: Vec<LogCursor>,
     reader: Option<Reader>,
     last: EntryId,
-    /// The data of the last entry, unless only a snapshot had that.
+    /// The data of the last entry. `None` if that entry is known only from a snapshot.
     last_data: Option<Payload>,
-    /// Why a file that should go on from the last entry does not.
+    /// Why a file that should continue after the last entry could not be used.
     defect: Option<String>,
     /// The defect of the first object that could not be read, even if another had its entries.
     pub(in crate::backup) bucket_damage: Option<String>,
@@ -78,7 +81,7 @@ impl Chain {
         in_files.chain(in_buckets).filter(|first| *first > self.last.index + 1).min()
     }
 
-    /// After the chain has ended: lets it go on with the objects that were written since.
+    /// After the chain has ended: lets it continue with the objects that were written since.
     pub(in crate::backup) fn look_again(&mut self) {
         for cursor in &mut self.cursors {
             *cursor = LogCursor::new(cursor.log.clone());
@@ -86,7 +89,7 @@ impl Chain {
         self.defect = None;
     }
 
-    /// After the chain has ended: why, unless the archive has no later entries.
+    /// After the chain has ended: the reason, or `None` if the archive simply has no later entries.
     pub(in crate::backup) fn obstacle(&self) -> Option<String> {
         let archive =
             self.cursors.first().map_or("the archive".to_owned(), |it| it.log.to_string());
@@ -117,7 +120,8 @@ impl Chain {
         written_last.find(is_torn).map(ArchiveFile::path)
     }
 
-    /// An open file that was followed by another may end with the torn write of a crash.
+    /// Whether `file` was never closed, and its node has since begun another. Such a file may end with a torn write
+    /// from a crash.
     fn is_abandoned(&self, file: &ArchiveFile) -> bool {
         file.last.is_none()
             && self.files.iter().any(|it| it.node == file.node && it.time > file.time)
@@ -148,14 +152,16 @@ impl Chain {
         None
     }
 
-    /// Tries one more object of the `nth` bucket. The `foreign_marks` are those that other histories have at the next index.
+    /// Tries one more object of the `nth` bucket. `foreign_marks` contains the fingerprints of the entries that other
+    /// histories have at the next index.
     fn try_object(&mut self, nth: usize, foreign_marks: &mut Vec<u32>) -> Result<Tried, Error> {
         let next = self.last.index + 1;
         let Some(object) = self.cursors[nth].take(next)? else {
             return Ok(Tried::NoneLeft);
         };
         let reader = self.cursors[nth].open(&object)?;
-        // An object repeats the last entry of the one before it. If that was of another history, so is this one.
+        // An object repeats the last entry of its predecessor. If that entry belongs to another history, so does this
+        // object.
         let is_foreign =
             |entry: &Entry| object.first == next && foreign_marks.contains(&mark_of(entry));
         match self.go_on_in(reader, object.first, Some(object.last)) {

@@ -1,8 +1,9 @@
 //! Finds the entries since the newest backup that no node has archived.
 //!
-//! A node archives a group in *runs* of consecutive entries. A new run begins after a start, after a received snapshot,
-//! and after dropped entries. That leaves a *gap*, unless the directory has the entries before the run, or another node
-//! reports a run that has them. A gap matters until a backup has begun after it.
+//! A node archives a group in *runs* of consecutive entries. A new run begins when the node starts, installs a snapshot
+//! from the leader, or has dropped entries. This leaves a *gap*, unless the directory already has the entries before
+//! the run, or another node reports a run that covers them. A gap stops mattering once there is a backup that began
+//! after it.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -22,10 +23,10 @@ use crate::backup::schedule::holding::Holding;
 /// The other nodes have this long to archive the entries before a run, and to report that.
 pub(in crate::backup) const GRACE: Duration = Duration::from_secs(5);
 
-/// A node may apply entries that a crash then takes from its own log, but hardly more than these.
+/// The assumed maximum number of entries that a node has applied, and then loses from its own log in a crash.
 const UNSYNCED_ENTRIES_MAX: u64 = 16;
 
-/// This many beginnings of runs wait for their check at most. Further ones are not checked.
+/// The maximum number of possible gaps that are tracked. Additional runs are not checked.
 const SUSPECTS_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,16 +37,16 @@ struct Run {
     began: u64,
 }
 
-/// What a node tells the others of its archive.
+/// The state of a node's archive, as it is reported to the other nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ArchiveReport {
     /// The latest run of each group.
     runs: BTreeMap<u64, Run>,
-    /// The archive can go on only from a backup that begins after this Unix time.
+    /// The archive is usable only with a backup that begins after this Unix time.
     pub(crate) needs_backup_after: Option<u64>,
     /// The Unix time of the oldest backup in the node's directory, if that also has recent ones.
     pub(crate) oldest_backup: Option<u64>,
-    /// `None` if the node's version does not tell.
+    /// `None` if the node's version does not report this.
     #[serde(default)]
     pub(crate) holding: Option<Holding>,
     /// For each group, entries that the node's bucket has.
@@ -53,7 +54,7 @@ pub(crate) struct ArchiveReport {
     pub(in crate::backup) sent: BTreeMap<u64, Sent>,
 }
 
-/// The beginning of a run, before which entries may be missing.
+/// A possible gap: the beginning of a run, before which entries may be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Suspect {
     group: u64,
@@ -61,10 +62,11 @@ struct Suspect {
     since: Instant,
     /// Whether this process has archived earlier entries of the group.
     has_predecessor: bool,
-    /// Whether this node has removed the earlier entries. They may have been those of the other nodes' runs.
+    /// Whether this node deleted the earlier entries. If so, the other nodes' runs prove nothing, because the deleted
+    /// files may have been theirs.
     is_cut: bool,
     verdict: Option<Verdict>,
-    /// The time of the newest backup at the last review, and how often that has changed since the first.
+    /// The time of the newest backup at the last review, and how often that time has changed since the first review.
     backups_seen: Option<(u64, u32)>,
 }
 
@@ -82,12 +84,13 @@ pub(crate) struct Runs {
     /// `None` if the group's files are lost.
     latest: BTreeMap<u64, Option<Run>>,
     suspects: Vec<Suspect>,
-    /// The Unix time at which this node has found that its directory was set back.
+    /// The Unix time at which this node detected that its directory was rolled back.
     pub(in crate::backup) forked_at: Option<u64>,
     pub(in crate::backup) oldest_backup: Option<u64>,
     /// For each group, entries that the bucket has.
     pub(in crate::backup) sent: BTreeMap<u64, Sent>,
-    /// When this node has first and last sent entries before which the bucket may lack some, until it has looked.
+    /// The first and last time at which this node uploaded entries that may follow a gap in the bucket. Kept until the
+    /// node has checked the bucket.
     pub(in crate::backup) suspected_at: Option<(Instant, Instant)>,
     /// Since when this node has held an entry that the bucket may lack, even if it is only a tick.
     pub(in crate::backup) held_since: Option<Instant>,
@@ -124,7 +127,8 @@ impl Runs {
         self.latest.insert(group, None);
     }
 
-    /// Notes that the entries of `group` up to `last` were removed, which were committed by this Unix `time`.
+    /// Records that the archived entries of `group` up to `last` were deleted. They were committed by the Unix time
+    /// `time`.
     pub(super) fn cut(&mut self, group: u64, last: u64, time: Duration) {
         self.lose(group);
         let run = Run { first: last + 1, last, began: time.as_secs() };
@@ -159,7 +163,8 @@ impl Runs {
     }
 }
 
-/// Judges the beginnings of this node's `runs`. The `newest` backup began at this Unix time.
+/// Checks whether there is a gap before each of this node's `runs`. `newest` is the Unix time at which the newest
+/// backup began.
 pub(in crate::backup) fn review(
     runs: &Mutex<Runs>,
     archive: &Path,
@@ -190,7 +195,7 @@ pub(in crate::backup) fn review(
     }
 }
 
-/// Lets [`review`] also judge the runs that `node` has begun after missing entries before its `start`.
+/// Finds the runs that `node` began after missing entries before its `start`, so that [`review`] checks those too.
 pub(in crate::backup) fn recall(runs: &Mutex<Runs>, archive: &Path, node: u64, start: Duration) {
     for group in groups_in(archive).unwrap_or_default() {
         let mut present = None;
@@ -215,7 +220,7 @@ pub(in crate::backup) fn recall(runs: &Mutex<Runs>, archive: &Path, node: u64, s
     }
 }
 
-/// The Unix times between which `archive` has the log of `group` without a gap, up to its last file.
+/// The range of Unix times for which `archive` has a gap-free log of `group` that extends to its last file.
 pub(in crate::backup) fn last_span(archive: &Path, group: u64) -> Option<RangeInclusive<u64>> {
     let files = ArchiveFile::list(&[folder_of(archive, group)]).ok()?;
     let mut span: Option<(&ArchiveFile, &ArchiveFile, u64)> = None;
@@ -241,8 +246,11 @@ fn first_time_of(file: &ArchiveFile) -> Duration {
     micros.map_or(file.time, |micros| Duration::from_micros(micros.unsigned_abs()))
 }
 
-/// Asks for a backup if `node` has archived far more of group 1 than the `last_index` that its log had at the `start`. All
-/// nodes were then set back to earlier copies, and the newest backup may be of the history that they have left.
+/// Requests a backup if `node` has archived far more entries of group 1 than the `last_index` that its log had at
+/// `start`.
+///
+/// This means that all nodes were rolled back to earlier copies, so the newest backup may belong to the abandoned
+/// history.
 pub(in crate::backup) fn look_for_fork(
     runs: &Mutex<Runs>,
     archive: &Path,
@@ -262,8 +270,10 @@ fn last_of(file: &ArchiveFile) -> Option<u64> {
 }
 
 impl Suspect {
-    /// Whether no backup has begun after it, now that the `newest` has that time. This node's clock may be ahead. But of two
-    /// backups that have ended since, the second has begun since too.
+    /// Whether no backup has begun since this run began. `newest` is the time at which the newest backup began.
+    ///
+    /// Comparing times is not enough, because this node's clock may be ahead. So this also counts completed backups: if
+    /// two have completed since the run began, the second one also began after it.
     fn still_matters(&mut self, newest: u64) -> bool {
         let (seen, changes) = self.backups_seen.get_or_insert((newest, 0));
         *changes += u32::from(newest > *seen);
@@ -275,7 +285,8 @@ impl Suspect {
         let needed = self.run.first - 1;
         let files = ArchiveFile::list(&[folder_of(archive, self.group)]).unwrap_or_default();
 
-        // A file that begins with the needed entry may only repeat it from a lost one.
+        // A file that begins with the needed entry does not count, because it may only repeat the last entry of a file
+        // that was lost.
         let present =
             files.iter().filter(|file| file.first < needed.max(2)).filter_map(last_of).max();
 

@@ -12,9 +12,9 @@
 //! |---|---|
 //! | `names`, `blocks` | the names and the content of the files |
 //! | `chain` | reads one log from the files and the objects of any nodes |
-//! | `queue`, `writer` | the entries on their way, and the thread that writes them |
+//! | `queue`, `writer` | the queue of entries to archive, and the thread that writes them |
 //! | `gaps` | finds the entries that no node has archived |
-//! | `pruner` | removes the files that are old, or there twice |
+//! | `pruner` | removes old and duplicate files |
 
 pub(super) mod blocks;
 pub(super) mod chain;

@@ -1,6 +1,6 @@
-//! The names in an archive: `.archive-CLUSTER/group-N/FIRST-LAST-TIME-NODE.log`.
+//! The file names in an archive: `.archive-CLUSTER/group-N/FIRST-LAST-TIME-NODE.log`.
 //!
-//! The folder is hidden, because scripts take each visible name beside it for a backup.
+//! The folder is hidden, because scripts treat every visible name in the backup directory as a backup.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,4 @@
-//! Removes the files of an archive that no backup needs, that are there twice, or that the disk has no room for.
+//! Removes archive files that no backup needs, that are duplicates, or that the disk has no space for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,4 @@
-//! The entries between the appliers and the archive's writer, and what that writer tells of itself.
+//! The queue of entries from the appliers to the archive's writer, and the status that the writer publishes.
 //!
 //! An applier never waits for the archive. If the queue is full, its entries are dropped.
 
@@ -18,13 +18,13 @@ use super::gaps::Runs;
 const MEMORY_FRACTION: u64 = 16;
 const BYTES_MAX: u64 = 256 << 20;
 
-/// This many bytes wake the writer before its time.
+/// The writer is woken early once this many bytes are queued.
 const WAKING_BYTES: u64 = 4 << 20;
 
 /// About how much memory an entry takes besides its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
 
-/// Mapped data takes no memory, but keeps a file. It counts by this fraction.
+/// Memory-mapped data uses no heap memory, but keeps its file in use. Its size is divided by this number.
 const MAPPED_FRACTION: u64 = 16;
 
 /// The entries of each group.
@@ -46,13 +46,14 @@ pub(crate) struct Status {
     pub(crate) error: Option<String>,
     /// The archive leaves this many bytes of its disk free, for the next backup and for the node.
     pub(crate) reserve_bytes: u64,
-    /// Whether the writer pauses because of that.
+    /// Whether the writer is paused to preserve that reserve.
     pub(crate) is_full: bool,
-    /// When files were last removed before their time because of that.
+    /// When files were last deleted early to preserve that reserve.
     pub(crate) shortened_at: Option<Instant>,
     /// The archive's folder, if it is on the disk of the node's data.
     pub(super) beside_data: Option<PathBuf>,
-    /// The size of that data. So much stays free for its merges and its growth, even at the cost of a gap.
+    /// The size of the node's data. Space is kept free for its compactions and growth, even if that causes a gap in the
+    /// archive.
     pub(super) store_bytes: u64,
 }
 
@@ -107,7 +108,8 @@ impl LogTap for Queue {
 }
 
 impl Queue {
-    /// Notes the size of the node's files. Returns the archive's folder, if it would give up its room for them.
+    /// Records the size of the node's files. Returns the archive's folder if it is on the same disk, and so must give
+    /// up space for them.
     pub(crate) fn yield_to_store_of(&self, store_bytes: u64) -> Option<PathBuf> {
         let mut status = self.status.lock();
         status.store_bytes = store_bytes;
@@ -120,8 +122,8 @@ impl Queue {
         state.taken_since.or(state.since).map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Waits until the `deadline` at most, and adds all entries to those that are `unwritten`. Returns whether these
-    /// are the last.
+    /// Waits until `deadline` at most, and moves all queued entries to `unwritten`. Returns whether the queue is
+    /// closed.
     pub(in crate::backup) fn wait_for_entries(
         &self,
         unwritten: &mut Entries,
@@ -149,7 +151,7 @@ impl Queue {
         self.hold(bytes, since, is_last);
     }
 
-    /// Notes that the writer holds entries of this many `bytes`, which have waited `since` then.
+    /// Records that the writer still holds `bytes` of entries. `since` is when the oldest of them began to wait.
     pub(in crate::backup) fn hold(&self, bytes: u64, since: Option<Instant>, is_last: bool) {
         let mut state = self.state.lock();
         state.taken_bytes = bytes;
@@ -158,7 +160,7 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Lets the writer end, and returns whether it has done so within `time_max`.
+    /// Tells the writer to exit, and returns whether it did so within `time_max`.
     pub(in crate::backup) fn close(&self, time_max: Duration) -> bool {
         let mut state = self.state.lock();
         state.is_closed = true;

@@ -1,8 +1,10 @@
-//! The head of a group's log, or of the backups: the name of the object that was sent last.
+//! The *head* of a group's log, or of the backups: an object that contains the name of the most recently uploaded
+//! object.
 //!
-//! A bucket without its newest objects looks like that of a cluster which has ended earlier. The head tells the two apart,
-//! and its own loss shows because its name is fixed. It is written after the object that it names, so it may be behind, and
-//! is never ahead.
+//! A bucket that has lost its newest objects would otherwise look like the bucket of a cluster that simply stopped
+//! earlier. The head distinguishes the two cases, and the loss of the head itself is detectable because its name is
+//! fixed. It is written after the object that it names, so it may lag behind, but never names an object that has not
+//! been uploaded.
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
@@ -17,13 +19,14 @@ use super::parallel;
 use crate::backup::error::Error;
 use crate::backup::names::{time_in, time_of};
 
-/// A head that has no object to name yet.
+/// The content of a head while there is no object to name yet.
 const EMPTY: &str = "empty";
 
-/// The data is restored before the heads are read, and its operator must not wait long for a bucket that fails then.
+/// How long the reading of a head is retried. It is short, because the data is already restored by then, and the
+/// operator should not have to wait long for a failing bucket.
 const CHECK_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A group, the object that its head was to name, and whether it does.
+/// A group, the object that its head should name, and the result of writing that head.
 type Attempt = (u64, LogObject, Result<(), Error>);
 
 /// Writes heads on another thread, so that no entry waits for them.
@@ -45,7 +48,8 @@ impl Writer {
         self.error.as_ref()
     }
 
-    /// Notes the objects that were `sent`, and begins to write all due heads unless an earlier attempt goes on.
+    /// Records the objects that were `sent`, and starts writing all outdated heads, unless an earlier attempt is still
+    /// running.
     pub(super) fn advance(&mut self, sent: impl Iterator<Item = (u64, LogObject)>) {
         self.due.extend(sent);
         if self.writing.as_ref().is_none_or(Thread::is_finished) {
@@ -69,7 +73,7 @@ impl Writer {
         let due = self.due.clone();
         let is_late = self.error.is_some();
         let write_newest = move |group, newest: &LogObject| {
-            // Other nodes may have gone on while this one could not reach the bucket.
+            // Other nodes may have uploaded later objects while this one could not reach the bucket.
             if is_late && goes_up_to(&cluster.log_of(group), newest.last + 1)? {
                 return Ok(());
             }
@@ -97,9 +101,11 @@ impl Writer {
     }
 }
 
-/// Gives a new log of `group` its head. That comes before its first object, and before a backup promises it.
+/// Creates the head for a new log of `group`. This must happen before its first object is written, and before a backup
+/// relies on it.
 ///
-/// A log that has lost its head may have lost its end too. It gets a head with its next object, which shows the gap.
+/// A log that has objects but no head gets none here, because it may have lost its newest objects too. It gets a head
+/// with its next object, which then reveals any gap.
 pub(super) fn create(cluster: &ClusterFolder, group: u64) -> Result<(), Error> {
     match cluster.heads().get(&name_of(group)) {
         Err(oarlock_bucket::Error::Missing(_)) if goes_up_to(&cluster.log_of(group), 0)? => Ok(()),
@@ -113,7 +119,8 @@ pub(in crate::backup) fn is_any_in(cluster: &ClusterFolder) -> Result<bool, Erro
     Ok(cluster.heads().objects()?.iter().any(|head| head.name != BACKUPS))
 }
 
-/// Gives the backups their head, before the first manifest. A head that has outlived all manifests stays.
+/// Creates the head for the backups, before the first manifest. An existing head is kept even if all manifests are
+/// gone.
 pub(super) fn create_for_backups(cluster: &ClusterFolder) -> Result<(), Error> {
     match cluster.heads().get(BACKUPS) {
         Err(oarlock_bucket::Error::Missing(_)) => write(cluster, BACKUPS, EMPTY),
@@ -131,9 +138,10 @@ fn write(cluster: &ClusterFolder, head: &str, newest: &str) -> Result<(), Error>
     Ok(())
 }
 
-/// What `parse` makes of the name in `head`, if it has one.
+/// Reads the object name in `head`, if there is one, and parses it with `parse`.
 ///
-/// A head is written before its first object, so find out first whether it `is_required`.
+/// A head is written before its first object. So determine `is_required` before reading the head: in the opposite
+/// order, a head and an object that are created in between would look like a lost head.
 fn read<T>(
     cluster: &ClusterFolder,
     head: &str,
@@ -153,7 +161,7 @@ fn read<T>(
     newest.map(Some).ok_or_else(|| damaged(&heads, head, &"it names no object of its kind"))
 }
 
-/// Fails if `cluster` has lost its newest backup, or if the head cannot tell.
+/// Fails if `cluster` has lost its newest backup, or if the head is too damaged or unavailable to rule that out.
 pub(in crate::backup) fn check_backups(cluster: &ClusterFolder) -> Result<(), Error> {
     let backups = cluster.backups().with_patience(CHECK_PATIENCE);
     let is_required = backups.objects()?.iter().any(|it| time_in(&it.name).is_some());
@@ -180,8 +188,10 @@ pub(super) fn check_listed_backups(
     if newest.as_deref().is_some_and(was_listed) { Ok(()) } else { check_backups(cluster) }
 }
 
-/// Fails if the log of `group` has lost its end, and that was beyond the index `reached`; or if the head cannot tell.
-/// A log must have a head if it has objects, or if it `is_known` to have been begun.
+/// Fails if the log of `group` has lost entries at its end beyond the index `reached`, or if the head cannot rule that
+/// out.
+///
+/// A log must have a head if it has objects, or if it is known to have been started (`is_known`).
 pub(in crate::backup) fn check_log(
     cluster: &ClusterFolder,
     group: u64,

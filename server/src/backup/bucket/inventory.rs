@@ -1,4 +1,5 @@
-//! What a bucket can restore of one cluster, according to its listings; and the removal of what it need not keep.
+//! Determines from a bucket's listings what can be restored of one cluster, and deletes the objects that are not
+//! needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -14,7 +15,7 @@ use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 use crate::backup::names::{Origin, time_in};
 
-/// The log of a group that no backup has stays this much longer than the oldest backup, because clocks may differ.
+/// The log of a group that is in no backup is kept from this long before the oldest backup, to allow for clock skew.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 /// What the listings have shown.
@@ -22,13 +23,13 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 pub(in crate::backup) struct Stock {
     /// The Unix times of the scheduled backups that have all their chunks, the oldest first.
     pub(in crate::backup) backups: Vec<u64>,
-    /// For each group, the time of the oldest backup from which its log goes on to its end.
+    /// For each group, the time of the oldest backup from which its log continues to the end without a gap.
     pub(in crate::backup) logged_since: BTreeMap<u64, u64>,
     /// How many requests the listing of the logs has taken.
     pub(in crate::backup) pages: u32,
 }
 
-/// What is kept of a manifest, so that it is read only once.
+/// A cached summary of a manifest, so that the manifest is read only once.
 struct Outline {
     object: Object,
     origin: Origin,
@@ -43,7 +44,7 @@ struct Content {
     chunks: Vec<(u64, u64)>,
 }
 
-/// The first bytes of a chunk's `name`. Two chunks with the same digest could only keep a useless one.
+/// The first bytes of a chunk's `name`. At worst, a collision keeps an unused chunk from being deleted.
 fn digest(name: &str) -> u64 {
     name.get(..16).and_then(|begin| u64::from_str_radix(begin, 16).ok()).unwrap_or(0)
 }
@@ -52,11 +53,11 @@ pub(in crate::backup) struct Inventory {
     pub(in crate::backup) cluster: ClusterFolder,
     /// The oldest first.
     outlines: Vec<Outline>,
-    /// The backups whose defect the node's log has told of.
+    /// The backups whose defect has already been logged.
     reported: BTreeSet<String>,
-    /// The chunks that the last removal has found unused, and has left for the next.
+    /// The chunks that the last cleanup found unused. The next one deletes them if they are still unused.
     doomed: BTreeSet<u64>,
-    /// A manifest with a later Unix time in its name is of a wrong clock.
+    /// A manifest whose name has a later Unix time than this was written with a wrong clock.
     pub(in crate::backup) latest: u64,
 }
 
@@ -126,7 +127,7 @@ impl Inventory {
         let backups = self.cluster.backups();
         let objects = backups.objects()?;
         let is_same = |one: &Object, other: &Object| one.name == other.name && one.tag == other.tag;
-        // One bad read must not doom the chunks of a sound backup.
+        // Read damaged manifests again, so that one bad read does not get the chunks of an intact backup deleted.
         self.outlines.retain(|known| {
             known.content.is_some() && objects.iter().any(|it| is_same(it, &known.object))
         });
@@ -185,7 +186,7 @@ impl Inventory {
         for outline in &old {
             log::info!("removed the old backup {}", backups.address_of(&outline.object.name));
         }
-        // A manifest that could not be read may be sound, and need any chunk or entry.
+        // A manifest that could not be read may be intact, and may need any chunk or entry.
         if self.outlines.iter().any(|it| it.origin == Origin::Schedule && it.content.is_none()) {
             self.doomed.clear();
             return Ok(());
@@ -194,8 +195,10 @@ impl Inventory {
         self.remove_old_log()
     }
 
-    /// A backup that is being made may use a chunk that no manifest names: a new one, until `time_max` has passed, or one of
-    /// a backup that was just `removed`. So a chunk goes only if the previous call has found it unused too.
+    /// Deletes the chunks that no manifest refers to, if the previous call found them unused too.
+    ///
+    /// One check is not enough, because a backup in progress has no manifest yet. It may use a new chunk, for up to
+    /// `time_max`, or reuse a chunk of a backup that was just `removed`.
     fn remove_unused_chunks(
         &mut self,
         removed: &[Outline],
@@ -240,7 +243,7 @@ impl Inventory {
         let Some(&(began, in_oldest)) = kept.first() else { return Ok(()) };
 
         for group in self.cluster.logged_groups()? {
-            // After all nodes were set back, a later backup may have fewer entries.
+            // After all nodes were rolled back, a later backup may have fewer entries than an earlier one.
             let lowest = kept.iter().filter_map(|(_, last_indexes)| last_indexes.get(&group)).min();
             let index_max = lowest.filter(|_| in_oldest.contains_key(&group));
             let log = self.cluster.log_of(group);
@@ -266,8 +269,11 @@ impl Inventory {
     }
 }
 
-/// Of the backups at the ascending `times`: the first and the last of each of the newest `keep` periods. So the backups
-/// that mend a gap push no older ones out.
+/// Selects the backups to keep, from the ascending `times`: the first and the last of each of the newest `keep`
+/// periods.
+///
+/// Counting periods instead of backups ensures that extra backups, which are made after a gap in the log, do not
+/// displace older ones.
 fn kept(times: &[u64], every: u64, keep: usize) -> BTreeSet<u64> {
     let periods = times.chunk_by(|one, next| one / every == next / every).rev().take(keep);
     periods.flat_map(|times| [times[0], times[times.len() - 1]]).collect()

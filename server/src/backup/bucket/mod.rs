@@ -8,7 +8,7 @@
 //! cluster-ID/heads/backups                   the name of the newest manifest
 //! ```
 //!
-//! Each object is a gzip file, and is never renamed or appended to. Only a head is ever replaced by another content.
+//! Each object is a gzip file, and is never renamed or appended to. Only a head is ever overwritten with new content.
 //!
 //! | file | job |
 //! |---|---|
@@ -16,9 +16,9 @@
 //! | `manifest` | what a backup consists of |
 //! | `upload`, `download` | write and read one backup |
 //! | `log_objects` | the names of the log's objects, and their reader |
-//! | `head` | shows that a log or the backups have lost their newest objects |
-//! | `uploader` | the thread that writes the log |
-//! | `inventory` | what the bucket can restore, and what it need not keep |
+//! | `head` | detects that the newest log objects or backups have been lost |
+//! | `uploader` | the thread that uploads the log |
+//! | `inventory` | what can be restored from the bucket, and which objects can be deleted |
 //! | `parallel` | sends several requests at once |
 //! | `fuzzing` | reads one object without a bucket |
 

@@ -1,7 +1,8 @@
-//! Writes one backup to a bucket as it comes from the nodes, without a copy on a disk.
+//! Streams one backup from the nodes to a bucket, without a local copy.
 //!
-//! Snapshot and log are cut into *chunks* where their content says so (`FastCDC`). The parts of a snapshot never change, so
-//! they give the same chunks in the next backup, wherever they lie then. Those chunks are not sent again.
+//! The snapshot and the log are split into *chunks* by content-defined chunking (`FastCDC`). A snapshot's files are
+//! immutable, so they produce the same chunks in the next backup, even at a different offset. Those chunks are not
+//! uploaded again.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,11 +1,12 @@
-//! The thread that sends a node's entries to the bucket.
+//! The thread that uploads a node's log entries to the bucket.
 //!
-//! Requests cost money, so only a group's leader sends. Every replica holds its entries until it hears, by the other
-//! nodes' reports, that the bucket has them. If it does not hear that in time, it sends them itself. So no change of
-//! leaders, members or groups needs a hand-over, and a node that cannot reach the bucket loses nothing.
+//! Requests cost money, so normally only a group's leader uploads. Every replica keeps its entries until it learns from
+//! the other nodes' reports that the bucket has them. If that does not happen in time, it uploads them itself. So a
+//! change of leader, membership or groups needs no handover, and no entries are lost because one node cannot reach the
+//! bucket.
 //!
-//! Writes go within a second. The ticks of an idle group wait much longer, except for those that follow a write: they let a
-//! restore go to the moment just after that write.
+//! Writes are uploaded within a second. The heartbeat entries (*ticks*) of an idle group are held much longer. The
+//! exception is the ticks that directly follow a write, because they allow a restore to a time just after that write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -31,21 +32,23 @@ use crate::reports::rounds::Rounds;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A follower waits this much longer than its leader: for the leader's round, its request, and a round of reports.
+/// A follower waits this much longer than its leader before it uploads an entry itself. This allows for the leader's
+/// upload round, its request to the bucket, and a round of reports.
 const STAND_IN_AFTER: Duration = Duration::from_secs(3);
 
-/// How long ticks wait in a cluster of one group.
+/// How long ticks are held before they are uploaded, in a cluster with one group.
 const IDLE_WAIT: Duration = Duration::from_secs(300);
-/// The same with several groups. A restore must tell an idle group from one whose log breaks off.
+/// The same for a cluster with several groups. It is shorter, because a restore must distinguish an idle group from one
+/// whose archived log ends early.
 const IDLE_WAIT_OF_SEVERAL: Duration = Duration::from_secs(4);
 
 /// An object ends with the entry that brings it to this size.
 const OBJECT_BYTES: u64 = 8 << 20;
 
-/// A follower sends so many objects before it looks again whether its leader sends them too.
+/// A follower uploads at most this many objects before it checks again whether its leader is uploading them too.
 const STAND_IN_OBJECTS: usize = 2;
 
-/// No tick is longer.
+/// The maximum size of a tick. Larger entries need not be decoded to rule that out.
 const TICK_BYTES_MAX: usize = 128;
 
 pub(in crate::backup) struct Uploader {
@@ -63,23 +66,24 @@ struct Held {
     since: Instant,
 }
 
-/// What a node holds of one group.
+/// The entries of one group that this node keeps for upload, and the state of that upload.
 #[derive(Default)]
 struct Backlog {
     held: VecDeque<Held>,
-    /// The index of the last held entry that is no tick.
+    /// The index of the last held entry that is not a tick.
     last_write: u64,
     /// The last entry that the bucket is known to have. The next object repeats it.
     link: Option<Entry>,
     /// The consecutive entries that this node has last sent, or has found in the bucket.
     sent: Option<Sent>,
-    /// The last object of this round, unless the log is known to have a later one.
+    /// The last object uploaded in this round, which becomes the new head. `None` if the bucket is known to have a
+    /// later one.
     new_head: Option<LogObject>,
-    /// Whether the last object of this node has writes.
+    /// Whether the last object that this node uploaded contains writes.
     ends_with_write: bool,
     /// Whether the bucket may lack entries before those that this node has sent.
     may_have_gap: bool,
-    /// Whether the bucket has entries that the group has never had.
+    /// Whether the bucket contains entries from a different history of the group.
     has_forked: bool,
 }
 
@@ -150,7 +154,8 @@ impl Uploader {
                 if bucket_end == 0 {
                     head::create(&self.cluster, group)?;
                 }
-                // A leader has all committed entries.
+                // A leader has all committed entries, so if the bucket's log is longer, it belongs to a different
+                // history.
                 backlog.has_forked |=
                     self.last_index_as_leader(group).is_some_and(|last| last < bucket_end);
             }
@@ -172,7 +177,7 @@ impl Uploader {
         (status.leader == Some(status.id)).then_some(status.last_index)
     }
 
-    /// Tells the other threads what the round has done.
+    /// Publishes the results of the round to the other threads.
     fn publish(&self, backlogs: &mut BTreeMap<u64, Backlog>, error: Option<&Error>, is_last: bool) {
         let mut runs = self.queue.runs.lock();
         for (&group, backlog) in &mut *backlogs {
@@ -211,7 +216,7 @@ impl Backlog {
         self.held.extend(entries.into_iter().map(|entry| Held { entry, since }));
     }
 
-    /// Since when the oldest entry has been held, unless all held entries are ticks.
+    /// Since when the oldest write has been held. `None` if all held entries are ticks.
     fn writes_since(&self) -> Option<Instant> {
         let oldest = self.held.front().filter(|it| it.entry.id.index <= self.last_write)?;
         // Idle ticks may lie before the first write.
@@ -232,7 +237,8 @@ impl Backlog {
         self.sent.is_some_and(|sent| Some(sent.last + 1) == next)
     }
 
-    /// The mark of the held entry at `index`. Another one means that the bucket has another history of the group.
+    /// The fingerprint (*mark*) of the held entry at `index`. If the bucket has a different mark for that index, it
+    /// contains a different history of the group.
     fn mark_at(&self, index: u64) -> Option<u32> {
         let at = self.held.binary_search_by_key(&index, |it| it.entry.id.index).ok()?;
         Some(mark_of(&self.held[at].entry))
@@ -248,13 +254,13 @@ impl Backlog {
             }
             !is_stored
         });
-        // A copy, so that a replica that has left keeps no mapped file.
+        // Copy the data, so that this entry does not keep a file mapped after the replica has been removed.
         if let Some(last) = last {
             self.link = Some(Entry { data: (*last.data).into(), ..last });
         }
     }
 
-    /// Drops the entries that a listing of `log` shows. Returns the highest index there.
+    /// Lists `log`, and drops the held entries that it already contains. Returns the highest index in the listing.
     fn forget_what_is_in(&mut self, log: &Bucket) -> Result<u64, Error> {
         let Some(first) = self.held.front().map(|it| it.entry.id.index) else { return Ok(0) };
         let objects = Pages::from(log, first - 1).collect::<Result<Vec<_>, _>>()?.concat();
@@ -310,11 +316,12 @@ impl Backlog {
     }
 }
 
-/// Whether `entry` is one that an idle group appends again and again: it only advances the clock, or marks where the
-/// replicas compare their data.
+/// Whether `entry` is of a kind that an idle group appends periodically: it only advances the clock, or marks a point
+/// at which the replicas compare their data.
 fn is_tick(entry: &Entry) -> bool {
     if entry.tag == EntryKind::NoOp.tag() {
-        // An empty one begins a term, whose leader must soon see whether the bucket has another history.
+        // An empty no-op begins a term. It counts as a write, so that the new leader soon checks whether the bucket
+        // contains a different history.
         return !entry.data.is_empty();
     }
     entry.data.len() <= TICK_BYTES_MAX

@@ -11,14 +11,14 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `until` | the moment that the operator names |
-//! | `sources`, `base` | what the named directories and buckets hold |
-//! | `scan` | finds the last entry before that moment in one log |
+//! | `until` | the recovery target that the operator specifies |
+//! | `sources`, `base` | the contents of the given directories and buckets |
+//! | `scan` | finds the last entry before the recovery target in one log |
 //! | `route` | chooses the snapshot from which one group is replayed |
-//! | `replay` | replays all groups, and checks that they fit together |
-//! | `standby` | goes on with the log as it grows |
+//! | `replay` | replays all groups, and checks that they are consistent with each other |
+//! | `standby` | keeps applying the log as it grows |
 //! | `first_node` | writes the new node's directory |
-//! | `survey` | what can be restored, and the entries of all logs, for a person |
+//! | `survey` | lists what can be restored, and the entries of all logs, for an operator |
 
 mod base;
 mod first_node;

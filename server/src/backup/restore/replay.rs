@@ -1,4 +1,5 @@
-//! Replays all groups up to one moment, and merges them. Fails unless the result has each slot as it was then.
+//! Replays all groups up to the recovery target, and merges them. Fails unless the result contains every slot as it was
+//! at that time.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ pub struct Restored {
     pub descriptions: Vec<String>,
     /// Whether a group ends where the log or the archive of a node does, which may have lagged.
     pub may_lack_writes: bool,
-    /// The defect of an object in a bucket, for which other objects have stood in.
+    /// The defect of a damaged object in a bucket, whose entries were read from other objects instead.
     pub bucket_damage: Option<String>,
     /// Why a bucket may have had later writes.
     pub lost_end: Option<String>,
@@ -72,7 +73,7 @@ pub fn replay(
 
     let bucket_damage = groups.iter().find_map(|it| it.route.bucket_damage.clone());
 
-    // The routes keep nodes away from the files that the states read.
+    // Keep the routes alive: they prevent a node from using the files that the states still read.
     let (_routes, states): (Vec<_>, Vec<_>) = Groups(groups).into_parts().unzip();
     let (snapshot, keys) = merged(states, scratch, observer)?;
     Ok(Restored { snapshot, keys, descriptions, may_lack_writes, bucket_damage, lost_end })
@@ -99,7 +100,7 @@ pub(super) fn merged(
     Ok((snapshot, keys))
 }
 
-/// Puts the losses that the `heads` show before the `error` which they may explain.
+/// Prefixes `error` with any loss of objects that `heads` reports, since that loss may explain it.
 fn with_losses(error: Error, heads: Result<(), Error>) -> Error {
     match heads {
         Ok(()) => error,
@@ -174,8 +175,10 @@ impl<'a> Groups<'a> {
         Ok(groups)
     }
 
-    /// Fails if a group that may have keys ends too early. The groups are read one after the other, so a running
-    /// group may seem to.
+    /// Fails if the log of a group that may have keys ends too early.
+    ///
+    /// The groups are read one after another, so the log of a running group may only appear to end earlier than the
+    /// others.
     fn check_ends(
         &self,
         sources: &Sources,
@@ -193,7 +196,7 @@ impl<'a> Groups<'a> {
             let is_short = match until {
                 Until::End => false,
                 _ if route.obstacle.is_some() => true,
-                // An idle node's log tells no time.
+                // The log of an idle node has no timestamp to compare.
                 _ if route.is_from_node() && !sources.has_archive() => false,
                 Until::Latest if route.complete_until() < sources.newest() => true,
                 Until::Latest => expected.is_some_and(|end| {
@@ -217,9 +220,12 @@ impl<'a> Groups<'a> {
         sources.check_heads(at_their_ends.map(|route| (route.group, route.scan.end.last.index)))
     }
 
-    /// The leaders' clocks differ a little, and so do the ends of the logs. So an old group may have begun to delete
-    /// slots that their new group has not taken over. The old group then ends before that deletion, which in truth
-    /// came after the new group's end.
+    /// Ends a group's replay earlier if it has deleted migrated slots that no other restored group has.
+    ///
+    /// The leaders' clocks differ slightly, so the logs do not end at exactly the same real time. The source group of a
+    /// migration may then have begun to delete slots that the restored destination group has not taken over. In real
+    /// time, that deletion came after the end of the destination's restored log, so the source is replayed again up to
+    /// just before it.
     fn undo_early_deletions(
         &mut self,
         scratch: &Arc<Scratch>,
@@ -298,7 +304,7 @@ fn check_past(route: &Route<'_>, until: Until) -> Result<(), Error> {
     }
 }
 
-/// Fails if it is not known whether the last writes of `route` came before the `goal`.
+/// Fails if it is unknown whether the last writes of `route` happened before `goal`, because they have no timestamp.
 fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
     if goal.moment().is_some()
         && route.scan.end.time.is_none()
@@ -318,7 +324,10 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
     )))
 }
 
-/// An archive that the nodes could not write looks like that of a cluster which has stopped. Only the operator can tell.
+/// Warns if the archive ends well before the current time.
+///
+/// An archive that the nodes could not write to looks the same as the archive of a cluster that has stopped. Only the
+/// operator can tell which it is.
 pub(super) fn warn_of_old_end(end: Option<Moment>, sources: &Sources, observer: &dyn Observer) {
     let now = Moment::of_seconds(unix_time().as_secs());
     let Some(end) = end.filter(|end| end.plus_seconds(UNEVEN_SECONDS_MAX) < now) else { return };
@@ -351,10 +360,11 @@ fn too_short(route: &Route<'_>) -> Error {
     ))
 }
 
-/// A number above all fencing numbers that any cluster has given so far: the microseconds since 1970.
+/// Returns a number above all fencing tokens that any cluster has issued so far: the microseconds since the Unix epoch.
 ///
-/// The old cluster has gone on beyond what is restored, and no source need know how far. But its numbers began at 0
-/// or at an earlier floor, and a group commits fewer than a million entries a second.
+/// The old cluster may have continued beyond the restored point, and the sources need not show how far. But its tokens
+/// started at 0 or at an earlier result of this function, and a group commits fewer than a million entries per second,
+/// so they cannot have overtaken the clock.
 pub fn fencing_floor() -> u64 {
     unix_time().as_micros() as u64
 }

@@ -1,7 +1,8 @@
-//! Finds where a restore ends in the log of one group, without executing an entry.
+//! Finds where a restore ends in the log of one group, without executing any entry.
 //!
-//! A leader stamps a request after it has begun, and before it or any later entry is answered. So the entries before
-//! the first stamp beyond a moment have every write that was answered by then, and none that began later.
+//! A leader timestamps a request after the request has begun, and before it or any later entry is acknowledged. So the
+//! entries before the first timestamp that exceeds the target time contain every write that was acknowledged by that
+//! time, and no write that began later.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +14,19 @@ use oarlock_storage::{Entry, EntryId};
 
 use super::until::Moment;
 
-/// All groups get one flush within this many seconds.
+/// A flush is assumed to reach all groups within this many seconds.
 const FLUSH_SECONDS_MAX: i64 = 30;
 
-/// The stamps of two groups' leaders differ by at most this at one moment.
+/// The assumed maximum clock skew between the leaders of two groups.
 const SKEW_SECONDS_MAX: i64 = 1;
 
-/// Where one group is to end.
+/// The recovery target for one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     End,
     Index(u64),
     Time(Moment),
-    /// Before the flush that another group has got at this moment. This one may have got it earlier.
+    /// Just before the flush that another group logged at this time. This group may have logged the same flush earlier.
     Flush(Moment),
 }
 
@@ -35,13 +36,13 @@ impl Goal {
     }
 }
 
-/// A place in a log.
+/// A position in a log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Place {
     pub(super) last: EntryId,
-    /// The last stamp up to there.
+    /// The last timestamp up to this position.
     pub(super) time: Option<Moment>,
-    /// The first write after that stamp, if there is one.
+    /// The index of the first write after that timestamp, if there is one. Such a write has no timestamp of its own.
     pub(super) undated: Option<u64>,
 }
 
@@ -52,11 +53,11 @@ pub(super) struct Scan {
     /// Whether the log reaches the goal.
     pub(super) is_reached: bool,
     pub(super) first_time: Option<Moment>,
-    /// The first stamp after the last write without one.
+    /// The first timestamp after the last write that has none.
     pub(super) dated_from: Option<Moment>,
     /// The goal that brings other groups to the same moment.
     pub(super) of_others: Option<Goal>,
-    /// The place before the first deletion of each move.
+    /// For each slot migration, the position just before its first deletion.
     pub(super) deletions: Vec<(Move, Place)>,
     /// In the first group's log: when other groups were opened, and when their removal began.
     pub(super) openings: BTreeMap<GroupId, Moment>,
@@ -94,7 +95,8 @@ pub(super) fn scan(
             (Goal::Flush(moment), Some(time)) if time <= moment.plus_seconds(FLUSH_SECONDS_MAX) => {
             }
             (_, Some(time)) if end.is_some() => {
-                // A long request is stamped before its first piece, and may end behind later ones.
+                // A large request is timestamped before its first piece is logged, so it may be completed after
+                // requests with later timestamps.
                 let before = time.just_before().max(place.time.unwrap_or(Moment(0)));
                 let is_flush = matches!(link, Some(Tie::Flush));
                 found.of_others =
@@ -141,8 +143,8 @@ pub(super) fn scan(
     (begins_in_time || base.index == 0).then_some(found)
 }
 
-/// The place before the one of the `flushes` that is nearest to `moment`. Of a request that was sent twice, the first
-/// entry takes effect.
+/// Returns the position just before the flush that is nearest to `moment`. If that request was logged twice, its first
+/// entry is used, because that one took effect.
 fn before_nearest(flushes: &[(Moment, (ClientId, u64), Place)], moment: Moment) -> Option<Place> {
     let near = flushes.iter().filter(|(time, ..)| *time >= moment.plus_seconds(-FLUSH_SECONDS_MAX));
     let (_, id, _) = near.min_by_key(|(time, ..)| time.0.abs_diff(moment.0))?;

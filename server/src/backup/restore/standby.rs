@@ -1,8 +1,8 @@
-//! A restore that does not end: it applies each group's log as the archive gets it.
+//! A warm standby: a restore that keeps applying each group's log as it arrives in the archive.
 //!
-//! The groups' logs arrive independently. Only one step depends on another group: the old group of a move must not delete
-//! the slots before the new group has taken them over here too. So some group always has each slot whole, and the groups
-//! can be merged at any time.
+//! The groups' logs arrive independently. Only one step depends on another group: in a slot migration, the standby's
+//! copy of the source group must not delete the slots before its copy of the destination group has taken them over. So
+//! some group always has the complete data of each slot, and the groups can be merged at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub struct Standby {
     sources: Sources,
     scratch: Arc<Scratch>,
     groups: BTreeMap<GroupId, Followed>,
-    /// When the newest backup began that the sources had when the groups were read from them.
+    /// When the newest backup began, among those that the sources had when the groups were loaded.
     based_on: Option<Moment>,
 }
 
@@ -44,9 +44,10 @@ struct Log {
     reader: RequestReader,
     /// The entry that is taken from the chain, and not applied yet.
     next: Option<Entry>,
-    /// The move whose deletion that entry is, if it has to wait.
+    /// Set if that entry deletes the slots of a migration, and must wait until the destination group has taken them
+    /// over.
     awaited: Option<Move>,
-    /// The last move whose new group has taken its slots over.
+    /// The last migration whose destination group is known to have taken over its slots.
     cleared: Option<Move>,
     /// The time of the last applied entry.
     time: Option<Moment>,
@@ -54,14 +55,14 @@ struct Log {
     opened: BTreeSet<GroupId>,
 }
 
-/// How far a stand-by has come.
+/// The progress of a standby.
 pub struct Progress {
     pub keys: u64,
-    /// It has every write that was answered before this moment.
+    /// The standby has every write that was acknowledged before this time.
     pub complete_until: Option<Moment>,
     /// Why it may lack writes that the archive has, or should have.
     pub obstacle: Option<String>,
-    /// Why a group holds entries back. That is usual for a moment during each move.
+    /// Why a group is holding entries back. This is normal for a short time during each slot migration.
     pub waiting: Option<String>,
 }
 
@@ -84,7 +85,7 @@ impl Standby {
         Ok(standby)
     }
 
-    /// Applies the entries that the archive has got since the last call.
+    /// Applies the entries that were added to the archive since the last call.
     pub fn catch_up(&mut self) -> Result<(), Error> {
         parallel::map(self.groups.values_mut().map(|group| &mut group.log), Log::look_again);
         loop {
@@ -110,7 +111,8 @@ impl Standby {
         [vec![FIRST], self.groups[&FIRST].state.open_groups()].concat()
     }
 
-    /// All groups together may hold as much as the scratch allows.
+    /// Saves the groups with the most unsaved data to disk, until all groups together fit the memory limit of
+    /// `scratch`.
     fn free_memory(&mut self) -> Result<(), Error> {
         while self
             .scratch
@@ -143,7 +145,8 @@ impl Standby {
         Ok(!new.is_empty())
     }
 
-    /// Lets the groups go on whose deletions need not wait any longer. Returns whether there is one.
+    /// Unblocks the groups whose migrated slots have arrived at their destination. Returns whether any group was
+    /// unblocked.
     fn clear_deletions(&mut self) -> bool {
         let has_arrived = |id: GroupId, slot_move: &Move| match self.groups.get(&slot_move.to) {
             Some(new) => new.state.has_taken_over(slot_move),
@@ -192,15 +195,17 @@ impl Standby {
         }
     }
 
-    /// A backup after this moment is one to which the log has not led: because of a gap, or because it is of another
-    /// history. The log of an idle group is up to `idle_max` old.
+    /// The time after which a new backup shows that the standby has been overtaken.
+    ///
+    /// The log has not led the standby to such a backup, either because of a gap or because the backup belongs to a
+    /// different history. `idle_max` allows for the log of an idle group being up to that old.
     pub fn overtaken_after(&self, idle_max: Duration) -> Option<Moment> {
         let Progress { complete_until, obstacle, .. } = self.progress();
         let margin = if obstacle.is_some() { 0 } else { idle_max.as_secs().cast_signed() };
         complete_until.map(|it| it.plus_seconds(margin)).max(self.based_on)
     }
 
-    /// Fails if a bucket may have lost its newest backup, or the end of a group's log before the stand-by has read it.
+    /// Fails if a bucket may have lost its newest backup, or lost the end of a group's log before the standby read it.
     pub fn check_heads(&self) -> Result<(), Error> {
         self.sources.check_heads(self.groups.iter().map(|(id, it)| (*id, it.state.index())))
     }
@@ -220,7 +225,7 @@ impl Standby {
             keys,
             descriptions,
             may_lack_writes: self.sources.has_archive_of_one_node(),
-            // The start has warned of it, perhaps months ago.
+            // The standby already warned about this when it started, possibly months ago.
             bucket_damage: None,
             lost_end: None,
         })
@@ -229,7 +234,8 @@ impl Standby {
 
 impl Log {
     fn after(sources: &Sources, group: GroupId, last: EntryId) -> Self {
-        // The next look repeats a request, and an operator who ends the stand-by must not wait for a lost bucket.
+        // Do not retry here: the next poll repeats a failed request anyway, and an operator who ends the standby must
+        // not have to wait for an unreachable bucket.
         let mut folders = sources.folders(group);
         for bucket in &mut folders.in_buckets {
             *bucket = bucket.with_patience(Duration::ZERO);

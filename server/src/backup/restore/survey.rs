@@ -1,4 +1,4 @@
-//! What the sources hold, for a person: the backups, the times that can be restored, and the archived entries.
+//! Describes the sources for an operator: the backups, the times that can be restored, and the archived entries.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! The moment up to which a cluster is restored.
+//! The recovery target: the point up to which a cluster is restored.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! What each node's place for backups holds, and what all those places together can restore.
+//! What each node's backup destination contains, and what can be restored from all destinations together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -1,5 +1,8 @@
-//! The schedule with a bucket. The node whose turn it is lists the bucket from time to time, and the others go by its report.
-//! That node backs up at once if this period has no backup, if the newest is lost, or if the log has a gap since the newest.
+//! Scheduled backups to a bucket.
+//!
+//! The node that is responsible for the next backup lists the bucket periodically, and the other nodes rely on its
+//! report. It starts a backup immediately if the current period has none, if the newest backup is lost, or if the
+//! archived log has a gap since the newest backup.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,13 +24,14 @@ use crate::backup::source::Source;
 const LISTING_INTERVAL: Duration = Duration::from_secs(600);
 const PAUSE_PER_PAGE: Duration = Duration::from_secs(10);
 
-/// A listing that has failed is repeated after this time. One that is older does not justify a backup.
+/// A failed listing is retried after this time. A listing older than this is refreshed before it may trigger a backup.
 const LISTING_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The least time between two backups that mend a loss, unless the periods are shorter.
+/// The minimum time between two extra backups that compensate for lost objects, unless the periods are shorter.
 const EXTRA_BACKUP_PAUSE: Duration = Duration::from_secs(60);
 
-/// How long the requests of a backup are repeated. Its pinned states are released after a minute of silence.
+/// How long a backup's requests to the bucket are retried. This must be well under a minute, after which the nodes
+/// release an idle backup's pinned states.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct InBucket {
@@ -43,7 +47,7 @@ pub(super) struct InBucket {
     /// Set until the removal of old objects has succeeded after an attempt at a backup.
     removal: Option<Removal>,
     extra_backup_at: Option<Instant>,
-    /// The newest backup when this node first knew that the log has forked.
+    /// The time of the newest backup when this node first learned that the log has two histories.
     newest_at_fork: Option<u64>,
     /// Whether the other nodes have outvoted this node's clock. Backups are named and pruned by their time, so a node
     /// with a wrong clock must leave a shared bucket to the others.
@@ -83,7 +87,7 @@ impl InBucket {
         self.holding.looked_at = Some(outlook.now);
     }
 
-    /// Whether the next backup falls to this node, among those with the same bucket.
+    /// Whether this node is responsible for the next backup, among the nodes that use the same bucket.
     fn is_first(&self, outlook: &Outlook<'_>) -> bool {
         let rivals = outlook.others.iter().filter(|(_, it)| {
             let is_same =
@@ -93,7 +97,8 @@ impl InBucket {
         outlook.is_ready && falls_to(outlook.me, rivals.map(|(node, it)| (*node, it.activity)))
     }
 
-    /// The newest backup in `holding`. One from the future is of a wrong clock, and must not hold up the next ones.
+    /// The newest backup in `holding`. A backup dated in the future was made with a wrong clock, and must not delay the
+    /// next ones.
     fn newest_in(&self, holding: &Holding, outlook: &Outlook<'_>) -> Option<u64> {
         holding
             .backups
@@ -160,7 +165,7 @@ impl InBucket {
         Ok(())
     }
 
-    /// Removes what is old, if that is due. It also follows a backup that has failed, since the bucket may be full.
+    /// Deletes old objects, if that is due. This also runs after a failed backup, because the bucket may be full.
     fn remove_if_due(&mut self) {
         let Some(removal) = self.removal.as_mut().filter(|it| it.due_at <= Instant::now()) else {
             return;
@@ -178,7 +183,8 @@ impl InBucket {
         }
     }
 
-    /// A fork matters until the next backup, whatever the clocks say.
+    /// Clears a detected fork of the log once a newer backup exists. It does not compare the time of the fork with that
+    /// of the backup, because the clocks may differ.
     fn forget_mended_fork(&mut self, outlook: &Outlook<'_>) {
         let newest = self.newest_in(freshest(&self.holding(), outlook.holdings()), outlook);
         let Some((queue, newest)) = self.queue.as_ref().zip(newest) else { return };
@@ -191,7 +197,7 @@ impl InBucket {
 }
 
 impl Place for InBucket {
-    /// Each request ends in time, but a long log takes many.
+    /// Each request has a timeout, but listing a long log takes many requests.
     fn look_time_max(&self) -> Duration {
         self.plan.time_max()
     }
@@ -201,7 +207,8 @@ impl Place for InBucket {
         self.inventory.latest = outlook.now + self.plan.every.as_secs();
         self.remove_if_due();
         if let Some(queue) = self.queue.as_ref().filter(|_| self.is_outdated) {
-            // The moments after a new backup of an idle cluster can be restored only with these.
+            // Upload the held ticks now. Without them, an idle cluster cannot be restored to a time after the new
+            // backup.
             queue.runs.lock().wants_ticks_sent = true;
         }
         if self.must_list(outlook) {

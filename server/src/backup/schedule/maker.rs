@@ -1,4 +1,5 @@
-//! The thread that looks at the place and at the other nodes' reports every few seconds, and makes a backup in its turn.
+//! The thread that checks the backup destination and the other nodes' reports every few seconds, and makes a backup
+//! when this node is responsible for it.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// After a failure a node leaves backups to the others for this long, or for one period.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
-/// How often the log tells of a backup that waits for a move.
+/// How often a warning is logged while a backup waits for a slot migration.
 const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Maker {
@@ -39,7 +40,8 @@ pub(super) struct Maker {
 }
 
 impl Maker {
-    /// If the node `awaits_users`, it makes no backup before those, since that would restore to an open cluster.
+    /// Runs the schedule. If the node `awaits_users`, it makes no backup until the users exist, because such a backup
+    /// would restore to a cluster without authentication.
     pub(super) fn run(mut self, mut awaits_users: bool) {
         let raft = self.groups.first().replicated().raft().clone();
         let me = raft.status().id;
@@ -49,7 +51,7 @@ impl Maker {
         let every = humantime::format_duration(self.plan.every);
         log::info!("a backup is due every {every}; if this node makes it, it goes to {place}");
 
-        // Nodes that start together must not take each other for down.
+        // Nodes that start at the same time must not assume that the others are down.
         let others = raft.configuration().members().into_iter().filter(|&id| id != me);
         self.others.take_for_ready(others);
         Thread::checkpoint();
@@ -76,7 +78,8 @@ impl Maker {
     }
 
     fn take_turn(&mut self, me: u64) {
-        // Of two nodes that announce their work and then ask, at least one hears of the other.
+        // Announce first, and then poll the others. If two nodes do this concurrently, at least one of them sees the
+        // other's announcement.
         self.schedule.announce(Activity::Working, self.plan.time_max());
         self.others.skip_begun_rounds();
         if self.check(me, true) {
@@ -94,7 +97,8 @@ impl Maker {
         self.schedule.announce(activity, CHECK_INTERVAL);
     }
 
-    /// Looks at the other nodes' reports, and then at the place. Returns whether this node is to make a backup.
+    /// Checks the other nodes' reports, and then the backup destination. Returns whether this node should make a
+    /// backup.
     fn check(&mut self, me: u64, is_ready: bool) -> bool {
         if !self.others.check() {
             return false;
@@ -112,7 +116,7 @@ impl Maker {
         self.place.is_usable() && self.place.is_own_turn(&outlook)
     }
 
-    /// Tells the other threads what this node's place holds, and what the cluster can restore.
+    /// Publishes what this node's destination contains, and what the cluster can restore.
     fn publish(&mut self, outlook: &Outlook<'_>) {
         let mut own = self.place.holding();
         let lag = self.schedule.archive.as_ref().map_or(0, |queue| queue.lag().as_secs());
@@ -137,8 +141,8 @@ impl Maker {
 
         let mut state = self.schedule.state.lock();
         state.standing.newest = newest;
-        // A node that stood in for another once has no further attempt by which its error would go. An error of a bucket
-        // is over once any node has written there again.
+        // Expire an old error. A node that substituted for another only once makes no later attempt that would clear
+        // it. An error of a bucket is also over once any node has written a backup there again.
         let is_served = !is_due(newest, outlook.now, every);
         let is_over = |at: &mut Instant| {
             let failed = outlook.now.saturating_sub(at.elapsed().as_secs());

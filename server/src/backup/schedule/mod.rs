@@ -1,16 +1,17 @@
-//! Backups on a schedule, and the archive between them: the start of their threads.
+//! Starts the threads for scheduled backups and for continuous archiving.
 //!
-//! The schedule's thread copies the cluster from its own node, through the calls that `oarlock backup` uses, without a
-//! connection. Only it and the archive's writer touch the backups' disk or bucket, and a stopping node waits only briefly
-//! for them. So a place that is full, gone or hanging does not stop the node. A stopped node completes no backup.
+//! The schedule's thread copies the cluster through its own node. It uses the same calls as `oarlock backup`, but
+//! without a network connection. Only this thread and the archive's writer access the backup destination (called a
+//! *place*), and a node that is shutting down waits only briefly for them. So a destination that is full, missing or
+//! unresponsive does not block the node. A node that has been stopped does not complete its backup.
 //!
 //! | file | job |
 //! |---|---|
 //! | `maker` | the schedule's thread |
-//! | `shared` | what that thread shares with the node |
-//! | `others`, `turn` | what the other nodes say, and to whom a backup falls |
-//! | `holding` | what each place holds, and what all together can restore |
-//! | `place`, `on_disk`, `in_bucket` | the two kinds of place |
+//! | `shared` | the state that this thread shares with the node |
+//! | `others`, `turn` | the other nodes' reports, and which node makes the next backup |
+//! | `holding` | what each destination contains, and what can be restored from all of them together |
+//! | `place`, `on_disk`, `in_bucket` | the two kinds of destination |
 //! | `directory`, `archive_care`, `mounts` | the backups and the archive in a directory |
 
 mod archive_care;

@@ -1,4 +1,5 @@
-//! Notices a directory whose disk or share is not mounted. Backups there would go to the disk below it.
+//! Detects a backup directory whose disk or network share is not mounted. Backups would then be written to the file
+//! system that contains the mount point.
 
 use std::fs;
 use std::path::{Path, PathBuf};

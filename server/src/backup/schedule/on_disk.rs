@@ -1,5 +1,7 @@
-//! The schedule with a directory. Two nodes are to find each period's backup in theirs, so that no machine has the only one.
-//! If the nodes share the directory, one backup does that.
+//! Scheduled backups to a directory.
+//!
+//! Each period's backup should be present in the directories of two nodes, so that no machine holds the only copy. If
+//! the nodes share one directory, a single backup satisfies this.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -28,12 +30,12 @@ pub(super) struct OnDisk {
     verifier: Option<PathBuf>,
     archive: Option<ArchiveCare>,
     holding: Holding,
-    /// The group that may read the backups, as of the last look.
+    /// The Unix group that may read the backups, as of the last check.
     admitted: Option<Readers>,
-    /// Whether the archive of any node cannot go on from the newest backup.
+    /// Whether any node's archive has a gap after the newest backup.
     has_gap: bool,
-    /// The Unix time of the last backup that this node has made for the archive's sake. A period gets only one, since
-    /// each pushes an old backup out.
+    /// The Unix time of the last extra backup that this node made because of a gap in the archive. There is at most one
+    /// per period, because each displaces an older backup.
     extra_backup: Option<u64>,
 }
 
@@ -60,7 +62,7 @@ impl OnDisk {
         }
     }
 
-    /// A backup from after this time is of a wrong clock, and must not hold up the next ones.
+    /// The latest plausible backup time. A later backup was made with a wrong clock, and must not delay the next ones.
     fn latest(&self, outlook: &Outlook<'_>) -> u64 {
         outlook.now + self.plan.every.as_secs()
     }
@@ -70,7 +72,8 @@ impl OnDisk {
         !is_due(newest.copied(), outlook.now, self.plan.every.as_secs())
     }
 
-    /// Whether the backups of another node can stand for those of this one. With another clock, they are of other periods.
+    /// Whether another node's backups can substitute for this node's. They cannot if they go to a bucket, or if that
+    /// node's clock differs, since they then belong to other periods.
     fn can_serve(&self, other: &ScheduleState, outlook: &Outlook<'_>) -> bool {
         let tolerance = self.plan.clock_tolerance();
         let looked_at = other.archive.holding.as_ref().and_then(|it| it.looked_at);
@@ -126,7 +129,7 @@ impl Place for OnDisk {
         })
     }
 
-    /// A backup on the disk below a missing share is better than none.
+    /// Always true: if a network share is not mounted, a backup on the underlying disk is better than none.
     fn is_usable(&self) -> bool {
         true
     }
@@ -199,8 +202,8 @@ fn has_bucket(standing: &ScheduleState) -> bool {
     standing.archive.holding.as_ref().is_some_and(|holding| holding.is_bucket)
 }
 
-/// Verifies a backup in a process of its own. Verifying maps the files, and a mapped file on a failing
-/// disk ends its process.
+/// Verifies a backup in a separate process. Verification memory-maps the files, and a mapped file on a failing disk
+/// crashes its process.
 fn verify_apart(program: &Path, dir: &Path) -> Result<(), Error> {
     let mut command = Command::new(program);
     command.args(["log", "verify", "--only-files", "--"]).arg(dir).stdin(Stdio::null());

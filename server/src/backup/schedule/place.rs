@@ -1,4 +1,4 @@
-//! What the schedule's thread needs of a place for backups, which is a directory or a bucket.
+//! The interface between the schedule's thread and a backup destination (a *place*), which is a directory or a bucket.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! Decides whether this node is to make a backup now, from what the nodes say of themselves.
+//! Decides from the nodes' reports whether this node should make a backup now.
 //!
-//! Time is cut into periods, from the beginning of 1970 in UTC, and each period needs a backup. The node with the lowest
-//! id that answers and is ready makes it. No record of this is replicated: a node sees what its own place holds, and hears
-//! from the others what theirs do.
+//! Time is divided into periods, counted from the Unix epoch, and each period needs a backup. The reachable node with
+//! the lowest id that is ready makes it. The schedule has no replicated state: each node inspects its own backup
+//! destination, and learns from the other nodes' reports what theirs contain.
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use super::holding::Holding;
 use crate::backup::archive::gaps::ArchiveReport;
 
-/// What a node tells the others of its schedule.
+/// The state of a node's backup schedule, as it is reported to the other nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ScheduleState {
-    /// The Unix time at which the newest whole backup began, at any node.
+    /// The Unix time at which the newest complete backup began, at any node.
     pub(crate) newest: Option<u64>,
     /// Why this node's last attempt has failed, if that still matters.
     pub(crate) error: Option<String>,
     pub(crate) activity: Activity,
-    /// A report has this as a section of its own, since earlier versions read the other fields by their position.
+    /// Sent as a separate section of the report, because earlier versions decode the other fields by position.
     #[serde(skip)]
     pub(crate) archive: ArchiveReport,
 }
@@ -26,7 +26,8 @@ pub(crate) struct ScheduleState {
 impl Wire for ScheduleState {}
 
 impl ScheduleState {
-    /// The newest backup in the node's own place, or that of which a node of an earlier version has heard.
+    /// The time of the newest backup in the node's own destination. A node of an earlier version does not report that,
+    /// so the newest backup that it knows of is used instead.
     pub(super) fn own_newest(&self) -> Option<u64> {
         self.archive.holding.as_ref().map_or(self.newest, Holding::newest)
     }
@@ -34,12 +35,13 @@ impl ScheduleState {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Activity {
-    /// It would make a backup that is due.
+    /// The node is able to make a backup when one is due.
     #[default]
     Ready,
-    /// It makes one, or is about to.
+    /// The node is making a backup, or is about to.
     Working,
-    /// It leaves the next one to the others: it has failed lately, has a wrong clock, or is no voter with a leader.
+    /// The node leaves the next backup to the others, because it failed recently, has a wrong clock, is not a voter, or
+    /// has no leader.
     Aside,
 }
 
@@ -48,7 +50,7 @@ pub(super) fn is_due(newest: Option<u64>, now: u64, every: u64) -> bool {
     newest.is_none_or(|newest| newest < now - now % every)
 }
 
-/// Whether a backup that is due falls to node `me`.
+/// Whether node `me` is responsible for a backup that is due.
 pub(super) fn falls_to(me: u64, others: impl IntoIterator<Item = (u64, Activity)>) -> bool {
     others.into_iter().all(|(id, activity)| match activity {
         Activity::Ready => id > me,
@@ -57,7 +59,8 @@ pub(super) fn falls_to(me: u64, others: impl IntoIterator<Item = (u64, Activity)
     })
 }
 
-/// Whether more nodes agree on another time than on `own`. Times agree if they differ by at most `tolerance`.
+/// Whether a larger set of nodes agrees on a time other than `own`. Two times agree if they differ by at most
+/// `tolerance`.
 ///
 /// The largest set of nodes that agree is never outvoted, so some node always remains to make the backups.
 pub(super) fn is_clock_outvoted(own: u64, others: &[u64], tolerance: u64) -> bool {

@@ -1,8 +1,8 @@
-//! Judges a picture of the cluster. [`assess`] is pure: it has no clock, no lock and no I/O.
+//! Computes the health from a node's view of the cluster. [`assess`] is a pure function: it uses no clock, lock or I/O.
 //!
-//! Each member of each group first gets a state. The findings, the verdict and the readiness follow from
-//! those states. Only a member that has answered the latest question counts as sound, but a finding
-//! waits until a fault has lasted for a moment.
+//! It first assigns a state to each member of each group, and then derives the findings, the verdict and the readiness
+//! from those states. A member counts as healthy only if it replied to the latest request, but a finding is raised only
+//! once a fault has persisted for a short time.
 
 mod findings;
 mod listing;
@@ -22,7 +22,7 @@ use super::assessment::{Group, Health, Member, Node, Readiness, State, Verdict};
 use super::finding::{Finding, Kind, Severity, listed};
 use super::picture::{FIRST, Picture, Resources};
 
-/// A node that has not answered for this long is dead. It has then missed two questions.
+/// A node that has not replied for this long is considered down. By then it has missed two rounds of reports.
 pub(super) const DEAD_AFTER: Duration = Duration::from_millis(2500);
 
 /// A member that has not known the leader for this long is cut off. An election takes less.
@@ -55,7 +55,8 @@ pub(crate) fn assess(picture: &Picture) -> Health {
     }
 }
 
-/// Says where the node of `finding` is. An operator knows machines, and a node that is replaced gets another id.
+/// Adds the address of the finding's node to its advice. Operators know machines by address, and a node's id changes
+/// when it is replaced.
 fn name_machine(finding: &mut Finding, picture: &Picture) {
     let Some(node) = finding.node else { return };
     let listings =
@@ -99,7 +100,7 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
         nodes.map(|node| member(*node, MemberRole::Voter, None)).collect()
     };
 
-    // A follower may hear a leader that its own requests do not reach.
+    // A follower may receive messages from a leader that its own requests cannot reach.
     let is_reached = |leader: u64| picture.silence(leader) < DEAD_AFTER;
     let is_served_here = if relies_on_own_member(picture, id, &members) {
         let own = picture.status(picture.me, id);
@@ -119,8 +120,7 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
     }
 }
 
-/// Whether this node reaches `group` through a member of its own. It does not use a replica that comes
-/// or goes.
+/// Whether this node reaches `group` through a local replica. It does not use a replica that is being added or removed.
 fn relies_on_own_member(picture: &Picture, group: u64, members: &[Member]) -> bool {
     let own = members.iter().find(|member| member.node == picture.me);
     if picture.is_reconciled(group) {
@@ -149,7 +149,8 @@ fn state(
     let trend = picture.trends.get(&group);
     let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&node));
     let lacks_leader = has_leader && status.leader.is_none();
-    // Only a leader can tell a replica that it is lost. But such a voter had a log when it got its vote.
+    // Normally only a leader can tell a replica that it has lost its data. But the controller's replicas have a log by
+    // the time they become voters, so an empty log shows the loss even without a leader.
     let is_emptied = !has_leader && picture.is_reconciled(group) && status.last_index == 0;
     if status.trouble.is_some() || is_emptied || picture.is_diverged(node, group) {
         State::Lost
@@ -168,7 +169,8 @@ fn state(
     }
 }
 
-/// A log has prepared segments, and goes on for a while on a file system without free space.
+/// Whether the file system is full. This is checked separately, because the log has preallocated segments and keeps
+/// working for a while without free space.
 fn is_disk_full(resources: Resources) -> bool {
     resources.disk_bytes > 0 && resources.disk_free_bytes < DISK_FREE_BYTES_MIN
 }
@@ -289,8 +291,10 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
     Verdict { may_stop_one_more, may_stop: spare.iter().map(|node| node.id).collect(), sentence }
 }
 
-/// A node should get clients if it serves them as well as any other node does. A lost member and a
-/// learner do, because they forward. So does every node while one of several groups has no leader.
+/// Decides whether this node should receive client traffic: it should if it serves clients as well as any other node.
+///
+/// This includes a learner and a member that has lost its data, because they forward requests. It also includes every
+/// node while only one of several groups has no leader, since no other node would do better.
 fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
     let me = picture.me;
     let own_members = || groups.iter().filter_map(|group| group.member(me));
@@ -301,7 +305,8 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
     let cut_off = where_true(&|group| group.leader.is_some() && !group.is_served_here);
     let behind = where_true(&|group| {
         let own = picture.status(me, group.id).filter(|_| group.leader.is_some());
-        // One machine may take seconds longer than another for the same command.
+        // A replica that is executing a slow command does not count as lagging, because the same command may take
+        // seconds longer on one machine than on another.
         let works_long = picture.member(me, group.id).is_some_and(|it| it.long_command.is_some());
         relies_on_own_member(picture, group.id, &group.members)
             && !works_long
@@ -352,8 +357,8 @@ pub(crate) fn is_cut_off(picture: &Picture) -> bool {
     })
 }
 
-/// Whether this node's member of `group` has only just lost its leader. The reports of the other nodes are
-/// older than that, and may still name the leader.
+/// Whether this node's replica of `group` has only just lost its leader. The other nodes' reports may predate that, and
+/// still name the old leader.
 fn may_be_electing(picture: &Picture, group: &Group) -> bool {
     let trend = picture.trends.get(&group.id);
     let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&picture.me));

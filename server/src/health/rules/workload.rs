@@ -1,5 +1,5 @@
-//! The findings for a command that keeps the others waiting, for data that has filled the disks, and for a node
-//! that is too small for a limit.
+//! The findings for a slow command that blocks others, for data that has filled the disks, and for a node with too
+//! little memory for a configured limit.
 
 use std::time::Duration;
 
