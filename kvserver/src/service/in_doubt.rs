@@ -46,6 +46,7 @@ struct Overdue {
     /// Reads use the cached result until this time, because a scan takes Raft's lock and copies every overdue entry.
     valid_until: Option<Instant>,
     first: Option<EntryId>,
+    last: Option<EntryId>,
     count: usize,
     keys: Keys,
 }
@@ -56,18 +57,32 @@ impl WritesInDoubt {
         Self { replicated, ops_of_shard_command, overdue: Mutex::default() }
     }
 
-    /// Whether the result of `read` may depend on a write that is overdue `now`.
-    pub(super) fn may_affect(&self, read: &ServiceRequest, now: Instant) -> bool {
+    /// Whether `read` must wait for a write that is overdue `now`.
+    ///
+    /// The caller keeps `awaited` for the read's later checks. It is the last entry that was overdue when the read
+    /// began to wait. Later entries do not hold the read, or a steady stream of slow writes would hold it for ever.
+    pub(super) fn holds(
+        &self,
+        read: &ServiceRequest,
+        awaited: &mut Option<EntryId>,
+        now: Instant,
+    ) -> bool {
         let mut overdue = self.overdue.lock();
         if overdue.valid_until < Some(now) {
             self.update(&mut overdue);
             overdue.valid_until = Some(now + TICK / 4);
         }
-        if overdue.count == 0 {
+        let Some(first) = overdue.first else { return false };
+        if awaited.is_some_and(|last| last.index < first.index) {
             return false;
         }
+
         let keys = overdue.keys.as_ref().zip(self.keys_of_action(&read.action));
-        keys.is_none_or(|(written, read)| !written.is_disjoint(&read))
+        let may_conflict = keys.is_none_or(|(written, read)| !written.is_disjoint(&read));
+        if may_conflict && awaited.is_none() {
+            *awaited = overdue.last;
+        }
+        may_conflict
     }
 
     /// While the first overdue entry stays the same, entries are only added, so each is decoded once.
@@ -83,6 +98,7 @@ impl WritesInDoubt {
                 Some(keys)
             });
         }
+        overdue.last = entries.last().map(|entry| entry.id);
         overdue.count = entries.len();
     }
 

@@ -66,6 +66,7 @@ use std::time::Instant;
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Batch, Level, OpError};
+use oarlock_raft::EntryId;
 use parking_lot::Mutex;
 
 use self::line::ClaimState;
@@ -122,6 +123,8 @@ struct Call {
     assumed_level: Option<Level>,
     arrived_at: Instant,
     waits_for: Option<Wait>,
+    /// The last write in doubt that a read waits for.
+    awaited_write: Option<EntryId>,
     has_failed_fast_attempt: bool,
     /// Whether the request has turned out to be too long for one log entry.
     needs_upload: bool,
@@ -136,6 +139,7 @@ impl Call {
             assumed_level: None,
             arrived_at: Instant::now(),
             waits_for: None,
+            awaited_write: None,
             has_failed_fast_attempt: false,
             needs_upload: false,
             claim: None,
@@ -244,7 +248,7 @@ impl RequestQueue {
             return Verdict::Reject(KvReply::Answers(RequestOutcome::LevelIsHigher(level).into()));
         }
 
-        if is_read && self.in_doubt.may_affect(request, now) {
+        if is_read && self.in_doubt.holds(request, &mut call.awaited_write, now) {
             return Verdict::Wait(Wait::WriteInDoubt);
         }
 

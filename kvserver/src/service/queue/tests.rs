@@ -153,6 +153,24 @@ fn reads_wait_within_five_seconds_for_a_write_that_was_delayed_by_its_link_and_b
 }
 
 #[virtual_time::test]
+fn a_read_does_not_wait_for_writes_that_fall_into_doubt_after_its_arrival() {
+    let (cluster, leader, cut_off) = cluster_with_write_in_doubt(append("busy", "x"));
+    let in_doubt = &cluster.node(leader).queue.in_doubt;
+    let read = ServiceRequest::new(Action::Execute(get("busy")), None);
+    let mut awaited = None;
+    assert!(in_doubt.holds(&read, &mut awaited, Instant::now()));
+
+    // The first write commits, and a second one becomes overdue before the read is checked again.
+    cluster.connect(cut_off, true);
+    assert!(cluster.servers[leader].client().execute(get("busy")).is_ok());
+    cluster.connect(cut_off, false);
+    assert!(attempt_write(&cluster, append("busy", "y")).recv_timeout(2 * QUEUE_WAIT_MAX).is_err());
+
+    assert!(!in_doubt.holds(&read, &mut awaited, Instant::now()));
+    assert!(in_doubt.holds(&read, &mut None, Instant::now()), "a new read waits for it");
+}
+
+#[virtual_time::test]
 fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another() {
     let (cluster, leader, _) = cluster_with_write_in_doubt(append("first", "x"));
     let client = cluster.servers[leader].client();
