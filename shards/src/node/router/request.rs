@@ -5,8 +5,9 @@ use std::iter;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::sharding::{Callers, Scope, scope_of};
-use oarlock_kvserver::{Answer, Batch, Bytes, ExecuteError, Op, OpError};
+use oarlock_kvserver::{Answer, Batch, ExecuteError, Op, OpError};
 
 use super::origin::{OnResult, Origin, Progress};
 use super::replies::merge;
@@ -351,12 +352,17 @@ impl PendingRequest {
             return Some(now);
         }
 
+        // A late call says nothing about the slot, so it is no miss. The same groups are probed at once.
+        if self.misses.has_become_late && !self.misses.is_probing {
+            self.misses.is_probing = true;
+            return Some(now);
+        }
+
         // A round that outlasts the time-out has waited behind a long command, and so has the move.
         if self.misses.latest.replace(now).is_some_and(|latest| now - latest > SLOT_TIMEOUT) {
             self.misses.since = None;
         }
         self.misses.count += 1;
-        self.misses.is_probing = self.misses.has_become_late;
         let waited = now - *self.misses.since.get_or_insert(now);
         if waited > SLOT_TIMEOUT {
             let reason = "a slot is between two groups; see `oarlock group list`".to_owned();
@@ -368,8 +374,13 @@ impl PendingRequest {
 }
 
 /// A call that has no effect, and shows for each of `ops` whether `group` serves its slot.
+///
+/// The probe is a read of a command that does not exist. Unlike a real read it has no key, so it is valid for any slot,
+/// and it needs no permission. A node would refuse anything else from a gateway.
 fn probe(group: GroupId, positions: Vec<usize>, ops: &[(u16, Op)]) -> GroupCall {
-    let ops = ops.iter().map(|(slot, _)| (*slot, Op::StrLen { key: Bytes::default() })).collect();
+    let words = vec!["SLOTPROBE".into()];
+    let read = Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words };
+    let ops = ops.iter().map(|(slot, _)| (*slot, read.clone())).collect();
     let command = ShardCommand::Ops { ops, request_id: None };
     GroupCall { group, command, positions, batch: None, callers: None }
 }

@@ -270,31 +270,43 @@ fn a_late_call_postpones_only_the_operations_of_its_group() {
     assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred), Answer::Integer(1)]));
 }
 
-/// A write that has missed its moving slot once, and whose second call was returned as late.
-fn late_write_to_a_moving_slot() -> Routing {
+/// A write that has missed its moving slot once, and whose second call was returned as late after `delay`.
+fn late_write_to_a_moving_slot(delay: Duration) -> Routing {
     let mut routing = front_end_routing(vec![increment(MOVES)]);
     routing.view = view(true);
     assert!(routing.round([(FIRST, &[0], Ok(answers(&[NOT_ROUTED])))]));
+    *routing.request.misses.since.as_mut().expect("the round has missed") -= delay;
     assert!(routing.round([(SECOND, &[0], Ok(answers(&[])))]));
 
     let calls = routing.request.next_calls(0, &routing.view);
     let ShardCommand::Ops { ops, .. } = &calls[0].command else { panic!("not a call for a slot") };
     assert!(ops[0].1.is_read(), "a late write must not be sent");
+    assert_eq!(
+        scope_of(&ops[0].1),
+        Ok(Scope::Any),
+        "a node refuses a gateway's key of another slot"
+    );
     routing
 }
 
 #[test]
 fn a_write_that_becomes_late_while_its_slot_has_no_owner_still_times_out() {
-    let mut routing = late_write_to_a_moving_slot();
-    *routing.request.misses.since.as_mut().expect("the round has missed") -= 2 * SLOT_TIMEOUT;
-    assert!(!routing.round([(FIRST, &[0], Ok(answers(&[NOT_ROUTED])))]));
+    let mut routing = late_write_to_a_moving_slot(2 * SLOT_TIMEOUT);
+    assert!(!routing.round([(SECOND, &[0], Ok(answers(&[NOT_ROUTED])))]));
     assert!(routing.finish().unwrap_err().to_string().contains("between two groups"));
 }
 
 #[test]
 fn a_write_that_becomes_late_while_its_slot_has_no_owner_goes_back_once_the_slot_is_served() {
-    let mut routing = late_write_to_a_moving_slot();
-    assert!(routing.round([(FIRST, &[0], Ok(answers(&[NOT_ROUTED])))]));
+    let mut routing = late_write_to_a_moving_slot(Duration::ZERO);
+    assert!(routing.round([(SECOND, &[0], Ok(answers(&[NOT_ROUTED])))]));
+    assert!(!routing.round([(FIRST, &[0], Ok(answers(&[Answer::Integer(0)])))]));
+    assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred)]));
+}
+
+#[test]
+fn a_late_call_that_outlasts_the_time_out_does_not_fail_a_write_whose_slot_is_served() {
+    let mut routing = late_write_to_a_moving_slot(2 * SLOT_TIMEOUT);
     assert!(!routing.round([(SECOND, &[0], Ok(answers(&[Answer::Integer(0)])))]));
     assert_eq!(routing.finish(), Ok(vec![Answer::Error(OpError::Deferred)]));
 }
