@@ -291,6 +291,12 @@ impl Raft {
         self.inner.shared.look(Rules::has_live_leader)
     }
 
+    /// Whether the leader's next message may be waiting behind bytes that are arriving from its node.
+    #[doc(hidden)]
+    pub fn is_receiving_from_leader(&self) -> bool {
+        self.inner.shared.look(Rules::is_receiving_from_leader)
+    }
+
     /// Whether this peer leads, and has applied every write that an earlier leader acknowledged.
     #[doc(hidden)]
     pub fn is_established_leader(&self) -> bool {
@@ -447,9 +453,9 @@ impl Service for RaftService {
         drop(self.shared.step(|rules, now| rules.on_hang_up(PeerId(peer), now)));
     }
 
-    fn on_transfer_from(&self, peer: u64) {
+    fn on_transfer_from(&self, peer: u64, sent_at: Duration) {
         // A stopped peer has no election to postpone.
-        drop(self.shared.step(|rules, now| rules.on_transfer_from(PeerId(peer), now)));
+        drop(self.shared.step(|rules, now| rules.on_transfer_from(PeerId(peer), sent_at, now)));
     }
 
     /// A handler takes one step under the lock and never waits for the disk. The log writer sends

@@ -69,6 +69,11 @@ impl Stopwatch {
         self.elapsed
     }
 
+    /// Leaves the time since the last call uncounted.
+    fn skip_to(&mut self, now: Instant) {
+        self.advanced_at = Some(now);
+    }
+
     pub(super) fn elapsed(&self) -> Duration {
         self.elapsed
     }
@@ -82,7 +87,8 @@ pub(super) struct StepJudge {
     recent_commits: VecDeque<(Instant, Index)>,
     /// The latest of the older samples.
     due_index: Index,
-    /// Runs while the member hears no leader, stalls, or is in quarantine.
+    /// Runs while the member hears no leader, stalls, or is in quarantine. It stands while a long message is arriving
+    /// from the leader's node, because a member on a slow link is not cut off.
     without_entries: Stopwatch,
 }
 
@@ -107,6 +113,9 @@ impl StepJudge {
         let has_stalled = stall.is_some_and(|stall| stall.duration >= STALL_MAX);
         if member.raft().hears_leader() && !has_stalled && !is_quarantined {
             self.without_entries = Stopwatch::default();
+        }
+        if member.raft().is_receiving_from_leader() && status.has_room && !is_quarantined {
+            self.without_entries.skip_to(now);
         }
         self.without_entries.advance(now);
 

@@ -34,6 +34,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use oarlock_rpc_core::SILENT_AFTER;
+
+use super::state::election_timer::IncomingTransfer;
 use super::{Due, Role, Rules};
 use crate::message::{RequestVoteArgs, RequestVoteReply};
 use crate::mistake;
@@ -230,15 +233,31 @@ impl Rules {
     /// its heartbeats are queued behind that message, so this peer postpones its election.
     ///
     /// The message may belong to another Raft group on that node, so it does not prove that `peer`
-    /// still leads. It therefore does not keep this peer from voting for others, and the
-    /// postponement is limited.
-    pub(crate) fn on_transfer_from(&mut self, peer: PeerId, now: Instant) {
+    /// still leads. It therefore does not keep this peer from voting for others. The election
+    /// time-out also keeps running on the sender's clock, `sent_at`: a live leader would have queued
+    /// a heartbeat in front of the bytes that its node queued a whole time-out later. A fixed limit
+    /// covers a sender whose `sent_at` never advances.
+    pub(crate) fn on_transfer_from(&mut self, peer: PeerId, sent_at: Duration, now: Instant) {
         let is_from_leader = self.raw_leader().map(PeerId::node) == Some(peer.node());
         let limit = self.election_timeout_max() * TRANSFER_TIMEOUTS_MAX;
         let is_recent = self.election_timer.heard_from_leader.is_some_and(|at| now < at + limit);
-        if is_from_leader && is_recent && !self.is_leader() {
+        if !is_from_leader || !is_recent || self.is_leader() {
+            return;
+        }
+
+        // `sent_at` advances in steps of `SILENT_AFTER`, so a difference may be too large by one step.
+        let first_sent_at = self.election_timer.transfer.map_or(sent_at, |it| it.first_sent_at);
+        if sent_at < first_sent_at + self.election_timeout_max() + SILENT_AFTER {
+            self.election_timer.transfer =
+                Some(IncomingTransfer { first_sent_at, progress_at: now });
             self.postpone_election(now);
         }
+    }
+
+    /// Whether a transfer has postponed the election since the leader's last message, and within the shortest time-out.
+    pub(crate) fn is_receiving_from_leader(&self, now: Instant) -> bool {
+        let timeout = *self.options.election_timeout.start();
+        self.election_timer.transfer.is_some_and(|it| now < it.progress_at + timeout)
     }
 
     /// Records that the node of `peer` is receiving a large message from this node.

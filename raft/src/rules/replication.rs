@@ -311,7 +311,7 @@ impl Rules {
             self.advance_to_term(term, now);
         }
         self.become_follower(Some(leader), now);
-        self.election_timer.heard_from_leader = Some(now);
+        self.election_timer.hear_leader(now);
         self.verification.quarantine.has_needed_log = false;
         self.postpone_election(now);
     }

@@ -272,10 +272,13 @@ pub trait Service: Send + Sync + 'static {
     /// Called about 20 times a second while bytes from `peer` arrive too slowly to complete its urgent calls. That
     /// peer is alive, and its later calls wait behind those bytes. Must not block.
     ///
+    /// `sent_at` is when the peer queued those bytes, since it connected, rounded down to [`SILENT_AFTER`]. All its
+    /// earlier urgent calls have arrived.
+    ///
     /// The default does nothing.
     #[doc(hidden)]
-    fn on_transfer_from(&self, peer: u64) {
-        let _ = peer;
+    fn on_transfer_from(&self, peer: u64, sent_at: Duration) {
+        let _ = (peer, sent_at);
     }
 
     /// Whether an in-process network may run `handle` on the caller's thread, and the completion on

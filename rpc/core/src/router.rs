@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::{ReplySlot, Service, UnknownMethod};
 
@@ -49,8 +50,8 @@ impl Service for Router {
         self.services.values().for_each(|service| service.hung_up(peer));
     }
 
-    fn on_transfer_from(&self, peer: u64) {
-        self.services.values().for_each(|service| service.on_transfer_from(peer));
+    fn on_transfer_from(&self, peer: u64, sent_at: Duration) {
+        self.services.values().for_each(|service| service.on_transfer_from(peer, sent_at));
     }
 
     fn is_prompt(&self) -> bool {

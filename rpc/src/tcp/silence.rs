@@ -48,6 +48,8 @@ pub(crate) struct SilenceWatch {
     progress_at: Cell<Instant>,
     /// A dialer of an earlier release never pings, so its silences mean nothing.
     has_pinged: Cell<bool>,
+    /// How many pings have arrived that are no echo.
+    regular_pings: Cell<u32>,
     silences: Cell<u64>,
     /// The number of the last silence for which a challenge was sent.
     challenged: Cell<u64>,
@@ -62,6 +64,7 @@ impl SilenceWatch {
             silence_max,
             progress_at: Cell::new(now),
             has_pinged: Cell::new(false),
+            regular_pings: Cell::new(0),
             silences: Cell::new(0),
             challenged: Cell::new(0),
             echoed: Cell::new(0),
@@ -79,9 +82,16 @@ impl SilenceWatch {
     /// Notes a ping with the arguments `echo`.
     pub(crate) fn on_ping(&self, echo: &[u8]) {
         self.has_pinged.set(true);
+        self.regular_pings.set(self.regular_pings.get().wrapping_add(u32::from(echo.is_empty())));
         if echo == self.silences.get().to_le_bytes() {
             self.echoed.set(self.silences.get());
         }
+    }
+
+    /// How long after connecting the dialer queued the last ping that has arrived. Pings wait in line with the calls,
+    /// so this time stands still while one long call arrives.
+    pub(crate) fn dialer_time(&self) -> Duration {
+        self.silence_max / PINGS_PER_SILENCE * self.regular_pings.get().saturating_sub(1)
     }
 
     /// Whether the next call may have been queued before the last silence ended.

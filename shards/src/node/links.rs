@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use oarlock_kvserver::sharding::KV_LONG_REQUEST;
 use oarlock_kvserver::{KV_REQUEST, KvReply};
@@ -191,9 +192,9 @@ impl Service for MemberService {
         Ok(())
     }
 
-    fn on_transfer_from(&self, peer: u64) {
+    fn on_transfer_from(&self, peer: u64, sent_at: Duration) {
         for server in self.groups.other_servers() {
-            server.replicated().service().on_transfer_from(peer);
+            server.replicated().service().on_transfer_from(peer, sent_at);
         }
     }
 

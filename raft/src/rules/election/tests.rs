@@ -113,15 +113,39 @@ fn a_large_message_from_the_leader_postpones_the_election_for_a_limited_time() {
     while !matches!(rules.election_due(now), Due::Now(_)) {
         now += rules.options.heartbeat_interval;
         assert!(now < began + 2 * limit, "the election is postponed for ever");
-        rules.on_transfer_from(PeerId(1), now);
+        rules.on_transfer_from(PeerId(1), Duration::ZERO, now);
     }
     assert!(now >= began + limit);
+}
+
+#[test]
+fn the_transfers_of_other_groups_stop_postponing_the_election_once_a_heartbeat_is_missing() {
+    let (mut rules, began) = follower_of_s1();
+    let limit = (rules.election_timeout_max() + SILENT_AFTER) * 2;
+    let mut now = began;
+    while !matches!(rules.election_due(now), Due::Now(_)) {
+        now += rules.options.heartbeat_interval;
+        assert!(now < began + limit, "the leader has sent nothing between the other messages");
+        rules.on_transfer_from(PeerId(1), Duration::from_secs((now - began).as_secs()), now);
+    }
+    assert!(!rules.is_receiving_from_leader(now));
+}
+
+#[test]
+fn a_follower_is_receiving_from_its_leader_only_while_bytes_arrive() {
+    let (mut rules, began) = follower_of_s1();
+    assert!(!rules.is_receiving_from_leader(began));
+
+    let now = began + rules.election_timeout_max() * 4;
+    rules.on_transfer_from(PeerId(1), Duration::ZERO, now);
+    assert!(rules.is_receiving_from_leader(now) && !rules.has_live_leader(now));
+    assert!(!rules.is_receiving_from_leader(now + rules.election_timeout_max()));
 }
 
 #[test]
 fn a_large_message_from_a_non_leader_does_not_postpone_the_election() {
     let (mut rules, now) = follower_of_s1();
     let deadline = rules.election_timer.deadline;
-    rules.on_transfer_from(PeerId(2), now + rules.options.heartbeat_interval);
+    rules.on_transfer_from(PeerId(2), Duration::ZERO, now + rules.options.heartbeat_interval);
     assert_eq!(rules.election_timer.deadline, deadline);
 }

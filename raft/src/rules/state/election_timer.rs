@@ -27,6 +27,15 @@ const START_UP_TIMEOUTS: u32 = 10;
 /// The longest wait after the leader's connection has closed, however rare heartbeats are.
 const AFTER_HANG_UP_MAX: Duration = Duration::from_millis(100);
 
+/// Bytes that have been arriving from the leader's node since the leader's last message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IncomingTransfer {
+    /// When that node queued the first of them, on the clock of its connection.
+    pub(crate) first_sent_at: Duration,
+    /// When they last postponed the election.
+    pub(crate) progress_at: Instant,
+}
+
 /// The election timer of one peer.
 #[derive(Debug)]
 pub(crate) struct ElectionTimer {
@@ -38,6 +47,7 @@ pub(crate) struct ElectionTimer {
     pub(crate) start_up_until: Option<Instant>,
     /// When this peer last heard from the leader of the current term.
     pub(crate) heard_from_leader: Option<Instant>,
+    pub(crate) transfer: Option<IncomingTransfer>,
     /// The election thread has a round of vote requests to send.
     pub(crate) round_to_send: bool,
 }
@@ -52,6 +62,7 @@ impl ElectionTimer {
             deadline: now,
             start_up_until: options.quick_first_election.then(|| now + start_up_duration),
             heard_from_leader: None,
+            transfer: None,
             round_to_send: false,
         };
         timer.draw(options, true, now);
@@ -84,9 +95,16 @@ impl ElectionTimer {
         self.deadline = now + self.timeout;
     }
 
+    /// Records a message from the leader of the current term.
+    pub(crate) fn hear_leader(&mut self, now: Instant) {
+        self.heard_from_leader = Some(now);
+        self.transfer = None;
+    }
+
     /// Forgets the last contact with the leader, which no longer leads.
     pub(crate) fn forget_leader(&mut self) {
         self.heard_from_leader = None;
+        self.transfer = None;
     }
 
     /// Whether this peer has heard from the current leader within the shortest timeout.

@@ -153,8 +153,11 @@ fn serve_requests(
             // A connection that is too full for a receipt has other bytes to send.
             out.send(silence::receipt());
         }
-        if hello.role == Role::Peer && hello.lane == Lane::Urgent {
-            service.on_transfer_from(hello.dialer.node_id);
+        if let Some(watch) = watch
+            && hello.role == Role::Peer
+            && hello.lane == Lane::Urgent
+        {
+            service.on_transfer_from(hello.dialer.node_id, watch.dialer_time());
         }
     };
     let observers =
