@@ -20,6 +20,8 @@ struct Peer {
     heard_at: Instant,
     /// Whether a whole round has passed since then.
     has_missed_round: bool,
+    /// When it answered last, or was last seen exchanging a long message with this node. Its silence counts from then.
+    alive_at: Instant,
     report: Option<Arc<NodeReport>>,
     /// Without a report: the status of its member of each group.
     statuses: BTreeMap<u64, NodeStatus>,
@@ -61,6 +63,14 @@ impl Peers {
         }
     }
 
+    /// Notes that bytes of a long message have moved to or from `node`. Its answers may wait behind that message, so it
+    /// is slow to reach but not dead.
+    pub(crate) fn note_transfer(&self, node: u64, at: Instant) {
+        if let Some(peer) = self.0.lock().get_mut(&node) {
+            peer.alive_at = peer.alive_at.max(at);
+        }
+    }
+
     /// Ends the round of questions that `began` then.
     pub(super) fn end_round(&self, began: Instant) {
         for peer in self.0.lock().values_mut() {
@@ -77,7 +87,13 @@ impl Peers {
 impl Peer {
     fn new() -> Self {
         let heard_at = Instant::now();
-        Self { heard_at, has_missed_round: false, report: None, statuses: BTreeMap::new() }
+        Self {
+            heard_at,
+            has_missed_round: false,
+            alive_at: heard_at,
+            report: None,
+            statuses: BTreeMap::new(),
+        }
     }
 
     fn take_report(&mut self, report: Option<NodeReport>, at: Instant) {
@@ -102,12 +118,13 @@ impl Peer {
 
     fn note_answer(&mut self, at: Instant) {
         self.heard_at = at;
+        self.alive_at = self.alive_at.max(at);
         self.has_missed_round = false;
     }
 
     fn contact(&self, now: Instant) -> Contact {
         if self.has_missed_round || (self.report.is_none() && self.statuses.is_empty()) {
-            return Contact::Silent(now.saturating_duration_since(self.heard_at));
+            return Contact::Silent(now.saturating_duration_since(self.alive_at));
         }
 
         Contact::Answers(self.report.clone().unwrap_or_else(|| {
@@ -117,5 +134,24 @@ impl Peer {
             let members = self.statuses.iter().map(member).collect();
             Arc::new(NodeReport { members, ..NodeReport::default() })
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_silence_of_a_node_counts_from_its_last_transfer() {
+        let peers = Peers::default();
+        peers.expect(&[2].into(), &[2].into());
+        let transferred_at = Instant::now() + Duration::from_secs(10);
+        peers.note_transfer(2, transferred_at);
+
+        let silence = Duration::from_secs(1);
+        let contacts = peers.contacts(transferred_at + silence);
+        assert!(matches!(contacts[&2], Contact::Silent(time) if time == silence));
     }
 }

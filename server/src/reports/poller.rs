@@ -117,7 +117,12 @@ impl Poller {
         while let Ok(outcome) = self.outcomes.try_recv() {
             self.take(outcome);
         }
-        self.round.take().map(|round| round.result)
+
+        let round = self.round.take()?;
+        for (id, _) in round.ends.values().flatten().filter(|(_, end)| end.is_transferring()) {
+            self.users.health.note_transfer(id.node().0, Instant::now());
+        }
+        Some(round.result)
     }
 
     /// Takes late answers until the `deadline`, or until `wakeups` has a message. Returns `false` if `stop`
