@@ -28,7 +28,8 @@
 //!
 //! - The leader reports that it is working: a slow command is running or waiting for its slot, entries wait for the
 //!   snapshot after one, or a long request is being logged in pieces or is crossing a slow link to a follower.
-//! - The node that serves this gateway reports the same, because of `CLIENT PAUSE` or a backlog of replies to gateways.
+//! - The node that serves this gateway reports the same, because of `CLIENT PAUSE`, or because it throttles this
+//!   gateway while the leader can serve.
 //! - A long request or reply is being transferred or decoded. A transfer does not count if the leader reports that it
 //!   cannot serve, because the bytes may belong to another group on the same connection.
 //! - This process is paused. At most a quarter of the time-out is counted for that.

@@ -218,6 +218,12 @@ fn the_runs_that_have_found_bugs_pass() {
         (2, "large-writes,slow-node-links"),
         (2, "users,cut-link,gateways,groups"),
         (1, "settings,cut-link,gateways,groups"),
+        (10, "large-messages,messages,slow-node-links"),
+        (
+            20672,
+            "large-messages,messages,new-channels,caches,idle-waiters,gateways,groups,limited-replicas,member-list,\
+             more-nodes,slow-node-links,small-memory",
+        ),
     ];
     for (seed, features) in runs {
         run_passing_seeds(seed..seed + 1, with_features(features));
