@@ -44,7 +44,8 @@ use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall,
 /// The method that carries a [`KvCall`].
 pub const KV_REQUEST: Method = Method::urgent("Kv.Request");
 
-/// The method for a [`KvCall`] that exceeds the size limit of `Kv.Request`. Clerks do not use it.
+/// The method for a [`KvCall`] that exceeds the size limit of `Kv.Request`. Clerks may not use it: the permission
+/// check for their calls rejects it even for an unrestricted user.
 pub const KV_LONG_REQUEST: Method = Method::bulk("Kv.LongRequest");
 
 /// The method that asks a node for its [`crate::NodeStatus`].

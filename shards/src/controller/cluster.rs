@@ -157,7 +157,8 @@ impl ClusterController {
     /// Starts `change`, provided that configuration `settled` is the latest. New groups get `members` as their
     /// addresses.
     ///
-    /// `other_database` is a database other than 0 in which group 1 has keys. If there is one, the change is refused.
+    /// `other_database` is a database other than 0 in which group 1 has keys. If there is one, every change except
+    /// `Cancel` is refused.
     pub(crate) fn begin_change(
         &mut self,
         settled: u64,

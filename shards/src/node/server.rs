@@ -237,8 +237,8 @@ impl ShardedNode {
         view.groups().len() > 1 || !group_dirs(&self.dir).keys().all(has_left)
     }
 
-    /// The members of each group except group 1. Returns `None` unless all those groups have a leader, and this node
-    /// has caught up with group 1 since it started.
+    /// The members of each open group except group 1. Returns `None` unless all those groups have a leader, and this
+    /// node has caught up with group 1 since it started.
     pub fn members_of_led_groups(&self) -> Option<Vec<Configuration>> {
         let members_of = |group| match self.groups.sound_server(group) {
             Some(server) => {

@@ -167,7 +167,8 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// False while this node knows that its replica is not keeping up with the store.
+    /// False while this node knows that the store makes progress without it, for example because
+    /// its disk is full. A replica that merely applies its entries late is still in step.
     ///
     /// The front end calls this before each command, so it should take no lock. By default a node
     /// is always in step.

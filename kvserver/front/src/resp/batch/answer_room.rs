@@ -5,8 +5,8 @@
 //! commands wait while the charges exceed the budget (the *room*).
 //!
 //! The reply of a script or of a command on a collection is bounded only by the limit for a whole
-//! request, but is nearly always short. So a few such requests are *trusted*: they are charged by
-//! the size of recent results instead of the worst case.
+//! request, but is nearly always short. So a few such requests are *trusted*: instead of the worst
+//! case, they are charged their usual size or the size of recent results, whichever is larger.
 
 /// A store ends a batch after 8 MiB of results, and the last command may add one more value.
 ///

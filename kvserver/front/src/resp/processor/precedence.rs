@@ -35,7 +35,7 @@ pub(super) struct Precedence {
     pipeline: u64,
     /// How many more barriers the present pipeline passes for each key that has had one.
     barriers_left: BTreeMap<u64, usize>,
-    /// The keys of the barrier that is due or under way, and the number of their waiters once it has passed.
+    /// The keys of the barrier that is due or under way and, once it has passed, how many waiters remain blocked.
     barrier: Option<(Vec<u64>, Arc<OnceLock<usize>>)>,
 }
 

@@ -421,7 +421,7 @@ impl CommandProcessor {
         }
 
         if let Some(error) = self.users.end_read(&self.front, &self.state, sent.read, result) {
-            // After an error reply, many clients would never subscribe again.
+            // After an error reply to a subscription, many clients would never subscribe again.
             if is_subscription
                 && self.failover.burst.may_be_repeated()
                 && !NodeMistake::RefusesSubscriptions.is_made()

@@ -5,7 +5,7 @@
 //! - It *confirms* the lease once the client's TCP stack has acknowledged the reply, and a short *hold* has passed.
 //! - It *hands the element back* if the connection fails or stalls before that acknowledgement, or is reset in the hold.
 //!   Such a reset suggests that the client was killed with the reply unread in its socket.
-//! - It *prolongs* the lease while the outcome is open.
+//! - It *prolongs* a lease that waits for the worker's next command (see below). No other lease is prolonged.
 //!
 //! The kernel has no event for a TCP acknowledgement. So a connection with an open lease is polled every 20 ms, and at
 //! each of its other events.
