@@ -1,4 +1,4 @@
-//! Lets the Unix group that owns a backup's directory read the backup, if that group may read the directory.
+//! Lets a Unix group read a backup, if that group owns and may read the directory that contains the backups.
 //!
 //! Files are created with permissions for their owner only. Group permissions are added only once a file is known to
 //! belong to that group, so no other group ever gains access. This module never grants access to all users, never

@@ -282,7 +282,8 @@ impl Reconciler {
         })
     }
 
-    /// Performs the next step of a membership change, if one is due. Returns whether a change is in progress.
+    /// Performs the next step of a membership change, if one is due. Returns whether a step succeeded, or the
+    /// configuration is not settled yet.
     fn lead(&mut self, answers: &Answers) -> bool {
         let Some(configuration) = self.settled_configuration() else { return true };
         let status = self.raft().status();

@@ -26,19 +26,22 @@
 //!    directory that has founded P as its own latest plan, and is included in every later plan that this directory has
 //!    agreed to.
 //!
-//! To see why this is safe, let P < Q be two plans that share a directory, and suppose that each has the agreement of
-//! all its founders. By rule 2, Q includes a majority of P's founders. Each directory in that majority has agreed to Q,
-//! so by rule 3 it can found P only with a witness that is in Q. No such witness exists, because all of Q's founders
-//! have agreed to Q, whereas a witness's latest plan is P. So P is never founded by a majority, and never elects a
-//! leader: P is *void*. A founder of P therefore holds no write. When it meets a founder of Q, it sets its directory
-//! aside and joins Q's cluster.
+//! To see why this is safe, note that a plan is founded only after all its founders have agreed to it. Now let P < Q be
+//! two plans that share a directory, and suppose that each has the agreement of all its founders. By rule 2, Q includes
+//! a majority of P's founders. Each directory in that majority has agreed to Q, so by rule 3 it can found P only with a
+//! witness that is in Q. No such witness exists, because all of Q's founders have agreed to Q, whereas a witness has
+//! not: its latest plan was P when it founded P, and by rule 1 it agrees to nothing afterwards. So P is never founded
+//! by a majority, and never elects a leader: P is *void*. A founder of P therefore holds no write. When it meets a
+//! founder of Q, it sets its directory aside and joins Q's cluster.
 //!
 //! These rules do not constrain plans that share no directory. The expected number of nodes must therefore be more than
 //! half of the nodes that start empty at the same time; with a fixed list, it is all of them. If all directories of a
-//! cluster are lost at once, no rule can distinguish that from a first start.
+//! cluster are missing at once, even if their disks are only unmounted, these rules cannot tell that from a first
+//! start.
 //!
 //! Crashes alone cannot block the bootstrap forever. A later plan keeps every founder that is merely unreachable, so
-//! the first directory that founds a plan is a witness for all the others.
+//! the first directory that founds a plan is a witness for all the others. A founder counts as gone only if it is also
+//! no longer listed, and the latest plan is overdue (`is_plan_overdue`).
 //!
 //! # Joining
 //!
@@ -284,8 +287,8 @@ pub(super) enum Verdict {
     Released,
     /// The node has founded a void plan. It sets its directory aside.
     Void,
-    /// Most listed nodes belong to other clusters, and no majority of the expected nodes belongs to the node's own
-    /// cluster. The node stops. The fields identify one of the other clusters.
+    /// Most listed nodes belong to other clusters, and the node either reaches no other node of its own cluster, or too
+    /// few to form a majority of the expected nodes. The node stops. The fields identify one of the other clusters.
     Foreign { cluster: u64, address: String },
 }
 

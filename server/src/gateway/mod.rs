@@ -1,4 +1,4 @@
-//! [`Gateway`]: gives an application a single plain Redis address, and hides node failures from it.
+//! [`Gateway`]: runs next to an application, gives it a single plain Redis address, and hides node failures from it.
 
 mod config;
 

@@ -7,6 +7,8 @@
 //! two nodes claim concurrently, at least one of them sees the other's claim. If they cannot both stop, the one with
 //! the higher id withdraws.
 //!
+//! The exception is a shutdown of the whole cluster: if all nodes keep asking to stop, all of them may.
+//!
 //! A permission to stop is called a *turn*. Its only effect is on the turns of other nodes.
 
 use std::sync::Arc;

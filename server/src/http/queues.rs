@@ -1,9 +1,10 @@
 //! Finds the longest queues for the console. It runs only when the page requests it, and does a limited amount of work
 //! each time.
 //!
-//! Each request measures the longest known queues again, and advances two incremental scans in each of this node's
-//! groups: one that looks for long queues and skips most keys, and one that visits all keys. Each step runs on the
-//! group's applier, between two entries. It reads this node's local state, without contacting a leader.
+//! Requests that arrive within `LOOK_INTERVAL_MIN` of a pass (a *look*) share its result. Each pass measures the
+//! longest known queues again, and advances two incremental scans in each of this node's groups: one that looks for
+//! long queues and skips most keys, and one that visits all keys. Each step runs on the group's applier, between two
+//! entries. It reads this node's local state, without contacting a leader.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -52,8 +52,8 @@ pub(crate) struct Status {
     pub(crate) shortened_at: Option<Instant>,
     /// The archive's folder, if it is on the disk of the node's data.
     pub(super) beside_data: Option<PathBuf>,
-    /// The size of the node's data. Space is kept free for its compactions and growth, even if that causes a gap in the
-    /// archive.
+    /// The size of the node's data. The same amount of space is kept free for its compactions and growth, even if that
+    /// causes a gap in the archive.
     pub(super) store_bytes: u64,
 }
 
@@ -151,7 +151,8 @@ impl Queue {
         self.hold(bytes, since, is_last);
     }
 
-    /// Records that the writer still holds `bytes` of entries. `since` is when the oldest of them began to wait.
+    /// Records that the writer still holds `bytes` of entries. `since` is when the oldest of them began to wait. For a
+    /// bucket, ticks do not count towards that time.
     pub(in crate::backup) fn hold(&self, bytes: u64, since: Option<Instant>, is_last: bool) {
         let mut state = self.state.lock();
         state.taken_bytes = bytes;

@@ -1,9 +1,10 @@
 //! Starts the threads for scheduled backups and for continuous archiving.
 //!
 //! The schedule's thread copies the cluster through its own node. It uses the same calls as `oarlock backup`, but
-//! without a network connection. Only this thread and the archive's writer access the backup destination (called a
-//! *place*), and a node that is shutting down waits only briefly for them. So a destination that is full, missing or
-//! unresponsive does not block the node. A node that has been stopped does not complete its backup.
+//! passes them to that node directly instead of connecting to it. Only this thread and the archive's writer access the
+//! backup destination (called a *place*), and a node that is shutting down waits only briefly for them. So a
+//! destination that is full, missing or unresponsive does not block the node. A node that has been stopped does not
+//! complete its backup.
 //!
 //! | file | job |
 //! |---|---|

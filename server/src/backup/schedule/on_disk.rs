@@ -32,7 +32,7 @@ pub(super) struct OnDisk {
     holding: Holding,
     /// The Unix group that may read the backups, as of the last check.
     admitted: Option<Readers>,
-    /// Whether any node's archive has a gap after the newest backup.
+    /// Whether any node's archive cannot continue from the newest backup, for example because of a gap or a rollback.
     has_gap: bool,
     /// The Unix time of the last extra backup that this node made because of a gap in the archive. There is at most one
     /// per period, because each displaces an older backup.

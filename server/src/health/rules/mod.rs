@@ -293,8 +293,8 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
 
 /// Decides whether this node should receive client traffic: it should if it serves clients as well as any other node.
 ///
-/// This includes a learner and a member that has lost its data, because they forward requests. It also includes every
-/// node while only one of several groups has no leader, since no other node would do better.
+/// This includes a learner and a member that has lost its data, because they forward requests. Groups without a leader
+/// do not make a node unready as long as it can serve another group, since no other node would do better.
 fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
     let me = picture.me;
     let own_members = || groups.iter().filter_map(|group| group.member(me));
