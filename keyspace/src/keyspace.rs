@@ -369,7 +369,8 @@ impl Keyspace {
         }
     }
 
-    /// In group 1, records for each group how many slots it had before the current migrations, or will have after them.
+    /// In group 1, records for each group the number of slots that it owns before the current migrations, after them,
+    /// or both.
     ///
     /// `slots_by_group` is empty if no slots are migrating.
     #[doc(hidden)]

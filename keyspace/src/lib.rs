@@ -1,7 +1,7 @@
 //! The data of Oarlock's key-value store, and the Redis commands on it.
 //!
 //! This crate is deterministic: the same operations in the same order produce the same results and the same data on
-//! every replica. It has no threads or sockets, knows nothing about sessions or Raft, and never reads a real clock.
+//! every replica. It contains no threads, sockets, sessions or Raft logic, and never reads a real clock.
 //! `oarlock-kvserver` replicates it, and re-exports the types that programs need.
 //!
 //! From the bottom up:

@@ -1,6 +1,6 @@
 //! The *fate* of a call: its delays and losses, chosen at random from the fault settings when the call starts.
 //!
-//! All of the network's probabilities and delay bounds are constants in this file.
+//! All of the network's probabilities, and the bounds of all its random delays, are constants in this file.
 
 use std::time::Duration;
 

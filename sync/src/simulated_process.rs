@@ -38,8 +38,8 @@ impl SimulatedProcess {
     }
 }
 
-/// Advances simulated time by the duration of `steps` script steps. Does nothing in a real process, where executing
-/// them took real time.
+/// Sleeps for the simulated duration of `steps` script steps. Does nothing in a real process, where executing them
+/// took real time.
 #[inline]
 pub fn pass_time_for(steps: u64) {
     if let Some(process) = SimulatedProcess::current() {

@@ -2,7 +2,7 @@
 //! collections.
 //!
 //! Deleting a key must take no longer for a million elements than for one. So it only adds a record to the space
-//! [`GARBAGE`], and each later log entry frees a few of the chunks.
+//! [`GARBAGE`], and later log entries free the chunks, a few at a time.
 //!
 //! ```text
 //! position: 6 bits space, 14 bits slot, the low 44 bits of the collection's number

@@ -72,7 +72,7 @@ impl Probation {
         for (hash, source) in context.effects.take().unwrap_or_default().new_scripts {
             scripting::keep_evaluated(&mut context.data, &hash, &source);
         }
-        // Clerks of earlier releases cannot decode `DisksAreFull`.
+        // A clerk may be of a release that knows `OutOfMemory` but not `DisksAreFull`.
         Some(if context.is_of_front_end { error } else { OpError::OutOfMemory })
     }
 }

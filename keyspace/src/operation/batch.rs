@@ -45,7 +45,7 @@ const FLAGS_SHIFT: u32 = 29;
 pub struct ClientFlags {
     /// Whether it gets [`Answer::Taken`].
     pub hears_of_takes: bool,
-    /// Whether it has recently popped elements, and so may use the reserve of a full store.
+    /// Whether it has recently removed, moved or claimed elements, and so may use the reserve of a full store.
     pub is_consumer: bool,
     /// Whether it has sent `CLIENT NO-TOUCH ON`.
     pub touches_no_keys: bool,

@@ -1,4 +1,6 @@
-//! Encodes a collection. Every type except a stream is encoded as the number of its elements, followed by the elements.
+//! Encodes a collection as the number of its elements, followed by the elements.
+//!
+//! Streams and hashes with expiring fields have their own encodings (see `stream` and `expiring_hash`).
 
 use super::dialect::{Dialect, ExpiringFields};
 use super::format::value_type;

@@ -5,7 +5,7 @@
 //!   have full leaves. An element added next to a very long one also starts a new leaf, which avoids copying the long
 //!   one.
 //! - An empty node is freed. A node that is less than a quarter full is merged with a neighbour if both fit into one.
-//! - Replacing an element changes no branch, unless its leaf must be split or merged.
+//! - Replacing an element changes no branch if its leaf keeps its size, or ends up between a quarter full and full.
 //! - A root with one child is replaced by that child.
 
 use std::ops::Range;

@@ -52,7 +52,7 @@ impl Keyspace {
 }
 
 /// Removes whatever has expired at the key that the due listing `record` refers to. Creates a new listing if the key
-/// still has fields that will expire.
+/// still has fields that will expire, or an absolute deadline.
 ///
 /// Returns the number of fields removed.
 fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {

@@ -142,8 +142,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 /// Whether `command` runs a script that declares that it may add data: its shebang line has neither `no-writes` nor
 /// `allow-oom`.
 ///
-/// `script` is the source, the hash or a function's name. If the script declares no flags at all, the command's own
-/// `denyoom` flag decides.
+/// `script` is the source, the hash or a function's name. If the script has no shebang line or is not found, the
+/// command's own `denyoom` flag decides.
 pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script: &[u8]) -> bool {
     let has_excuse = has_flag(data, command, script, &[b"no-writes", b"allow-oom"]);
     has_excuse.map_or(command.has(DenyOom), |has_excuse| !has_excuse)

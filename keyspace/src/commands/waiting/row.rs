@@ -71,12 +71,12 @@ pub(crate) enum Probe {
     Due,
     /// The command found elements, but the store has no capacity for another lease on them.
     ///
-    /// A client of release 0.2.0 decodes this result as `Pinned` with the wrong number of arguments. It ignores them
+    /// A clerk of release 0.2.0 decodes this result as `Pinned` with the wrong number of arguments. It ignores them
     /// and keeps waiting.
     NoRoom,
     /// Like `Empty`, but the call's consumer has long been idle, and executing the command would reset its idle time.
     ///
-    /// A client of release 0.2.0 keeps waiting, for the same reason as with `NoRoom`.
+    /// A clerk of release 0.2.0 keeps waiting, for the same reason as with `NoRoom`.
     Idle,
 }
 

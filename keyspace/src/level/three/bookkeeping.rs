@@ -1,7 +1,8 @@
 //! Recognises the keys in which job queue workers record their progress. A full store allows writes to them from its
 //! reserve.
 //!
-//! A command that [advances a job](moves_job_on) needs no reserve, because refusing it would lose that job.
+//! A command that [advances a job](moves_job_on) is accepted even if the reserve is used up, because refusing it would
+//! lose that job.
 //!
 //! A worker registers itself, locks its job and records the result with the same commands that producers use to add
 //! data. Only the key names, or the fields of a job, distinguish the two. These names are part of the feature level.
