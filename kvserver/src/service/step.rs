@@ -87,9 +87,11 @@ pub(super) struct StepJudge {
     recent_commits: VecDeque<(Instant, Index)>,
     /// The latest of the older samples.
     due_index: Index,
-    /// Runs while the member hears no leader, stalls, or is in quarantine. It stands while a long message is arriving
-    /// from the leader's node, because a member on a slow link is not cut off.
+    /// Runs while the member hears no leader, stalls, or is in quarantine. Its copy of the ACL may be that old.
     without_entries: Stopwatch,
+    /// The same, but it stands while a long message is arriving from the leader's node. A member on a slow link is not
+    /// cut off, and its subscribers will still get every message.
+    cut_off: Stopwatch,
 }
 
 impl StepJudge {
@@ -100,6 +102,7 @@ impl StepJudge {
             recent_commits: VecDeque::new(),
             due_index: 0,
             without_entries: Stopwatch::default(),
+            cut_off: Stopwatch::default(),
         }
     }
 
@@ -111,13 +114,10 @@ impl StepJudge {
 
         // A learner that is cut off keeps its leader's name, so this goes by what the member hears.
         let has_stalled = stall.is_some_and(|stall| stall.duration >= STALL_MAX);
-        if member.raft().hears_leader() && !has_stalled && !is_quarantined {
-            self.without_entries = Stopwatch::default();
-        }
-        if member.raft().is_receiving_from_leader() && status.has_room && !is_quarantined {
-            self.without_entries.skip_to(now);
-        }
-        self.without_entries.advance(now);
+        let gets_entries = member.raft().hears_leader() && !has_stalled && !is_quarantined;
+        let is_receiving =
+            member.raft().is_receiving_from_leader() && status.has_room && !is_quarantined;
+        self.advance_stopwatches(gets_entries, is_receiving, now);
 
         let committed = stall.map_or(status.commit_index, |stall| stall.leader_commit);
         let lags = status.last_applied < self.sample_commit(committed, now);
@@ -126,7 +126,7 @@ impl StepJudge {
         let may_stall = status.leader.is_some() || self.step == Step::Stalled;
         self.step = if is_quarantined || (has_stalled && may_stall) {
             Step::Stalled
-        } else if lags || self.is_left_behind() {
+        } else if lags || self.may_be_stale() {
             Step::Late
         } else {
             Step::Current
@@ -134,9 +134,26 @@ impl StepJudge {
         self.step
     }
 
+    fn advance_stopwatches(&mut self, gets_entries: bool, is_receiving: bool, now: Instant) {
+        if gets_entries {
+            self.without_entries = Stopwatch::default();
+            self.cut_off = Stopwatch::default();
+        }
+        if is_receiving {
+            self.cut_off.skip_to(now);
+        }
+        self.without_entries.advance(now);
+        self.cut_off.advance(now);
+    }
+
     /// Whether the group may have gone on without the member for as long as a request would wait.
-    pub(super) fn is_left_behind(&self) -> bool {
+    fn may_be_stale(&self) -> bool {
         self.without_entries.elapsed() >= self.request_timeout
+    }
+
+    /// Like [`may_be_stale`](Self::may_be_stale), but a slow transfer does not count.
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.cut_off.elapsed() >= self.request_timeout
     }
 
     /// Notes what is `committed` by `now`. Returns the highest index that has been committed for [`LAG_MAX`].
@@ -149,5 +166,26 @@ impl StepJudge {
             self.recent_commits.pop_front();
         }
         self.due_index
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_transfer_makes_a_member_stale_but_keeps_its_subscribers() {
+        let mut judge = StepJudge::new(4 * ADVANCE_MAX);
+        let began = Instant::now();
+        for step in 0..=4 {
+            judge.advance_stopwatches(false, true, began + step * ADVANCE_MAX);
+        }
+        assert!(judge.may_be_stale(), "a revoked permission must end MONITOR in time");
+        assert!(!judge.is_left_behind());
+
+        for step in 5..=8 {
+            judge.advance_stopwatches(false, false, began + step * ADVANCE_MAX);
+        }
+        assert!(judge.is_left_behind());
     }
 }
