@@ -60,7 +60,7 @@ impl WritesInDoubt {
     /// Whether `read` must wait for a write that is overdue `now`.
     ///
     /// The caller keeps `awaited` for the read's later checks. It is the last entry that was overdue when the read
-    /// began to wait. Later entries do not hold the read, or a steady stream of slow writes would hold it for ever.
+    /// began to wait. Later entries do not hold the read, or a steady stream of slow writes would hold it until its deadline.
     pub(super) fn holds(
         &self,
         read: &ServiceRequest,

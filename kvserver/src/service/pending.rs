@@ -12,6 +12,7 @@
 //! | a retry, after an attempt was lost, had an unknown result, or was sent back (`NotLeader`, `Superseded`) | 30 ms have passed, or a new leader is known. There is no pause if the reply names a better route or a higher feature level, or if the session was evicted and is replaced |
 //! | the end of a `CLIENT PAUSE` at the node that serves this gateway | a retry is accepted. The deadline clock is stopped meanwhile |
 //! | the cancellation of a late write (see below) | the cancellation is committed and applied, like any write |
+//! | one more attempt, if the cancellation finds that an earlier attempt was executed | the session returns the stored result again. The write is sent with its operations, because a node that serves a gateway needs them to complete the reply |
 //! | an earlier attempt that is still in flight, if a retry finds that the session has discarded the result to save memory | that attempt ends. Its reply may still contain the result; if it is lost, the client gets `UNKNOWNRESULT` |
 //!
 //! A request fails without waiting if 16,384 are pending. It also fails at once if the leader replies `Busy`, `NoSpace`
@@ -19,9 +20,9 @@
 //!
 //! # The request deadline
 //!
-//! All these waits also end at the *request deadline*: 2 s at a node, and `--wait` (default 2 s) at a gateway. The client
-//! then gets `UNKNOWNRESULT` if an attempt may have been executed. Otherwise it gets `TRYAGAIN` if the leader is busy or
-//! no request id was free, and `CLUSTERDOWN` if no leader has responded.
+//! All these waits also end at the *request deadline*: 2 s at a node, and `--wait` (default 2 s) at a gateway. The
+//! client then gets `UNKNOWNRESULT` if an attempt may have been executed. Otherwise it gets `TRYAGAIN` if the leader is
+//! busy or no request id was free, and `CLUSTERDOWN` if no leader has responded.
 //!
 //! While the oldest request is slow, the sender *probes* the leader every 100 ms, by asking for its [`Workload`]. The
 //! deadline is measured on the [`DeadlineClock`], which stops in these cases:
@@ -41,13 +42,15 @@
 //!
 //! The sender cannot see client connections. Instead, a write is *late* once the *lateness threshold* ([`LATE_AFTER`],
 //! 2 s of real time) has passed since it joined its batch. An attempt in flight continues, but the next attempt is a
-//! *cancellation*: the request id without the operations. If an earlier attempt was executed, the client gets its result.
-//! Otherwise the write returns to the front end, which sends it again, with a new deadline, only if its client is still
-//! connected. If the clock is stopped and no attempt can have been executed, the write returns without a cancellation.
+//! *cancellation*: the request id without the operations. If an earlier attempt was executed, the sender fetches its
+//! result with one more attempt, which executes nothing. Otherwise the write returns to the front end, which sends it
+//! again, with a new deadline, only if its client is still connected. Even a write that was never sent needs a
+//! cancellation, because returning starts a new deadline, and its client would otherwise get no error during an outage.
+//! It is skipped only if the clock is stopped and no attempt can have been executed.
 //!
-//! The threshold and the deadline are independent, although both are 2 s by default. Without a leader no cancellation can
-//! commit, so the deadline ends the request. Behind a slow command the clock is stopped, so a connected client's write
-//! returns and is sent again until it is executed.
+//! The threshold and the deadline are independent, although both are 2 s by default. Without a leader no cancellation
+//! can commit, so the deadline ends the request. Behind a slow command the clock is stopped, so a connected client's
+//! write returns and is sent again until it is executed.
 //!
 //! # Hedging
 //!

@@ -20,7 +20,8 @@
 //! - The leader's process has resumed from a pause within the last 250 ms, so a call from the network may be stale.
 //! - Raft accepts no commands, because the leader is transferring its leadership, or is about to give it up because it is
 //!   in quarantine or its own disk is full. That ends when another peer leads, or when the transfer times out.
-//! - The write needs the group's first timestamp, and the leader has heard no other node's clock.
+//! - The write needs the first timestamp of a group other than the first, and the leader has heard no other node's
+//!   clock for about 2 s. Until then it waits in the queue. The first group uses its own clock after that time.
 //! - The request needs a feature level that the first group has and this group is about to reach, or its sender has
 //!   assumed a lower level than this group has.
 //!

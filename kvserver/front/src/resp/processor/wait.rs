@@ -24,6 +24,11 @@
 //! | `Data`, for a blocking command | one of its keys is written, `CLIENT UNBLOCK`, or its time-out. A pop also waits while its group has too many unacknowledged pops (65,536, or about 80 MiB; about 64 MiB for a pop above 64 KiB), until some are acknowledged or expire. It pops nothing during `CLIENT PAUSE`, or for 1.5 s after a master switch | the connection closes. A command that has not slept yet still makes its first attempt. An element that it pops under a lease returns to its key if the reply is not delivered |
 //! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | only the reply is lost |
 //!
+//! A blocking pop usually begins with a *probe*, which is a read that checks whether its keys have data. It pops with a
+//! second request. Even if there is data, it sleeps while older blocked clients of this process go first, until they
+//! have popped or left, or a write brings enough elements for it too. During `CLIENT PAUSE`, a command that has found
+//! data or has not made its first attempt does not time out.
+//!
 //! If clients have no other address to try, as at a gateway, a blocking command also waits through an outage. It repeats
 //! a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
 //!

@@ -29,16 +29,17 @@
 //!
 //! | the command waits | until |
 //! |---|---|
+//! | for a new connection to be accepted, while the node starts | the node has recovered its log and started its replicas. It binds its port before that, so the kernel queues the connection; there is no time limit |
 //! | for a new connection to be accepted, if the port requires a password and has 128 connections more than its client limit | another connection closes. Without a password, the new connection is refused instead |
 //! | for a new connection's protocol detection and TLS handshake | they complete; an unfinished handshake closes the connection after 10 s |
 //! | for the rest of its bytes, or for the `EXEC` of its transaction | the client sends them; if it disconnects first, nothing is executed |
 //! | in the socket, for a memory [permit](super::permits), if an argument has at least 64 KiB, or if memory is scarce and at least 16 KiB are unread | memory is free, or no other connection of its event loop holds a permit. If the holders make no progress for 2.5 s, and none of them is waiting for the store, the command proceeds without a permit |
-//! | for such a permit, if it is a large write and key eviction is behind | memory is free, or the client closes its side; there is no time limit |
+//! | for such a permit, if it is a write of at least 64 KiB and key eviction is behind | the previous row's conditions hold, or the client closes its side. But while another large write of its event loop waits for key eviction, only free memory or that close ends the wait, and there is no time limit |
 //! | behind an earlier read whose large reply needs a permit | that read has its permit, and has been repeated |
 //! | for its client to read earlier replies, unless these are much shorter than their commands | the client reads, or `write_timeout` closes the connection; by default there is no time limit |
 //! | for the event loop, which is serving other connections or has ended this one's time slice | the next round of the event loop |
 //! | for a drain | 0.5 s have passed, 5 MiB have arrived, the client's close is seen, or memory becomes scarce (except after a process pause or a blocking command) |
-//! | for the subscribers of its event loop, if it publishes | the backlog of messages is below a quarter of its limit |
+//! | for its event loop to distribute earlier pub/sub messages, if it publishes | the undistributed messages take at most a quarter of their limit. A subscriber that reads too slowly is disconnected, and delays no publisher |
 //!
 //! A complete request is checked once more before it joins a batch. If it has at least 2 KiB, and together with other
 //! requests in flight would exceed three quarters of the clients' memory, it gets `TRYAGAIN` instead of waiting. The
