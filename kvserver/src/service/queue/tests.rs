@@ -9,6 +9,7 @@ use oarlock_sessions::table::ClientId;
 
 use super::*;
 use crate::server::tests::{Cluster, append, get, steady, text};
+use crate::service::node::Node;
 use crate::service::request::Action;
 
 const LONG: Duration = Duration::from_secs(10);
@@ -26,13 +27,14 @@ fn batch(takes_turn: bool) -> Batch {
     batch
 }
 
-/// Makes one attempt of a front end's write at the leader.
-fn attempt_write(cluster: &Cluster, ops: Vec<Op>) -> Receiver<KvReply> {
+/// Makes one attempt of a front end's write at `leader`. [`Cluster::leader`] must not be called while a node is cut
+/// off, because it may ask that node.
+fn attempt_write(leader: &Node, ops: Vec<Op>) -> Receiver<KvReply> {
     let mut request = ServiceRequest::new(Action::Execute(ops), Some(batch(false)));
     request.client = ClientId::random(0);
     request.number = 1;
     let (sender, reply) = mpsc::channel();
-    cluster.node(cluster.leader()).execute_here(Arc::new(request), move |it| _ = sender.send(it));
+    leader.execute_here(Arc::new(request), move |it| _ = sender.send(it));
     reply
 }
 
@@ -41,7 +43,7 @@ fn a_write_behind_a_slow_command_goes_back_within_a_second_and_never_lands() {
     let cluster = steady_cluster();
     let leader = cluster.node(cluster.leader());
     leader.workload.set_slow_request(true);
-    let reply = attempt_write(&cluster, append("k", "late"));
+    let reply = attempt_write(leader, append("k", "late"));
     assert!(reply.recv_timeout(QUEUE_WAIT_MAX / 2).is_err());
     assert_eq!(reply.recv_timeout(QUEUE_WAIT_MAX / 2), Ok(KvReply::Superseded));
 
@@ -58,7 +60,7 @@ fn a_write_that_no_tick_has_timed_out_is_not_appended_either() {
     let cluster = steady_cluster();
     let leader = cluster.node(cluster.leader());
     leader.workload.set_slow_request(true);
-    let reply = attempt_write(&cluster, append("k", "late"));
+    let reply = attempt_write(leader, append("k", "late"));
 
     // No thread checks the queue, as in a paused process.
     leader.queue.state.lock().is_checking = true;
@@ -118,7 +120,7 @@ fn cluster_with_write_in_doubt(ops: Vec<Op>) -> (Cluster, usize, usize) {
     let cut_off = (leader + 2) % 3;
     cluster.starve(cluster.a_follower());
     cluster.connect(cut_off, false);
-    assert!(attempt_write(&cluster, ops).recv_timeout(2 * QUEUE_WAIT_MAX).is_err());
+    assert!(attempt_write(cluster.node(leader), ops).recv_timeout(2 * QUEUE_WAIT_MAX).is_err());
     (cluster, leader, cut_off)
 }
 
@@ -147,7 +149,11 @@ fn reads_wait_within_five_seconds_for_a_write_that_was_delayed_by_its_link_and_b
     let promised = Duration::from_secs(5);
     let time_on_link = Duration::from_secs(3);
     let time_in_log = promised.checked_sub(time_on_link + QUEUE_WAIT_MAX).unwrap();
-    assert!(attempt_write(&cluster, append("doubtful", "x")).recv_timeout(time_in_log).is_err());
+    assert!(
+        attempt_write(cluster.node(leader), append("doubtful", "x"))
+            .recv_timeout(time_in_log)
+            .is_err()
+    );
 
     assert!(cluster.servers[leader].client().execute(get("doubtful")).is_err());
 }
@@ -164,7 +170,11 @@ fn a_read_does_not_wait_for_writes_that_fall_into_doubt_after_its_arrival() {
     cluster.connect(cut_off, true);
     assert!(cluster.servers[leader].client().execute(get("busy")).is_ok());
     cluster.connect(cut_off, false);
-    assert!(attempt_write(&cluster, append("busy", "y")).recv_timeout(2 * QUEUE_WAIT_MAX).is_err());
+    assert!(
+        attempt_write(cluster.node(leader), append("busy", "y"))
+            .recv_timeout(2 * QUEUE_WAIT_MAX)
+            .is_err()
+    );
 
     assert!(!in_doubt.holds(&read, &mut awaited, Instant::now()));
     assert!(in_doubt.holds(&read, &mut None, Instant::now()), "a new read waits for it");
@@ -177,7 +187,9 @@ fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another(
     assert!(client.execute(get("second")).is_ok());
 
     assert!(
-        attempt_write(&cluster, append("second", "x")).recv_timeout(2 * QUEUE_WAIT_MAX).is_err()
+        attempt_write(cluster.node(leader), append("second", "x"))
+            .recv_timeout(2 * QUEUE_WAIT_MAX)
+            .is_err()
     );
     let is_served = ["second", "first", "k"].map(|key| client.execute(get(key)).is_ok());
     assert_eq!(is_served, [false, false, true]);
