@@ -1,10 +1,11 @@
-//! Compiles Lua with `src/vm/portable.h`, and with flags that leave its arithmetic as it is written.
+//! Compiles Lua with `src/vm/portable.h`, and with flags that forbid the compiler to change its
+//! arithmetic.
 //!
 //! The flags come after the user's `CFLAGS`, so that they overrule those that would change a result.
 //! Other flags, such as those for the processor or for a sanitizer, still apply.
 //!
-//! The library and its symbols (`src/vm/prefix.h`) have names of their own, so that a program can link
-//! another Lua too.
+//! The library and its symbols (`src/vm/prefix.h`) have unique names, so that a program can also
+//! link another copy of Lua.
 
 use std::path::PathBuf;
 use std::{env, fs};
@@ -13,7 +14,7 @@ const FLAGS: &[&str] = &[
     // `lua.h` includes the file that this macro names. The compiler runs in this package's folder.
     "-DLUA_USER_H=<portable.h>",
     "-Isrc/vm",
-    // Each operation is rounded by itself, and NaN, infinity and the sign of zero are kept.
+    // Round each operation separately, and preserve NaN, infinity and the sign of zero.
     "-fno-fast-math",
     "-ffp-contract=off",
     "-fno-single-precision-constant",
@@ -22,7 +23,7 @@ const FLAGS: &[&str] = &[
     "-fsigned-char",
 ];
 
-/// The other unit of x86-64 computes with 80 bits.
+/// Selects SSE, because the other floating-point unit of x86-64 (x87) computes with 80 bits.
 const X86_64_FLAG: &str = "-mfpmath=sse";
 
 fn main() {
@@ -55,7 +56,7 @@ fn main() {
     println!("cargo:rerun-if-changed=src/vm/portable.h");
     println!("cargo:rerun-if-env-changed=CFLAGS");
 
-    // A stable compiler lets no source file ask for the sanitizers.
+    // On stable Rust, a source file cannot test which sanitizers are enabled, so a `cfg` tells it.
     println!("cargo:rustc-check-cfg=cfg(address_sanitizer)");
     if env::var("CARGO_CFG_SANITIZE").is_ok_and(|names| names.split(',').any(|it| it == "address"))
     {

@@ -1,5 +1,7 @@
-//! Checks that prices bound time: runs each line of `loops.txt` as an endless loop, and prints the
-//! nanoseconds of processor time that a step took. A step stands for 20 ns.
+//! Checks that the steps charged for an operation bound its running time.
+//!
+//! It runs each line of `loops.txt` as an endless loop, and prints the nanoseconds of processor time
+//! per step. A step is meant to take about 20 ns.
 //!
 //! `cargo bench -p oarlock-lua --bench steps [-- TEXT]` runs the lines that contain `TEXT`.
 

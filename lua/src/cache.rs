@@ -1,7 +1,7 @@
-//! The compiled scripts of all threads, within one limit of bytes.
+//! A cache of compiled scripts, which all threads share and which has one size limit.
 //!
-//! An image is valid only in the heap that it was copied from, so each heap has entries of its own.
-//! No result depends on what the cache holds.
+//! A compiled script is an image: a copy of a Lua heap. An image is valid only in the heap that it
+//! was copied from, so each heap has its own entries. A cache hit or miss never changes a result.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ pub(crate) struct Compiled {
     pub(crate) image: Image,
     /// The SHA-1 of the source, in hexadecimal.
     pub(crate) hash: String,
-    /// The price of one pass over the script's code.
+    /// The cost in steps of one pass over the script's bytecode.
     pub(crate) code_scan_steps: usize,
     pub(crate) compile_steps: u64,
     pub(crate) declares_writes: Option<bool>,
@@ -33,8 +33,9 @@ pub(crate) struct Compiled {
 pub(crate) struct Cache {
     /// The entries by [`Image::heap`] and the length of their source, and then by that source.
     ///
-    /// A library's scripts often begin alike, so their lengths tell them apart sooner. A script's SHA-1 would not do:
-    /// two sources can have the same, and the result would then depend on what the cache holds.
+    /// The scripts of a client library often have a common prefix, so comparing lengths first is
+    /// faster. The SHA-1 cannot be the key: two sources can collide, and the result of a script
+    /// would then depend on the contents of the cache.
     heaps: BTreeMap<(usize, usize), BySource>,
     bytes: usize,
     bytes_max: usize,
@@ -92,7 +93,7 @@ impl Cache {
         self.heaps.values().flat_map(BTreeMap::values)
     }
 
-    /// Drops the eighth of the entries that were used least recently, and at least one.
+    /// Evicts the least recently used eighth of the entries, and at least one.
     fn evict(&mut self) {
         let mut last_uses: Vec<u64> = self.entries().map(|entry| entry.last_use).collect();
         last_uses.sort_unstable();

@@ -5,20 +5,24 @@
 pub trait Host {
     /// Executes `command`, which holds a command's name followed by its arguments.
     ///
-    /// Returns the reply and the command's price in steps (of about 20 ns each). The price leaves
-    /// out the copying of arguments and reply, which this crate charges. Reply and price must be
-    /// the same on every node.
+    /// Returns the reply and the command's cost in steps (of about 20 ns each). The cost excludes
+    /// the copying of arguments and reply, which this crate charges for. The reply and the cost
+    /// must be the same on every node.
     fn call(&mut self, command: &[&[u8]]) -> (Reply, u64);
 
-    /// Raises the limits of the run, which has taken `steps_taken`. The run asks when it begins, and after
-    /// each command. The result must be the same on every node.
+    /// Lets the host raise the limits of the run, which has used `steps_taken` so far.
+    ///
+    /// It is called when the run begins, and after each command. The result must be the same on
+    /// every node.
     fn limits(&self, _steps_taken: u64) -> Option<Limits> {
         None
     }
 
-    /// The next item of the innermost array, set or map of the last reply that has not ended; `None`
-    /// ends it. These items follow those that the reply itself holds, and a map has its keys and values
-    /// in turn. So a host need not build a long reply as a whole.
+    /// Returns the next item of the innermost unfinished array, set or map of the last reply, or
+    /// `None` to end that collection.
+    ///
+    /// This lets a host stream a long reply instead of building all of it. The streamed items
+    /// follow those in the reply itself. For a map, keys and values alternate.
     fn next_item(&mut self) -> Option<Reply> {
         None
     }
@@ -28,18 +32,20 @@ pub trait Host {
         true
     }
 
-    /// Whether the script may run `command`, and the price of finding that out, in steps.
-    /// `redis.acl_check_cmd` asks this.
+    /// Whether the script may run `command`, and the cost of that check in steps. It is called by
+    /// `redis.acl_check_cmd`.
     fn allows(&self, _command: &[&[u8]]) -> (bool, u64) {
         (true, 0)
     }
 
-    /// Says whether the script wants the replies of RESP3 from now on, some of which have another
-    /// shape. `redis.setresp` calls this. Each run begins with RESP2.
+    /// Tells the host whether the script wants RESP3 replies from now on, because some commands
+    /// then reply in a different structure.
+    ///
+    /// It is called by `redis.setresp`. Each run begins with RESP2.
     fn set_resp3(&mut self, _is_resp3: bool) {}
 }
 
-/// What a [`Host`] allows one run in all. A limit never falls.
+/// The total budget that a [`Host`] grants to one run. Limits can only be raised.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub(crate) steps: u64,
@@ -47,7 +53,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// So many `steps`, and so much memory for live values. More than 1 GiB counts as 1 GiB.
+    /// A budget of `steps`, and of `memory_bytes` for live values. The memory is capped at 1 GiB.
     pub fn new(steps: u64, memory_bytes: usize) -> Self {
         Self { steps, memory_bytes: memory_bytes.min(1 << 30) }
     }
@@ -118,8 +124,8 @@ pub(crate) enum Switch {
     Null,
 }
 
-/// The deepest nesting of JSON, whatever a script sets: each level takes room on the thread's
-/// stack.
+/// The maximum nesting depth of JSON, even if a script configures more. Each level uses space on
+/// the thread's stack.
 pub(crate) const JSON_DEPTH_MAX: i32 = 1000;
 
 impl Settings {

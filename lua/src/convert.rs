@@ -10,13 +10,14 @@ use crate::number::PRINT_STEPS;
 use crate::vm::meter::BYTES_SCANNED_PER_STEP;
 use crate::vm::stack::{Item, Result, Stack};
 
-/// The deepest nesting of a reply. A table that contains itself would otherwise never end.
+/// The maximum nesting depth of a reply. Without it, converting a table that contains itself would
+/// never finish.
 const DEPTH_MAX: usize = 200;
 
-/// The memory that each value of a reply counts for, on top of the length of its text.
+/// The bytes that each value of a reply counts against the memory limit, in addition to its text.
 const VALUE_BYTES: usize = 64;
 
-/// The price of converting one value into a reply, on top of the price of its text.
+/// The cost of converting one value into a reply, in addition to the cost of its text.
 const VALUE_STEPS: usize = 8;
 
 /// Makes `text` fit into one line of RESP: cuts it at the first zero byte, and replaces line breaks

@@ -1,7 +1,7 @@
-//! The functions of the crate `libm`, with fixed bits for each NaN.
+//! Wrappers around the functions of the crate `libm` that make NaN results deterministic.
 //!
-//! Its other results are the same in every build. Its NaNs come from the processor's arithmetic, so
-//! here they are replaced by those that it gives on x86-64.
+//! All other results of `libm` are the same in every build. The bits of a NaN depend on the
+//! processor, so these wrappers replace them with the bits that `libm` returns on x86-64.
 
 use crate::nan;
 

@@ -1,4 +1,5 @@
-//! The values at the bottom of Lua's stack, with which every image begins.
+//! The layout of the bottom of Lua's stack, which is the same in every image, and the error handler
+//! that is stored there.
 
 use crate::library;
 use crate::vm::calls::Return;

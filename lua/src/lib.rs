@@ -25,18 +25,22 @@
 //! - **Sandboxed.** A script has no files, no real clock, no bytecode loader and no finalizers
 //!   (`library`).
 //!
-//! No result depends on the processor, the compiler, its flags, the C library or the locale. Where C
-//! leaves a result open, it is the one of GCC and the GNU C library on plain x86-64: `build.rs`
-//! compiles Lua with `vm/portable.h`, which leads to `glibc` and `nan.rs`.
+//! No result depends on the processor, the compiler, its flags, the C library or the locale. Where
+//! the C standard does not specify a result, this crate reproduces that of GCC and the GNU C
+//! library on plain x86-64. To do so, `build.rs` compiles Lua with `vm/portable.h`, which redirects
+//! those operations to the module `glibc` and to `nan.rs`.
 //!
-//! A node runs the scripts in its log again after a restart, and must get the same results. So the
-//! prices in steps and the order of allocations in the heap are part of the log's format. A
-//! [`Dialect`] names one such format, and `tests/scripts/determinism.rs` pins each.
-//! `benches/steps.rs` compares the prices with the time that the work takes.
+//! After a restart, a node replays the scripts in its log, and must get the same results. The cost
+//! of each operation in steps (which the code calls its *price*) decides whether a script exceeds
+//! its limit, and the order of allocations decides the addresses that it sees. Both are therefore
+//! part of the log's format. A [`Dialect`] names one version of that format, and
+//! `tests/scripts/determinism.rs` pins each. `benches/steps.rs` compares the costs with the time
+//! that the work really takes.
 //!
 //! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
 //!
-//! Names that this documentation hides are for Oarlock's other crates, and not for users.
+//! Items that are hidden from this documentation are for Oarlock's other crates, and are not public
+//! API.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![expect(

@@ -1,4 +1,4 @@
-//! The bits of a result that is not a number (NaN), as x86-64 makes them.
+//! Gives NaN results the same bits as on x86-64.
 //!
 //! IEEE 754 leaves the sign and the payload of such a result to the processor, and a compiler may
 //! change them too. Scripts see the sign in `-nan`, and all bits with `struct.pack`. So each
@@ -9,19 +9,22 @@ const QUIET_BIT: u64 = 1 << 51;
 /// The NaN of the text `nan`. Rust does not promise the bits of `f64::NAN`.
 pub(crate) const POSITIVE: f64 = f64::from_bits(0x7ff8 << 48);
 
-/// The result of an invalid operation, such as `0/0`. On aarch64 that has no sign.
+/// The result of an invalid operation, such as `0/0`. Its sign bit is set on x86-64, but not on
+/// aarch64.
 const INVALID: f64 = f64::from_bits(0xfff8 << 48);
 
-/// A float of 32 bits has so many bits less in its payload.
+/// The number of payload bits that an `f64` has in addition to those of an `f32`.
 const NARROWED_BITS: u32 = f64::MANTISSA_DIGITS - f32::MANTISSA_DIGITS;
 
-/// The NaN that an operation on `left` and `right` yields: the first that is one, made quiet.
+/// The NaN that an operation on `left` and `right` yields: the first NaN operand with its quiet bit
+/// set, or `INVALID` if neither is a NaN.
 pub(crate) fn of(left: f64, right: f64) -> f64 {
     let operand = [left, right].into_iter().find(|operand| operand.is_nan());
     operand.map_or(INVALID, |nan| f64::from_bits(nan.to_bits() | QUIET_BIT))
 }
 
-/// The `result` of a function of `operand`, with the right bits if it is a NaN.
+/// Returns the `result` of a function of `operand`. A NaN is replaced with the one that x86-64
+/// gives.
 pub(crate) fn settle(result: f64, operand: f64) -> f64 {
     if result.is_nan() { of(operand, operand) } else { result }
 }

@@ -2,13 +2,13 @@
 
 use crate::glibc::printf::Conversion;
 
-/// The price of formatting one number.
+/// The cost of formatting one number.
 pub(crate) const PRINT_STEPS: usize = 30;
 
 /// The significant digits with which Lua's `tostring` formats a number.
 pub(crate) const LUA_DIGITS: i32 = 14;
 
-/// Redis writes whole numbers up to this size digit by digit.
+/// Redis formats integers up to this magnitude without an exponent.
 const WHOLE_MAX: f64 = (1_u64 << 62) as f64;
 
 /// The text of a command's argument: a whole number in full, and any other number in the shortest
@@ -54,8 +54,8 @@ pub(crate) fn lua_text(number: f64) -> String {
 
 /// The significant digits of a positive number, and the power of ten that they are multiplied by.
 ///
-/// Of the shortest digits that read back as the number, `ryu` finds the closest, and of two such
-/// the even ones. Rust's own formatting does not promise which it takes.
+/// Among the shortest digit strings that parse back to the number, `ryu` picks the closest, with
+/// ties to even. Rust's own formatting does not guarantee which one it picks.
 fn shortest_digits(number: f64) -> (String, i32) {
     let mut buffer = ryu::Buffer::new();
     let text = buffer.format_finite(number);

@@ -1,4 +1,5 @@
-//! Numbers of about 100 bits, made of two doubles.
+//! Double-double arithmetic: a pair of doubles represents a number with about 100 bits of
+//! precision.
 
 use std::ops::{Add, Mul};
 

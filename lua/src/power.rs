@@ -10,10 +10,11 @@ use std::f64::consts::{LN_2, LOG10_E};
 use crate::pair::Pair;
 use crate::{elementary, nan};
 
-/// The price of any function here.
+/// The cost in steps of any function in this module.
 pub(crate) const POWER_STEPS: usize = 30;
 
-/// Within this range, and within its reciprocal, no part of a [`Pair`] overflows or loses bits.
+/// For magnitudes between this value and its reciprocal, neither half of a [`Pair`] overflows or
+/// loses bits.
 const MAGNITUDE_MAX: f64 = 1e280;
 
 /// A larger exponent would magnify the error of the logarithm too much.
@@ -50,8 +51,8 @@ pub(crate) fn log(number: f64) -> f64 {
     }
 }
 
-/// The common logarithm, by the formula of the GNU C library: that of the binary exponent, plus
-/// that of the rest.
+/// The base-10 logarithm. Like the GNU C library, it splits `number` into a power of two and a
+/// remaining factor, and adds their logarithms.
 pub(crate) fn log10(number: f64) -> f64 {
     // The first part has so few bits that its product with an exponent is exact.
     const LOG10_2: Pair = Pair { high: 0.301_029_995_663_611_77, low: 3.694_239_077_158_931e-13 };

@@ -4,8 +4,8 @@
 //! of that state's heap, which goes into the cache. Running the script restores the image and calls
 //! the compiled function.
 //!
-//! An image depends only on the source, and the price of a run only on its input. So a script
-//! cannot tell whether its image came from the cache.
+//! An image depends only on the source, and the cost of a run depends only on its input. So a
+//! script cannot tell whether its image came from the cache.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -32,16 +32,19 @@ thread_local! {
     static ENGINES: RefCell<BTreeMap<Dialect, Engine>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Checks that the system would now give this process the memory that scripts can take, whatever
-/// the number of threads: [`PROCESS_BYTES_MAX`]. The check keeps none of it.
+/// Checks that this process could currently allocate [`PROCESS_BYTES_MAX`], the memory that scripts
+/// may need regardless of the number of threads.
 ///
-/// A process stops when a script gets no memory, so a server should call this when it starts.
+/// The memory is released again at once. The process aborts if the system refuses memory to a
+/// script, so a server should call this at startup.
 pub fn check_memory() -> io::Result<()> {
     mapping::check_available(PROCESS_BYTES_MAX)
 }
 
-/// The memory that scripts can take from a process: the cache, and one large run with a result as
-/// large as its data. Each thread that runs scripts takes 1 MiB more, and 4 MiB during a run.
+/// The memory that scripts may need in one process: the cache, and one large run whose result is as
+/// large as its data.
+///
+/// Each thread that runs scripts needs another 1 MiB, or 4 MiB during a run.
 pub const PROCESS_BYTES_MAX: usize = CACHE_BYTES_MAX + RUN_BYTES_MAX;
 
 /// A Lua state.
@@ -139,7 +142,7 @@ impl Engine {
     }
 }
 
-/// A library of functions whose code has run. It belongs to the thread that loaded it.
+/// A loaded library of functions. It can be used only on the thread that loaded it.
 pub struct Library(Arc<Compiled>, PhantomData<Rc<()>>);
 
 impl Library {
@@ -184,7 +187,7 @@ impl Library {
     }
 }
 
-/// A compiled script. It belongs to the thread that compiled it.
+/// A compiled script. It can be used only on the thread that compiled it.
 #[derive(Clone)]
 pub struct Script {
     compiled: Arc<Compiled>,
@@ -205,8 +208,8 @@ pub struct ScriptInput<'a, B> {
     pub seed: u64,
     /// The most steps that the run may take.
     pub steps: u64,
-    /// Whether an earlier run has paid for compiling the script, so that this one pays only a
-    /// share. Like the other fields it must be the same on every node.
+    /// Whether an earlier run was charged for compiling the script, so that this one is charged
+    /// only a fraction. Like the other fields, it must be the same on every node.
     pub is_cached: bool,
 }
 
@@ -224,7 +227,7 @@ pub struct ScriptResult {
     /// The script's reply, or the limit that ended the script. A script that fails by itself
     /// replies with a [`Reply::Error`].
     pub reply: Result<Reply, Exceeded>,
-    /// The steps that the run took, including the price of compiling.
+    /// The steps that the run took, including the cost of compiling.
     pub steps: u64,
 }
 
@@ -273,7 +276,8 @@ impl Script {
         self.compiled.compile_steps
     }
 
-    /// The SHA-1 of the source, by which `EVALSHA` names the script. A function has its name in that place.
+    /// The SHA-1 of the source, by which `EVALSHA` identifies the script. For a function of a
+    /// library, it returns the function's name instead.
     pub fn hash(&self) -> &str {
         self.function().map_or(&self.compiled.hash, |function| &function.name)
     }

@@ -1,9 +1,14 @@
-//! Estimates from a source how long Lua's compiler will take for it.
+//! Estimates from a script's source how long Lua's compiler will take.
 //!
-//! The compiler is linear but for three searches. It compares each name with the local variables
-//! in scope, it walks a list of jumps to add one, and it compares each long string with those that
-//! have the same sampled hash. The estimate splits the source into tokens as Lua does, and counts
-//! an upper bound for each search. Lua stops at a syntax error, so the rest does not matter.
+//! The compiler takes linear time, except for three searches that can make it quadratic:
+//!
+//! - It compares each name with the local variables in scope.
+//! - It walks a list of jumps to append a jump.
+//! - It compares each long string with those that have the same hash, which samples only some
+//!   bytes.
+//!
+//! The estimate splits the source into tokens as Lua does, and computes an upper bound for each
+//! search. It need not be accurate after a syntax error, because Lua stops there.
 
 use memchr::memmem;
 
@@ -22,7 +27,7 @@ const LOCALS_MAX: usize = 200;
 /// The hidden variables of a `for` loop.
 const LOOP_VARIABLES: usize = 3;
 
-/// The price of compiling `source`.
+/// The cost in steps of compiling `source`.
 pub(crate) fn compile_steps(source: &[u8]) -> usize {
     let mut count = Count::default();
     let mut rest = source.trim_ascii_start();
@@ -43,7 +48,7 @@ pub(crate) fn compile_steps(source: &[u8]) -> usize {
 
 #[derive(Default)]
 struct Count {
-    /// The price of the linear work.
+    /// The cost of the linear work.
     steps: usize,
     names_compared: usize,
     jumps_walked: usize,
@@ -51,14 +56,15 @@ struct Count {
     /// Whether the tokens are those of a list of new variables or parameters.
     is_declaring: bool,
     scope: Scope,
-    /// For each open block, the scope that its end brings back.
+    /// For each open block, the scope to restore when the block ends.
     outer_scopes: Vec<Scope>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Scope {
     locals: usize,
-    /// The jumps of the function so far. No list of jumps is longer.
+    /// The number of jumps in the function so far, which is an upper bound for the length of any
+    /// jump list.
     jumps: usize,
     /// In [`Count::outer_scopes`]: whether the block is the body of a function.
     is_function: bool,

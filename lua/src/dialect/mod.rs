@@ -1,6 +1,7 @@
-//! Dialects: which release's results, prices and limits a script gets.
+//! Dialects: the versions of script behaviour. A dialect determines a script's results, its cost in
+//! steps (which the code calls *price*), and its limits.
 //!
-//! `rules.rs` has the present values, and each released dialect has a file with its own.
+//! `rules.rs` has the values of the newest dialect. Each older dialect has a file with its own.
 
 mod one;
 mod rules;
@@ -9,8 +10,8 @@ mod two;
 
 pub(crate) use self::rules::{Memory, Numbers, Rules, Start};
 
-/// Which behaviour a script gets. A log that is replayed must run each script in the dialect in
-/// which it first ran, so a dialect never changes once it is released.
+/// A version of script behaviour. When a log is replayed, each script must run in the dialect in
+/// which it first ran, so a released dialect never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Dialect {
@@ -25,9 +26,9 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// The price in steps of compiling `source`, whether compiling succeeds or not.
+    /// The cost in steps of compiling `source`, whether or not it compiles.
     pub fn compile_steps(self, source: &[u8]) -> u64 {
-        /// The price of restoring the libraries and of saving the image.
+        /// The cost of restoring the heap with the libraries, and of saving the script's image.
         const BASE_STEPS: u64 = 2000;
 
         BASE_STEPS + (self.rules().prices.compile)(source) as u64

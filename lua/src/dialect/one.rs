@@ -1,5 +1,7 @@
-//! All that [`Dialect::One`](crate::Dialect::One) does differently. Logs hold its scripts, so
-//! nothing here may change. Its allocator is `vm/heap/size_classes.rs`.
+//! The rules of [`Dialect::One`](crate::Dialect::One).
+//!
+//! Existing logs contain scripts of this dialect, and must replay with the same results, so nothing
+//! here may change. Its allocator is `vm/heap/size_classes.rs`.
 
 use super::rules::{Memory, Numbers, Prices, Rules};
 use crate::elementary;
@@ -41,7 +43,7 @@ pub(super) static RULES: Rules = Rules {
     },
 };
 
-/// The price of compiling, from a count of words that includes those in strings and comments.
+/// The cost of compiling, estimated by counting words, including those in strings and comments.
 fn compile_steps(source: &[u8]) -> usize {
     const STEPS_PER_BYTE: usize = 2;
     const JUMPS_WALKED_PER_STEP: usize = 8;

@@ -5,7 +5,7 @@
 
 use crate::{number, power, source};
 
-/// The behaviours, prices and limits of one dialect.
+/// The behaviour, costs and limits of one dialect.
 #[expect(clippy::struct_excessive_bools, reason = "each is one difference between dialects")]
 pub(crate) struct Rules {
     pub(crate) memory: Memory,
@@ -13,7 +13,7 @@ pub(crate) struct Rules {
     pub(crate) hashes_all_bytes: bool,
     /// Whether `table.sort`, `insert` and `remove` work on a table's array part directly.
     pub(crate) edits_arrays_in_place: bool,
-    /// Whether the libraries treat odd input as Redis 7.2 does. Each use says what that means.
+    /// Whether the libraries handle edge cases as Redis 7.2 does. See each use for the case.
     pub(crate) follows_redis_in_corners: bool,
     /// Whether the library `redis` is also called `server`, and has the constants of Valkey.
     pub(crate) has_names_of_valkey: bool,
@@ -23,12 +23,12 @@ pub(crate) struct Rules {
     pub(crate) prices: Prices,
 }
 
-/// How a heap is divided, and who decides when its garbage is collected.
+/// Which allocator manages the heap, and what triggers garbage collection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Memory {
-    /// `vm/heap/blocks.rs`, and `vm/memory.rs` decides.
+    /// The allocator is `vm/heap/blocks.rs`, and `vm/memory.rs` triggers collections.
     Blocks,
-    /// `vm/heap/size_classes.rs`, and Lua decides.
+    /// The allocator is `vm/heap/size_classes.rs`, and Lua triggers collections itself.
     SizeClasses,
 }
 
@@ -41,27 +41,28 @@ pub(crate) struct Numbers {
     /// The result of `tostring`.
     pub(crate) lua_text: fn(f64) -> String,
     pub(crate) pow: fn(f64, f64) -> f64,
-    /// The power of two literals, which the compiler computes.
+    /// Computes `^` of two literals, which Lua's compiler evaluates by constant folding.
     pub(crate) folded_pow: fn(f64, f64) -> f64,
     pub(crate) exp: fn(f64) -> f64,
     pub(crate) log: fn(f64) -> f64,
     pub(crate) log10: fn(f64) -> f64,
 }
 
-/// The prices that differ, in steps.
+/// The costs that differ between dialects, in steps.
 pub(crate) struct Prices {
     /// Compiling a source.
     pub(crate) compile: fn(&[u8]) -> usize,
     /// Beginning a run.
     pub(crate) start: fn(&Start) -> u64,
-    /// One pass over a function's code, from the bytes of the source and the instructions of its
-    /// longest function.
+    /// One pass over a function's bytecode. The arguments are the length of the source, and the
+    /// number of instructions in its longest function.
     pub(crate) code_scan: fn(usize, usize) -> usize,
-    /// A power of two.
+    /// The allocated bytes that cost one step. It must be a power of two.
     pub(crate) bytes_allocated_per_step: usize,
     /// Copying pieces into a new string.
     pub(crate) bytes_joined_per_step: usize,
-    /// Whether a new key pays for resizing its table only if it causes that (`vm/resize.rs`).
+    /// Whether an insertion is charged for resizing its table only if it really causes a resize
+    /// (`vm/resize.rs`).
     pub(crate) foresees_resize: bool,
     /// An access to a large table that is far from the previous one, and so misses the processor's
     /// cache.
@@ -73,18 +74,22 @@ pub(crate) struct Prices {
     /// `cjson.decode` pays for the bytes of its input, and for each escape and each digit.
     pub(crate) json_bytes_per_step: usize,
     pub(crate) json_detail: usize,
-    /// A command's argument that is a string already, besides its bytes. It is so low that the loops of commands
-    /// which the first dialect had the steps for still fit.
+    /// The cost of a command argument that is already a string, in addition to the cost of its
+    /// bytes.
+    ///
+    /// In the newest dialect it is low enough that a loop of commands which fitted into the step
+    /// limit of the first dialect still fits.
     pub(crate) string_argument: usize,
 }
 
-/// The facts on which the price of beginning a run depends.
+/// The inputs for computing the cost of starting a run.
 pub(crate) struct Start {
     pub(crate) compile_steps: u64,
     pub(crate) image_bytes: usize,
     /// See [`ScriptInput::is_cached`](crate::ScriptInput::is_cached).
     pub(crate) is_cached: bool,
-    /// Whether the run is a call into a library, whose load stands for the compiling.
+    /// Whether the run calls a function of a library. `compile_steps` is then the cost of loading
+    /// that library.
     pub(crate) is_function: bool,
 }
 
@@ -123,11 +128,12 @@ pub(super) const LATEST: Rules = Rules {
     },
 };
 
-/// A run pays for restoring its image, and for compiling.
+/// The cost of starting a run: restoring the script's image, and compiling the script.
 ///
-/// A cached script is compiled again only after a restart, or after other scripts have pushed its
-/// image out. It pays a share, so that its price still bounds its time if that happens at each run.
-/// The largest discount is about the price of compiling the longest script, or the longest library.
+/// A cached script is recompiled only after a restart, or after its image has been evicted. It is
+/// still charged a sixteenth of the compile cost, so that its cost bounds its running time even if
+/// every run has to recompile it. The discount is capped at about the cost of compiling the longest
+/// script, or the longest library.
 fn start_steps(start: &Start) -> u64 {
     const BYTES_RESTORED_PER_STEP: usize = 256;
     const CACHED_SHARE: u64 = 16;

@@ -1,5 +1,7 @@
-//! All that [`Dialect::Three`](crate::Dialect::Three) does differently. Logs hold its scripts, so a change of a
-//! present value must name the old one here.
+//! How [`Dialect::Three`](crate::Dialect::Three) differs from the newest dialect.
+//!
+//! Existing logs contain scripts of this dialect. If you change a value in `rules.rs`, add its old
+//! value here.
 
 use super::rules::{LATEST, Prices, Rules};
 

@@ -1,5 +1,5 @@
-//! All that [`Dialect::Two`](crate::Dialect::Two) does differently from the next dialect. Logs hold its scripts, so
-//! nothing here may change.
+//! How [`Dialect::Two`](crate::Dialect::Two) differs from the next dialect. Existing logs contain
+//! scripts of this dialect, so nothing here may change.
 
 use super::rules::{Numbers, Rules};
 use super::three::THREE;

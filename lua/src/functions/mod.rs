@@ -1,7 +1,7 @@
 //! Loads a library of functions: runs its code once, which registers the functions.
 //!
-//! The image of the heap after that run is the library. Each call begins from that image, so a function cannot keep
-//! a value for the next call.
+//! A loaded library is the image of the heap after that run. Every call starts from this image, so
+//! a function cannot keep state between calls.
 
 mod register;
 
@@ -21,16 +21,17 @@ const REGISTRY: i32 = ERROR_HANDLER + 1;
 const ENVIRONMENT_METATABLE: i32 = REGISTRY + 1;
 const CODE: i32 = ENVIRONMENT_METATABLE + 1;
 
-/// Each call copies the image of its library.
+/// The maximum size of a library's image. It is limited because every call copies the image.
 const IMAGE_BYTES_MAX: usize = 8 << 20;
 
 /// A library holds all scripts of an application, so it may be longer than one script.
 const CODE_BYTES_MAX: usize = 1 << 20;
 
-/// The longest first line.
+/// The maximum length of the first line, `#!lua name=…`.
 const METADATA_BYTES_MAX: usize = 4096;
 
-/// The fields of `redis` that the code of a library sees besides `register_function`. None of them needs a host.
+/// The fields of `redis` that a library can use while it loads, in addition to `register_function`.
+/// None of them needs a host.
 const VISIBLE_FIELDS: [&str; 7] = [
     "log",
     "LOG_DEBUG",
@@ -47,9 +48,9 @@ const VISIBLE_FIELDS: [&str; 7] = [
 pub enum LoadError {
     /// The load has used up its steps.
     OutOfSteps,
-    /// The library is wrong.
+    /// The library is invalid.
     Invalid {
-        /// The message for the client, without a code.
+        /// The message for the client, without an error code.
         message: String,
         /// The steps that the load has taken.
         steps: u64,
@@ -69,7 +70,7 @@ pub(crate) struct Loaded {
     pub(crate) steps: u64,
 }
 
-/// Runs `source` within `steps_max`, in a heap that begins as `base`.
+/// Runs the library's `source` with a budget of `steps_max`, in a heap restored from `base`.
 pub(crate) fn load(
     vm: &mut Vm,
     base: &Image,
@@ -177,9 +178,10 @@ fn run_code(lua: &mut Stack<'_>, code: &[u8]) -> stack::Result<Vec<Function>> {
     Ok(functions)
 }
 
-/// Pushes the metatable of an environment whose only variable is a part of `redis`, under each of its names.
+/// Pushes the metatable of the environment in which a library loads. Its only global is a
+/// restricted `redis` table, which some dialects also call `server`.
 fn push_environment_metatable(lua: &mut Stack<'_>) -> stack::Result {
-    // The variables, the empty table `redis`, and the fields that it shows.
+    // Three tables: the globals, an empty proxy for `redis`, and the fields that the proxy exposes.
     (0..3).try_for_each(|_| lua.push(Item::Table))?;
 
     lua.push_field(GLOBALS, Item::String(b"redis"))?;
@@ -206,7 +208,8 @@ fn push_environment_metatable(lua: &mut Stack<'_>) -> stack::Result {
     wrap_as_metatable(lua)
 }
 
-/// Replaces the table on top by a metatable that shows its fields, and refuses other fields and all writes.
+/// Replaces the table on top of the stack with a metatable that exposes its fields read-only.
+/// Reading any other field is an error.
 fn wrap_as_metatable(lua: &mut Stack<'_>) -> stack::Result {
     lua.push_metatable(GLOBALS)?;
     lua.set_metatable(-2)?;

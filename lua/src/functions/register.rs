@@ -1,6 +1,7 @@
 //! `redis.register_function`, and the *registry*: the table in which it collects the functions of a library.
 //!
-//! The registry is a list of the arguments of each call. It also has each name in lower case as a key.
+//! The array part of the registry has one entry for each call, with that call's arguments. To
+//! detect duplicates, each function's name is also a key, in lower case.
 
 use crate::library::redis::throw;
 use crate::vm::calls::Return;
@@ -28,7 +29,7 @@ const ENTRY: i32 = 4;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Function {
-    /// The name, by which `FCALL` finds it in any case of letters.
+    /// The name. `FCALL` matches it case-insensitively.
     pub name: String,
     /// The text for `FUNCTION LIST`.
     pub description: Option<Vec<u8>>,
@@ -46,7 +47,7 @@ impl Function {
     }
 }
 
-/// Redis has one message for the names of libraries and of functions.
+/// Validates the name of a library or a function. Redis uses the same error message for both.
 pub(super) fn check_name(name: &[u8]) -> std::result::Result<(), String> {
     if name.is_empty() || !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_') {
         return Err("Library names can only contain letters, numbers, or underscores(_) and must be at least one \
@@ -125,7 +126,8 @@ fn take_named(lua: &mut Stack<'_>) -> Result {
     Ok(())
 }
 
-/// Pops a text into the entry. Each byte costs a step, since it will be copied out of the heap.
+/// Pops a string into the field `index` of the registry entry. Each byte costs a step, because the
+/// string will be copied out of the heap.
 fn pop_text(lua: &mut Stack<'_>, index: i64, argument: &str) -> Result {
     let Ok(text) = lua.string(-1) else {
         return fail(format!("{argument} to redis.register_function must be a string"));
@@ -165,7 +167,8 @@ fn pop_flags(lua: &mut Stack<'_>) -> Result {
     lua.set_element(ENTRY, FLAG_BITS)
 }
 
-/// Refuses further functions, and returns those of the `registry`, which is on top of the stack.
+/// Closes the `registry`, which is on top of the stack, to new registrations, and returns its
+/// functions.
 pub(super) fn close(lua: &mut Stack<'_>, registry: i32) -> Result<Vec<Function>> {
     lua.push(Item::Boolean(true))?;
     lua.set_field(registry, CLOSED)?;

@@ -1,7 +1,7 @@
 //! The exact decimal digits of a binary number.
 //!
-//! The standard library has them too, but takes tens of microseconds for a number with a large
-//! exponent, which is far more than a script pays.
+//! The standard library can compute them too, but takes tens of microseconds for a number with a
+//! large exponent. That is far more than a script is charged for.
 
 /// One round of a conversion yields this many digits.
 const GROUP_DIGITS: usize = 9;
@@ -9,7 +9,7 @@ const GROUP: u64 = 10_u64.pow(GROUP_DIGITS as u32);
 
 const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
 
-/// The power of two of the smallest double.
+/// The binary exponent of the smallest positive double.
 pub(super) const EXPONENT_MIN: i32 = -1074;
 
 /// The number `mantissa` × 2^`exponent`.
@@ -20,7 +20,7 @@ pub(super) struct Binary {
 }
 
 impl Binary {
-    /// The size of a finite `number`.
+    /// The absolute value of a finite `number`.
     pub(super) fn of(number: f64) -> Self {
         let bits = number.abs().to_bits();
         let doublings = (bits >> FRACTION_BITS).saturating_sub(1);
@@ -29,33 +29,34 @@ impl Binary {
     }
 }
 
-/// Where the digits that are wanted end.
+/// The position at which a number is rounded.
 #[derive(Clone, Copy)]
 pub(super) enum Cut {
-    /// After so many digits, from the first that is not zero.
+    /// After this many significant digits.
     Significant(usize),
-    /// So many digits after the point.
+    /// After this many digits following the decimal point.
     Decimals(usize),
 }
 
 /// The number 0.`digits` × 10^`point`.
 pub(super) struct Decimal {
-    /// In ASCII. Neither the first nor the last is a zero, so zero has none.
+    /// ASCII digits, without leading or trailing zeros. Empty for the number zero.
     pub(super) digits: Vec<u8>,
     pub(super) point: i64,
-    /// Whether the number has further digits that are not zero.
+    /// Whether non-zero digits follow those in `digits`.
     pub(super) has_more: bool,
 }
 
 impl Decimal {
-    /// The digits of `number`, up to the first one behind `cut` or further.
+    /// Computes the digits of `number`, including at least the first digit after `cut`.
     pub(super) fn expand(number: Binary, cut: Cut) -> Self {
         let mut decimal = Self { digits: Vec::new(), point: 0, has_more: false };
         if number.mantissa == 0 {
             return Self { point: 1, ..decimal };
         }
 
-        // A long number in words of 32 bits, the lowest first. The point lies between two words.
+        // A big integer in 32-bit words, least significant first. It is shifted so that the binary
+        // point lies between two words.
         let fraction_words = number.exponent.min(0).unsigned_abs().div_ceil(u32::BITS) as usize;
         let shift = (number.exponent + 32 * fraction_words as i32) as usize;
         let mut words = vec![0; fraction_words.max(shift / 32 + 3)];
@@ -108,7 +109,7 @@ impl Decimal {
         }
     }
 
-    /// Rounds to the nearest number that ends at `cut`, and from the middle to the even one.
+    /// Rounds to nearest at `cut`, with ties to even.
     pub(super) fn round(&mut self, cut: Cut) {
         let kept = self.digits_before(cut);
         let is_beyond_middle = self.has_more || self.digits.len() as i64 > kept + 1;
@@ -131,7 +132,7 @@ impl Decimal {
         self.trim();
     }
 
-    /// The digit at `position`, which is a zero before and behind the stored ones.
+    /// The digit at `position`. Positions outside the stored digits are zeros.
     pub(super) fn digit(&self, position: i64) -> u8 {
         let digit = usize::try_from(position).ok().and_then(|at| self.digits.get(at));
         digit.copied().unwrap_or(b'0')

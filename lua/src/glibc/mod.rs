@@ -1,7 +1,8 @@
 //! The functions of the C library that Lua needs, with the results of the GNU C library on x86-64.
 //!
-//! Logs hold scripts that got those results. Other C libraries, other versions and other locales
-//! give other ones, so Lua calls these functions instead (`vm/portable.h`).
+//! Existing logs contain scripts that got those results, and must replay identically. Other C
+//! libraries, versions and locales give different results, so `vm/portable.h` makes Lua call these
+//! functions instead.
 
 mod decimal;
 pub(crate) mod printf;

@@ -1,6 +1,6 @@
 //! One conversion of `printf`, such as `%-8.3f`, for the letters that `string.format` allows.
 //!
-//! A number that does not fit the integer of its conversion becomes what x86-64 makes of it.
+//! If a number is out of range for an integer conversion, the result is the same as on x86-64.
 
 use std::iter;
 use std::ops::Range;
@@ -11,7 +11,7 @@ const FLAGS: &[u8] = b"-+ #0";
 
 const DEFAULT_PRECISION: usize = 6;
 
-/// `%g` gives an exponent to a number whose own is below this one.
+/// `%g` uses scientific notation if the decimal exponent is below this value.
 const PLAIN_EXPONENT_MIN: i64 = -4;
 
 /// The lowest number that is too large for an `i64`.
@@ -129,7 +129,8 @@ impl<'a> Conversion<'a> {
 
     /// The notation that `%g` chooses for a number that was rounded to `significant` digits.
     fn shorter(&self, decimal: &Decimal, significant: i64, unrounded_point: i64) -> Vec<u8> {
-        // The GNU C library drops the zeros in spite of `#` if only rounding calls for an exponent.
+        // Despite the flag `#`, the GNU C library drops trailing zeros if the number needs
+        // scientific notation only because it was rounded up.
         let has_outgrown = unrounded_point == significant && decimal.point > significant;
         let keeps_zeros = self.has(b'#') && !has_outgrown;
         let shown = if keeps_zeros { significant } else { decimal.digits.len() as i64 };
@@ -159,7 +160,7 @@ impl<'a> Conversion<'a> {
         digits(whole).chain(point).chain(digits(fraction)).collect()
     }
 
-    /// Joins a sign or another `prefix` and `body`, and fills them up to the width.
+    /// Joins `prefix`, such as a sign, and `body`, and pads the result to the field width.
     fn pad(&self, prefix: &str, body: &[u8], padding: Padding) -> Vec<u8> {
         let missing = self.width.saturating_sub(prefix.len() + body.len());
         let mut text = [prefix.as_bytes(), body].concat();
@@ -173,7 +174,7 @@ impl<'a> Conversion<'a> {
     }
 }
 
-/// Whether the flag `0` counts.
+/// Whether the flag `0` has an effect.
 #[derive(Clone, Copy)]
 enum Padding {
     Blanks,

@@ -1,7 +1,7 @@
 //! Reads numbers from text: `strtod` and `strtoul`.
 //!
-//! Each function takes what it has read off the start of `text`. After a failure, `text` may have
-//! lost any bytes.
+//! Each function advances `text` past the bytes that it has parsed. After a failure, the position
+//! of `text` is unspecified.
 
 use std::cmp::Ordering;
 
@@ -11,7 +11,7 @@ use crate::nan;
 /// The standard library parses a number of up to this many digits in a short time.
 const QUICK_DIGITS_MAX: usize = 19;
 
-/// No text is long enough to make up for a larger exponent.
+/// Exponents are capped at this value. No input has enough digits for the cap to change its value.
 const EXPONENT_MAX: u64 = 1 << 40;
 
 /// Reads a decimal or hexadecimal number, an infinity or a NaN, after any blanks.
@@ -29,8 +29,8 @@ pub(crate) fn strtod(text: &mut &[u8]) -> Option<f64> {
     Some(if is_negative { -size } else { size })
 }
 
-/// Reads an integer of `base`, after any blanks. A negative one wraps around, and one that is too
-/// large gives the largest.
+/// Parses an integer in `base`, after any whitespace. A negative value wraps around, and an
+/// overflow gives `u64::MAX`.
 pub(crate) fn strtoul(text: &mut &[u8], base: u32) -> Option<u64> {
     take_while(text, is_blank);
     let is_negative = take_sign(text);
@@ -58,7 +58,7 @@ fn take_digits<'a>(text: &mut &'a [u8], base: u32) -> &'a [u8] {
     take_while(text, |byte| char::from(byte).is_digit(base))
 }
 
-/// Takes `word`, in small or capital letters. Returns whether it was there.
+/// Consumes `word`, ignoring case. Returns whether it was there.
 fn take_word(text: &mut &[u8], word: &str) -> bool {
     let start = text.get(..word.len());
     let is_there = start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()));
@@ -73,14 +73,14 @@ fn take_sign(text: &mut &[u8]) -> bool {
     !take_word(text, "+") && take_word(text, "-")
 }
 
-/// The number that `digits` stand for, unless it is too large or they are not of `base`.
+/// The value of `digits`, or `None` if it overflows or a digit is invalid in `base`.
 fn value_of(digits: &[u8], base: u32) -> Option<u64> {
     digits.iter().try_fold(0_u64, |value, digit| {
         value.checked_mul(base.into())?.checked_add(char::from(*digit).to_digit(base)?.into())
     })
 }
 
-/// Takes the brackets of `nan(…)`, and returns their content if that is an integer as C writes it.
+/// Consumes the parentheses of `nan(…)`, and returns their content if it is a C integer literal.
 fn take_payload(text: &mut &[u8]) -> Option<u64> {
     let mut rest = text.strip_prefix(b"(")?;
     let mut content = take_while(&mut rest, |byte| byte.is_ascii_alphanumeric() || byte == b'_');
@@ -140,7 +140,7 @@ fn take_hexadecimal(text: &mut &[u8]) -> Option<f64> {
         if mantissa.leading_zeros() >= 4 {
             mantissa = mantissa << 4 | u64::from(digit);
         } else {
-            // Of the further digits, rounding needs to know only whether one is not zero.
+            // For rounding, it only matters whether any of the remaining digits is non-zero.
             mantissa |= u64::from(digit != 0);
             exponent += 4;
         }
@@ -184,7 +184,8 @@ fn round_long(decimal: &Decimal) -> f64 {
         return lower;
     }
 
-    // The further digits can only make the number pass the middle between this double and the next.
+    // The remaining digits only decide between this double and the next. Compare the number with
+    // their midpoint.
     let Binary { mantissa, exponent } = Binary::of(lower);
     let middle = Binary { mantissa: 2 * mantissa + 1, exponent: exponent - 1 };
     let middle = Decimal::expand(middle, Cut::Significant(decimal.digits.len()));

@@ -15,10 +15,11 @@ const VALUES_MAX: i64 = 8000;
 /// Lua's limit on the depth of calls.
 const LEVELS_MAX: i64 = 20_000;
 
-/// The price of scanning a string argument, on top of the price of its bytes.
+/// The cost of scanning a string argument, in addition to the cost of its bytes.
 const SCAN_STEPS: usize = 8;
 
-/// Stands for a built-in function that takes constant time, which the price of any call covers.
+/// The wrapper for a built-in function that takes constant time. It charges nothing beyond the cost
+/// of any call.
 const FLAT_PRICE: Native = |_| Ok(Builtin);
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
@@ -89,8 +90,8 @@ fn check_present(lua: &Stack<'_>, at: i32) -> Result {
     if lua.len() < at { bad_argument(at, "value expected") } else { Ok(()) }
 }
 
-/// `collectgarbage([option])`. The options that tune the collector have no effect, because the
-/// price of an allocation assumes the collector's default pace.
+/// `collectgarbage([option])`. The options that tune the collector have no effect, because the cost
+/// of an allocation assumes the default collection frequency.
 fn collect_garbage(lua: &mut Stack<'_>) -> Result<Return> {
     match lua.item(1) {
         Item::Nil | Item::String(b"collect") => lua.collect_garbage()?,

@@ -22,10 +22,12 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
 
 /// Reads a number argument as the lower 32 bits of the nearest integer.
 fn bits(lua: &Stack<'_>, at: i32) -> Result<u32> {
-    /// In a sum with this number, the lowest bit has the value 1.
+    /// Adding this number rounds to an integer, and leaves that integer in the low bits of the
+    /// mantissa.
     const BIAS: f64 = (3_u64 << 51) as f64;
 
-    // Beyond 2^51 Redis gets other bits. Hash functions multiply up to there, and rely on them.
+    // Above 2^51, the bias trick that Redis uses gives different bits than a cast. Hash functions
+    // in scripts compute products that large, and rely on those bits.
     let number = lua.number(at)?;
     if lua.rules().follows_redis_in_corners {
         return Ok(nan::settle(number + BIAS, number).to_bits() as u32);

@@ -215,7 +215,8 @@ impl Encoder {
         let keys = summarize_keys(lua)?;
         let Some(len @ 1..) = keys.largest_index else { return Ok(None) };
 
-        // In Redis such a key, a time in milliseconds for one, makes the table an object.
+        // In Redis, a key above `i32::MAX`, such as a timestamp in milliseconds, makes the table an
+        // object.
         if len > i32::MAX.into() && lua.rules().follows_redis_in_corners {
             return Ok(None);
         }

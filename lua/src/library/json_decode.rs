@@ -11,7 +11,7 @@ pub(super) const FORM_FEED: u8 = 12;
 /// The length of an escape of the form `\uXXXX`.
 const UNICODE_ESCAPE_BYTES: usize = 6;
 
-/// The price of a call, on top of the price of its input.
+/// The fixed cost of a call, in addition to the cost of its input.
 const DECODE_STEPS: usize = 10;
 
 /// `cjson.decode(text)`.
@@ -33,7 +33,7 @@ pub(super) fn decode(lua: &mut Stack<'_>) -> Result<Return> {
     parser.advance();
     let result = parser.push_value(lua, 0).and_then(|()| parser.expect(Token::End, "the end"));
 
-    // The meter remembers a failure.
+    // The error can be ignored here: the meter remembers it, and fails the next charge.
     let _ = lua.spend(parser.details * prices.json_detail);
     result.map(|()| Return::Values(1))
 }
@@ -60,7 +60,8 @@ struct Parser<'a> {
     token: Token,
     /// The content of the current token, if that is a string.
     string: Vec<u8>,
-    /// The escapes, and the bytes of unquoted literals, that have been read.
+    /// The number of strings, escapes and bytes of unquoted literals read so far. They cost extra
+    /// steps.
     details: usize,
     options: JsonSettings,
 }

@@ -1,7 +1,8 @@
 //! The library `math`.
 //!
 //! Functions whose last bit differs between C libraries come from `power.rs` or `elementary.rs`.
-//! The others are Lua's built-in functions, which pay for parsing arguments that are strings.
+//! The others are Lua's built-in functions, with a charge for parsing any arguments that are
+//! strings.
 
 use super::base::charge_scan;
 use crate::context::Settings;
@@ -51,8 +52,8 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("tanh", |lua| unary(lua, elementary::tanh)),
 ];
 
-/// Charges for one of the dialect's own functions, and returns them all. The meter remembers a
-/// failure.
+/// Charges for one call of `pow`, `exp`, `log` or `log10`, and returns the dialect's
+/// implementations. If that exceeds the limit, the meter fails the next charge.
 fn charge_power(lua: &Stack<'_>) -> &'static Numbers {
     let _ = lua.spend(lua.rules().prices.power_function);
     &lua.rules().numbers
@@ -80,7 +81,8 @@ fn next_fraction(lua: &Stack<'_>) -> f64 {
 /// `math.random([[low,] high])`.
 fn random(lua: &mut Stack<'_>) -> Result<Return> {
     let fraction = next_fraction(lua);
-    // A bound is cut to 53 bits, so that the result lies in a range beyond 32 bits too.
+    // Bounds are clamped to 53 bits, so that ranges beyond 32 bits work too. The first dialect
+    // clamps them to 32 bits.
     let bound_max = if lua.rules().follows_redis_in_corners { 1 << 53 } else { i32::MAX.into() };
     let bound = |at| lua.number(at).map(|bound| (bound as i64).clamp(-bound_max - 1, bound_max));
     let (low, high) = match lua.len() {

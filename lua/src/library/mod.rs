@@ -1,9 +1,9 @@
 //! The libraries that a script sees.
 //!
-//! Each library is a list of names and Rust functions, and every function charges for its work.
-//! Where the price follows from the arguments, the Rust function only charges it and returns
-//! [`Return::Builtin`], and Lua's built-in function does the work. The other functions are written
-//! here in full. A built-in function that is in no list is removed.
+//! Each library is a list of names and Rust functions, and every function charges steps for its
+//! work. If the cost can be computed from the arguments, the Rust function only charges it and
+//! returns [`Return::Builtin`], and Lua's built-in function then does the work. The other functions
+//! are implemented entirely in Rust. Built-in functions that are not listed are removed.
 
 pub(crate) mod base;
 mod bit;
@@ -127,7 +127,8 @@ fn remove_unlisted(lua: &mut Stack<'_>, functions: &[(&str, Native)]) -> Result 
 fn clock(lua: &mut Stack<'_>) -> Result<Return> {
     const STEPS_PER_SECOND: f64 = 25e6;
 
-    // A run may have fewer or more steps than `STEPS_MAX`, and still begins at zero.
+    // The clock starts at zero even if the run's budget is not `STEPS_MAX`, except in the first
+    // dialect.
     let steps_taken = if lua.rules().follows_redis_in_corners {
         lua.meter().steps_taken() as f64
     } else {

@@ -1,7 +1,7 @@
 //! A backtracking matcher for Lua's patterns (section 5.4.1 of the Lua 5.1 manual).
 //!
-//! Lua's built-in matcher can backtrack for years, and can overflow the thread's stack. This one
-//! charges for each attempt, and bounds its recursion.
+//! Lua's built-in matcher can backtrack practically forever, and can overflow the thread's stack.
+//! This one charges steps for each attempt, and limits its recursion depth.
 //!
 //! A *class* is a pattern item that matches one byte: `a`, `.`, `%a` or `[a-z]`.
 

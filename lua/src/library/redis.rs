@@ -10,11 +10,12 @@ use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Fault, Item, Result, Stack};
 
-/// The price of any command, on top of its arguments and of the price that the host names.
+/// The fixed cost of a command, in addition to the cost of its arguments and the cost that the host
+/// reports.
 const COMMAND_STEPS: usize = 100;
 
-/// An argument costs more than copying it would, because the store may keep it. At this price one
-/// run can hand at most 60 MB to the store.
+/// An argument costs more than a copy would, because the store may keep it. At this rate, a run of
+/// `STEPS_MAX` steps can pass at most 60 MB to the store.
 const ARGUMENT_BYTES_PER_STEP: usize = 2;
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
@@ -113,7 +114,8 @@ fn acl_check_cmd(lua: &mut Stack<'_>) -> Result<Return> {
 
     let text_at = |at| match lua.item(at) {
         Item::String(text) => Cow::Borrowed(text),
-        // Among the numbers only a count of keys matters.
+        // The only numeric argument that affects the check is a count of keys, so an integer is
+        // enough.
         Item::Number(number) => (number as i64).to_string().into_bytes().into(),
         _ => Cow::default(),
     };
@@ -145,8 +147,8 @@ fn status_reply(lua: &mut Stack<'_>) -> Result<Return> {
     }
 }
 
-/// `redis.log(level, ...)`. The price and the effect on the heap must not depend on the log level
-/// of this node, so the line is built even if the logger drops it.
+/// `redis.log(level, ...)`. The cost and the effect on the heap must not depend on this node's log
+/// level, so the line is built even if the logger discards it.
 fn log(lua: &mut Stack<'_>) -> Result<Return> {
     const LINE_STEPS: usize = 2000;
     const LINE_BYTES_MAX: usize = 1024;

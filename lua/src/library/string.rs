@@ -10,7 +10,7 @@ use crate::vm::calls::{Native, Return};
 use crate::vm::meter::BYTES_SCANNED_PER_STEP;
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
-/// The price of building a new string, on top of the price of its bytes.
+/// The cost of building a new string, in addition to the cost of its bytes.
 const NEW_STRING_STEPS: usize = 4;
 
 /// The speed of a search for a plain substring.
@@ -76,8 +76,8 @@ fn format(lua: &mut Stack<'_>) -> Result<Return> {
 
     lua.meter().check_memory(result_bytes_max)?;
 
-    // Lua joins pieces of similar length until one is left, and each round leaves garbage. `%q`
-    // yields many pieces.
+    // Lua repeatedly concatenates pieces of similar length until one string remains, and each round
+    // leaves garbage. `%q` produces many pieces, and so more rounds.
     let has_quotes = matches!(lua.item(1), Item::String(template) if memchr::memmem::find(template, b"%q").is_some());
     let rounds = if has_quotes && lua.len() > 1 { 8 } else { lua.len().max(1).ilog2() as usize };
     lua.make_room(result_bytes_max / EXPANSION_MAX * (2 + rounds))?;
@@ -102,7 +102,7 @@ fn rep(lua: &mut Stack<'_>) -> Result<Return> {
     lua.return_one(Item::String(&text.repeat(count)))
 }
 
-/// The price of assembling `bytes` of a string from whole pieces: that of four copies.
+/// The cost of assembling a string of `bytes` from pieces, which is charged as four copies.
 pub(super) fn build_steps(lua: &Stack<'_>, bytes: usize) -> usize {
     4 * bytes / lua.rules().prices.bytes_joined_per_step
 }
@@ -285,7 +285,8 @@ fn push_replacement_function(lua: &mut Stack<'_>) -> Result<bool> {
 
 /// Makes room for `bytes` more in a string that is being built outside Lua's heap.
 pub(super) fn grow(lua: &Stack<'_>, out: &mut Vec<u8>, bytes: usize) -> Result {
-    /// A `Vec` doubles, and `ulimit -d` counts the half that is never used.
+    /// Limits the spare capacity. A `Vec` would double, and `ulimit -d` also counts the unused
+    /// half.
     const SPARE_BYTES_MAX: usize = 4 << 20;
 
     let len = out.len() + bytes;

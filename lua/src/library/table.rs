@@ -140,8 +140,9 @@ fn remove(lua: &mut Stack<'_>) -> Result<Return> {
 
 /// `table.sort(list [, comparator])`.
 ///
-/// Unless the list is plain, the built-in function sorts, so that equal elements end up in the same
-/// order as in Redis. Its work is charged through the calls of the comparator.
+/// A list of only numbers or only strings, without a comparator, may be sorted in Rust
+/// (`sort_plain`). All other lists go to Lua's built-in function, so that equal elements end up in
+/// the same order as in Redis. Its work is charged through the calls of the comparator.
 fn sort(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_writable(1)?;
     let len = lua.length(1)?;

@@ -18,12 +18,12 @@ const CHUNK_NAME_BYTES_MAX: usize = 100;
 /// The first byte of precompiled bytecode, which Lua would load without verifying it.
 const BYTECODE_MARK: &[u8] = b"\x1b";
 
-// The fixed parts of prices.
+// Fixed costs, in steps.
 const CALL_STEPS: usize = 4;
 const CODE_SCAN_STEPS: usize = 50;
 const COMPILE_STEPS: usize = 200;
 
-// The parts of prices that grow with the work.
+// Costs that grow with the amount of work.
 const RESULTS_PER_STEP: usize = 8;
 
 /// A library function that is written in Rust. Its arguments are on the stack.
@@ -34,12 +34,13 @@ pub(crate) type Native = fn(&mut Stack<'_>) -> Result<Return>;
 pub(crate) enum Return {
     /// This many values on top of the stack are the results.
     Values(i32),
-    /// The function has only charged the price. Lua's built-in function of the same name, which is
-    /// upvalue 0, now does the work.
+    /// The Rust function has only charged for the call. Lua's built-in function of the same name,
+    /// which is upvalue 0, now does the work.
     Builtin,
 }
 
-/// How [`trampoline`] ends a call. The value owns no memory, so Lua may jump over it.
+/// How [`trampoline`] ends a call. The value owns no memory, so Lua's `longjmp` may safely skip its
+/// frame.
 #[derive(Clone, Copy)]
 enum Exit {
     Return(Return),
@@ -63,7 +64,8 @@ unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
                 let builtin = ffi::lua_tocfunction(state, ffi::lua_upvalueindex(2));
                 let count = builtin.expect("Lua has a function of this name")(state);
 
-                // Charge for the results. The meter remembers a failure.
+                // Charge for the results. If that exceeds the limit, the meter fails the next
+                // charge.
                 let _ = (1..=count).try_for_each(|at| lua.spend(1).and(lua.intern(-at)));
                 count
             }
@@ -243,7 +245,7 @@ impl Stack<'_> {
                 }
             });
         }
-        // The meter remembers a failure.
+        // The error can be ignored here: the meter remembers it, and fails the next charge.
         let _ = self.spend(rehash_steps);
 
         let parameters_max = self.rules().vararg_parameters_max;
@@ -255,7 +257,8 @@ impl Stack<'_> {
         Ok(())
     }
 
-    /// Raises the price of a pass over code to that of a new function.
+    /// Raises the cost of a pass over bytecode, if a newly compiled function makes it more
+    /// expensive.
     fn note_code(&self, source_bytes: usize, instructions: usize) {
         let steps = (self.rules().prices.code_scan)(source_bytes, instructions);
         self.shared.code_scan_steps.update(|old| old.max(steps));

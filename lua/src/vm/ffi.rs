@@ -1,7 +1,8 @@
 //! The part of Lua's C API that we call, bound to the names of `prefix.h`.
 //!
-//! The functions of `mlua-sys` belong to another Lua, which is compiled without `portable.h`. They
-//! take another type than this module's [`lua_State`], so the compiler keeps the two apart.
+//! The functions of `mlua-sys` belong to another copy of Lua, which is compiled without
+//! `portable.h`. Their state type differs from this module's [`lua_State`], so mixing up the two is
+//! a compile error.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr;

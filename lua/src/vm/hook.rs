@@ -1,9 +1,9 @@
-//! The hook that Lua calls before each instruction. It charges the instruction's price, and keeps
-//! scripts from changing the libraries.
+//! The hook that Lua calls before each instruction. It charges steps for the instruction, and
+//! prevents scripts from changing the libraries.
 //!
 //! Counting instructions would not bound a script's time: one instruction can compare two strings
 //! of many megabytes, or search thousands of keys that have the same hash. So the hook decodes the
-//! instruction and prices it by its operands.
+//! instruction, and computes its cost from its operands.
 
 use super::ffi::{self, lua_Debug, lua_State};
 use super::meter::{BYTES_COPIED_PER_STEP, BYTES_SCANNED_PER_STEP};
@@ -36,7 +36,7 @@ const FIRST_CONSTANT: usize = 256;
 /// The longest chain of metatables that Lua follows for one table access.
 const METATABLES_MAX: usize = 100;
 
-/// The price of converting a string operand into a number, on top of the price of its bytes.
+/// The cost of converting a string operand into a number, in addition to the cost of its bytes.
 const PARSE_STEPS: usize = 8;
 
 /// A call, or a chain of calls to metamethods and library functions, may grow a stack that has
@@ -157,13 +157,17 @@ impl Frame<'_> {
         }
     }
 
-    /// Makes room for a block of `bytes`, which invalidates all references to values. The meter
-    /// remembers a failure, so the hook then raises an error before Lua allocates.
+    /// Collects garbage if necessary to fit a block of `bytes`. This invalidates all references to
+    /// values.
+    ///
+    /// If the block does not fit, the meter records that, and the hook raises an error before Lua
+    /// allocates it.
     fn make_room(&self, bytes: usize) {
         // SAFETY: a hook may collect garbage, and Lua restores the end of the frame afterwards.
         unsafe {
-            // During a hook the frame ends just above the values in use, and a collection may cut
-            // the stack there. The function needs all its registers again.
+            // During a hook, the frame ends just above the values in use, and a collection may
+            // shrink the stack to that point. Extend the frame first, because the function will
+            // need all its registers again.
             let State { base, call, .. } = *self.state;
             let registers_end = base.add((*self.function().proto).registers.into());
             (*call).top = (*call).top.max(registers_end);
@@ -172,7 +176,7 @@ impl Frame<'_> {
         }
     }
 
-    /// The price of the next instruction, on top of the one step that every instruction costs.
+    /// The cost of the next instruction, in addition to the one step that every instruction costs.
     /// Returns `None` if the instruction would change a library.
     fn price(&self) -> Option<usize> {
         // SAFETY: Lua has fetched the instruction and moved its program counter past it.
@@ -222,12 +226,12 @@ impl Frame<'_> {
         }
     }
 
-    /// The price of using an operand in arithmetic, where Lua parses a string as a number.
+    /// The cost of using an operand in arithmetic, where Lua parses a string as a number.
     fn parse_steps(&self, at: usize) -> usize {
         self.operand(at).bytes().map_or(0, |text| PARSE_STEPS + text.len() / BYTES_SCANNED_PER_STEP)
     }
 
-    /// The price of comparing two operands. Strings are compared up to their first difference.
+    /// The cost of comparing two operands. Strings are compared up to their first difference.
     fn compare_steps(&self, left: usize, right: usize) -> usize {
         let left = self.operand(left).bytes().unwrap_or_default();
         let right = self.operand(right).bytes().unwrap_or_default();
@@ -235,7 +239,7 @@ impl Frame<'_> {
         common_prefix.count() / BYTES_COMPARED_PER_STEP
     }
 
-    /// The price of `target = base ^ exponent`.
+    /// The cost of `target = base ^ exponent`.
     ///
     /// Also arranges for Lua's result to be overwritten with the dialect's, because the
     /// last bit of C's `pow` depends on the C library and on the processor.
@@ -263,8 +267,8 @@ impl Frame<'_> {
         }
     }
 
-    /// The price of reading or writing the operand `key` in `table`, and in each further table
-    /// that `__index` or `__newindex` leads to. Returns `None` for a write to a library.
+    /// The cost of reading or writing the operand `key` in `table`, and in each table that
+    /// `__index` or `__newindex` leads to. Returns `None` for a write to a library.
     fn access_steps(&self, table: Option<&Table>, key: usize, access: Access) -> Option<usize> {
         let metamethod_name = match access {
             Access::Read => self.shared.index_name.get(),
@@ -292,7 +296,7 @@ impl Frame<'_> {
                 _ => {}
             }
 
-            // A metamethod that is a function ends the chain: it pays for itself when it runs.
+            // A metamethod that is a function ends the chain. Its work is charged when it runs.
             let Some(metatable) = table.metatable() else { break };
             let metamethod = metatable.search(&metamethod_name);
             steps += metamethod.steps;
@@ -305,8 +309,8 @@ impl Frame<'_> {
         Some(steps)
     }
 
-    /// The price of reaching the slot that `search` has found, if the processor's cache is unlikely
-    /// to hold it.
+    /// The extra cost of a likely CPU cache miss: the table is large, and the slot that `search`
+    /// found is far from the one accessed last.
     fn distance_steps(&self, table: &Table, search: &Search<'_>) -> usize {
         const LARGE_SLOTS: usize = 1 << 16;
         const NEAR_SLOTS: usize = 64;
@@ -320,7 +324,7 @@ impl Frame<'_> {
         }
     }
 
-    /// The price of concatenating the registers from `first` to `last` into the register `target`.
+    /// The cost of concatenating the registers from `first` to `last` into the register `target`.
     fn concat_steps(&self, target: usize, first: usize, last: usize) -> usize {
         let mut bytes = 0;
         let mut numbers = 0;
@@ -346,12 +350,12 @@ impl Frame<'_> {
         if objects == 0 {
             self.shared.follow_up.set(Some(FollowUp::Intern(target)));
         } else if last - first > 1 {
-            // Lua joins the result of each `__concat` with the other operands. That result is not
-            // known yet, so it is priced as a string of the size of the heap.
+            // Lua concatenates the result of each `__concat` with the other operands. That result
+            // is not known yet, so it is charged as if it were a string as large as the heap.
             return objects * self.shared.heap.len() / BYTES_COPIED_PER_STEP + copy_steps;
         }
 
-        // The meter remembers a failure, so the hook then raises an error before Lua allocates.
+        // The meter remembers an exceeded limit, so the hook raises an error before Lua allocates.
         let _ = self.shared.meter.check_memory(bytes);
         last - first + numbers * PRINT_STEPS + copy_steps
     }

@@ -64,8 +64,8 @@ impl Vm {
         (Self { state, shared }, image)
     }
 
-    /// Restores `image`, runs `action` without a host, and returns the image of the resulting heap
-    /// and the price of one pass over the code in it.
+    /// Restores `image`, and runs `action` without a host. Returns the image of the resulting heap,
+    /// and the cost of one pass over the bytecode in it.
     pub(crate) fn derive(
         &mut self,
         image: &Image,
@@ -84,7 +84,7 @@ impl Vm {
     }
 
     /// Restores `image` and runs `action` with a budget of `steps`. If `image` holds a script,
-    /// `code_scan_steps` is the price of one pass over its code.
+    /// `code_scan_steps` is the cost of one pass over its bytecode.
     pub(crate) fn enter<T>(
         &mut self,
         image: &Image,

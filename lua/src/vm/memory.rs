@@ -1,16 +1,16 @@
-//! Prices allocations, collects garbage, and enforces the limit of memory.
+//! Charges for allocations, collects garbage, and enforces the memory limit.
 //!
-//! Lua's own collector is stopped. It lags far behind large strings, and its work could not be
-//! priced. The allocator notes when a collection is due, and the hook or the next push runs a whole
-//! one. A script exceeds the limit only if its live data does, or if the holes between that data
-//! make the heap half as large again.
+//! Lua's incremental collector is stopped, because it falls far behind when a script creates large
+//! strings, and because its work cannot be metered. Instead, the allocator records when a
+//! collection is due, and the hook or the next push runs a full one. A script exceeds the limit
+//! only if its live data does, or if fragmentation grows the heap to about 1.5 times the limit.
 //!
-//! The allocator grants a block even beyond a limit, since on a failed allocation Lua would
-//! `longjmp` over the Rust functions that are running. So each operation that can take much memory
-//! at once calls [`Shared::make_room`] first.
+//! The allocator grants a block even if it exceeds the limit. If the allocation failed, Lua would
+//! `longjmp` over the Rust functions that are running. To limit the overshoot, each operation that
+//! can allocate much memory at once calls [`Shared::make_room`] first.
 //!
-//! With [`Memory::SizeClasses`](crate::dialect::Memory) Lua collects by itself, and the limit is on
-//! the size of the heap.
+//! With [`Memory::SizeClasses`](crate::dialect::Memory), Lua's own collector runs, and the limit
+//! applies to the size of the heap.
 
 use std::cell::Cell;
 use std::ffi::c_void;
@@ -21,25 +21,29 @@ use super::meter::{Exceeded, MEMORY_BYTES_MAX};
 use super::shared::{Pace, Shared};
 use crate::context::Limits;
 
-/// The heap grows into its last bytes only after a collection, and only by small blocks.
+/// A margin below the maximum heap size.
+///
+/// `make_room` keeps the blocks that it checks out of this margin. If a small, unchecked block
+/// extends into it, a collection becomes due.
 const CROWDED_MARGIN_BYTES: usize = 8 << 20;
 
 /// The heap and the buffers outside it may together take this many times the limit of memory.
 const RUN_FACTOR: usize = 2;
 pub(crate) const RUN_BYTES_MAX: usize = RUN_FACTOR * MEMORY_BYTES_MAX;
 
-/// A collection is due when the used bytes have doubled, but not before this many more. So a short
-/// script needs none.
+/// A collection is due when the used bytes have doubled, and have grown by at least this much. A
+/// short script therefore needs no collection.
 const GARBAGE_BYTES_MIN: usize = 512 << 10;
 
-/// The price of memory that the run has not used before, for which the system has to find pages.
+/// The extra cost of memory that the run uses for the first time, because the system has to provide
+/// new pages.
 const FRESH_BYTES_PER_STEP: usize = 48;
 
-// The price of a collection.
+// The cost of a collection.
 const STEPS_PER_COLLECTED_BLOCK: usize = 5;
 const BYTES_COLLECTED_PER_STEP: usize = 256;
 
-/// Bytes outside the heap that count for the run while this value lives.
+/// A guard that counts a buffer outside the heap as memory of the run until it is dropped.
 pub(crate) struct Held<'a> {
     held_bytes: &'a Cell<usize>,
     before: usize,
@@ -66,7 +70,8 @@ impl Pace {
 }
 
 impl Shared {
-    /// Takes the higher `limits` that the host allows. Size classes cannot hold more memory.
+    /// Applies the higher `limits` that the host grants. With the size-class allocator, only the
+    /// step limit can be raised.
     pub(super) fn raise_limits(&self, limits: Limits) {
         self.meter.raise(limits.steps, self.heap.blocks().map_or(0, |_| limits.memory_bytes));
         self.heap.allow(self.meter.memory_bytes_max());
@@ -81,7 +86,8 @@ impl Shared {
         self.heap_bytes_max() - CROWDED_MARGIN_BYTES
     }
 
-    /// Stops Lua's own collector, and makes each step of it a whole collection.
+    /// Stops Lua's own collector, and configures it so that one explicit step performs a full
+    /// collection.
     ///
     /// # Safety
     ///
@@ -131,7 +137,7 @@ impl Shared {
     /// points into its stack, or to an object that a script can no longer reach.
     #[cold]
     pub(super) unsafe fn collect(&self, state: *mut lua_State) -> Result<(), Exceeded> {
-        /// The price with size classes, where the blocks are not counted.
+        /// The cost with the size-class allocator, which does not count its blocks.
         const HEAP_BYTES_PER_STEP: usize = 16;
 
         let Some(blocks) = self.heap.blocks() else {
@@ -179,8 +185,10 @@ impl Shared {
         Ok(())
     }
 
-    /// Notes that the allocator has handed out a block, and before that had the top at `old_top`.
-    /// Returns the price of the memory that is new to this run.
+    /// Updates the collection trigger and checks the heap limit after an allocation.
+    ///
+    /// `old_top` is the top of the heap before that allocation. Returns the cost of the memory that
+    /// this run uses for the first time.
     #[inline]
     fn note_growth(&self, old_top: usize) -> usize {
         let top = self.heap.len();

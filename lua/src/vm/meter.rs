@@ -1,4 +1,7 @@
 //! Counts the steps of a run, and remembers which limit the run has exceeded.
+//!
+//! An exceeded limit is sticky: every later charge fails too. Code that cannot return an error,
+//! such as the allocator, may therefore ignore the result of a charge.
 
 use std::cell::Cell;
 use std::fmt;

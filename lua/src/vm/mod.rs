@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `interpreter.rs` | owns the Lua state, and restores its heap before each run |
 //! | `heap/` | the allocator, and images of the heap |
-//! | `memory.rs` | collects garbage, and enforces the limit of memory |
+//! | `memory.rs` | collects garbage, and enforces the memory limit |
 //! | `meter.rs` | counts steps, and remembers an exceeded limit |
-//! | `strings.rs` | keeps similar strings apart in Lua's table of strings |
+//! | `strings.rs` | avoids hash collisions between similar long strings |
 //! | `hook.rs` | charges each instruction |
-//! | `objects.rs`, `resize.rs` | read Lua's internal structures to price an operation |
+//! | `objects.rs`, `resize.rs` | read Lua's internal structures to compute the cost of an operation |
 //! | `stack.rs`, `tables.rs`, `calls.rs` | the safe interface that library functions use |
 //! | `portable.h`, `portable.rs` | replace what Lua leaves to the processor, the compiler and the C library |
 //! | `shared.rs` | the state that Lua's callbacks need |

@@ -314,7 +314,7 @@ impl Table {
         candidates.iter().rev().position(|node| node.key.is_nil())
     }
 
-    /// The price of the operator `#`.
+    /// The cost of the operator `#`.
     ///
     /// Lua doubles an index until it finds nil, and then bisects, which takes as many searches
     /// again. If the index overflows, Lua counts the elements one by one.

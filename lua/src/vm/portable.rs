@@ -1,7 +1,7 @@
 //! The functions that Lua's C code calls in place of the C library's. `portable.h` declares them.
 //!
-//! Each has the contract of the C function that it stands for: a text ends with a zero byte, and
-//! each pointer is valid. No `end` is null.
+//! Each has the same contract as the C function that it replaces: strings are zero-terminated, and
+//! all pointers are valid. In addition, the `end` argument is never null.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_ulong};
@@ -11,7 +11,8 @@ use crate::glibc::strtod;
 use crate::{elementary, nan, number};
 
 thread_local! {
-    /// How the compiler on this thread folds a power of two literals. Lua passes no state to that step.
+    /// The function that Lua's compiler on this thread uses to fold `^` of two literals. It is
+    /// thread-local because Lua passes no state to that call.
     pub(super) static FOLDED_POW: Cell<fn(f64, f64) -> f64> = const { Cell::new(elementary::system_pow) };
 }
 
@@ -93,7 +94,7 @@ unsafe extern "C" fn oarlock_format_string(
     }
 }
 
-/// Parses the start of `text`, and lets `end` point behind what was read.
+/// Parses the start of `text`, and sets `end` to the first byte that was not consumed.
 unsafe fn read<T: Default>(
     text: *const c_char,
     end: *mut *const c_char,
@@ -108,7 +109,8 @@ unsafe fn read<T: Default>(
     }
 }
 
-/// Copies `text` and a zero byte into a buffer of `room` bytes. Lua's buffers hold the longest text.
+/// Copies `text` and a zero byte into a buffer of `room` bytes. Lua's buffers are large enough for
+/// the longest possible text.
 unsafe fn write(out: *mut c_char, room: usize, text: &[u8]) {
     assert!(text.len() < room, "a text of {} bytes for a buffer of {room}", text.len());
     // SAFETY: the buffer has room for both.

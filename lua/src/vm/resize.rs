@@ -1,21 +1,23 @@
-//! Foresees the work and the memory that a new key takes from a table.
+//! Predicts the work and the memory that inserting a new key into a table will need.
 //!
-//! A key whose node is taken needs a free one. If there is none, Lua resizes the table: it
-//! counts the keys, chooses new sizes for both parts, and inserts all keys again (`ltable.c`).
+//! If the node that the key hashes to is occupied, Lua looks for a free node. If there is none, it
+//! resizes the table: it counts the keys, chooses new sizes for the array part and the hash part,
+//! and reinserts all keys (`ltable.c`).
 
 use super::objects::{Node, SLOTS_SCANNED_PER_STEP, Table, Value};
 use super::shared::Shared;
 
-/// The price of moving one node, which is likely to miss the processor's cache.
+/// The cost of moving one node, which is likely to miss the processor's cache.
 const STEPS_PER_MOVED_NODE: usize = 2;
 
-/// A table with fewer slots grows by so little that it needs no room made.
+/// A table with fewer slots than this grows by so little that its memory need not be checked in
+/// advance.
 const LARGE_SLOTS: usize = 4096;
 
-/// An array part has at most two to this power of slots.
+/// The base-2 logarithm of the maximum size of an array part.
 const ARRAY_BITS_MAX: usize = 26;
 
-/// What the insertion of a key takes, on top of the search for it.
+/// The cost of inserting a key, in addition to the cost of searching for it.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Insertion {
     pub(super) steps: usize,
@@ -24,7 +26,7 @@ pub(super) struct Insertion {
 }
 
 impl Shared {
-    /// Foresees the insertion of `key`, which `table` has no slot for.
+    /// Predicts the cost of inserting `key`, which has no slot in `table` yet.
     pub(super) fn insertion(&self, table: &Table, key: &Value) -> Insertion {
         let is_exact = self.rules.prices.foresees_resize;
         if is_exact && table.has_node_for(key) {

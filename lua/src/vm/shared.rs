@@ -34,11 +34,13 @@ pub(super) struct Shared {
     pub(super) settings: Cell<Settings>,
     /// The host of the current run. The pointer dangles between runs.
     pub(super) host: Cell<Option<NonNull<dyn Host>>>,
-    /// The price of one pass over the longest code of this run: the script's own, or code that it
-    /// has loaded.
+    /// The cost of one pass over the longest bytecode of this run: the script's own, or code that
+    /// it has loaded.
     pub(super) code_scan_steps: Cell<usize>,
-    /// Whether this run may have called a `__concat` metamethod. Lua then makes strings that no
-    /// [`FollowUp`] sees, so all values of a frame are checked before they are used.
+    /// Whether this run may have called a `__concat` metamethod.
+    ///
+    /// Lua then creates strings that no [`FollowUp`] sees, and that may still need rehashing
+    /// (`strings.rs`). So all values of a frame are checked before they are used.
     pub(super) has_hidden_strings: Cell<bool>,
     /// The position of the slot that the last access to a large table has found.
     pub(super) last_position: Cell<usize>,

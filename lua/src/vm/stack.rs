@@ -21,10 +21,10 @@ use crate::context::{Host, Settings};
 use crate::dialect::Rules;
 use crate::number::PRINT_STEPS;
 
-/// The price of pushing one value.
+/// The cost of pushing one value.
 const PUSH_STEPS: usize = 2;
 
-/// The price of converting a string argument into a number, on top of the price of its bytes.
+/// The cost of converting a string argument into a number, in addition to the cost of its bytes.
 const PARSE_STEPS: usize = 16;
 
 /// Why a library function failed.
@@ -135,7 +135,7 @@ impl<'a> Stack<'a> {
         result
     }
 
-    /// Asks the host for higher limits, before the run pays `steps_due`.
+    /// Asks the host for higher limits, before the run is charged `steps_due`.
     pub(crate) fn review_limits(&self, steps_due: u64) {
         let steps_taken = self.meter().steps_taken().saturating_add(steps_due);
         if let Some(limits) = self.with_host(|host| host.limits(steps_taken)) {

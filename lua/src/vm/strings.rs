@@ -1,14 +1,17 @@
-//! Keeps long strings apart in Lua's table of strings, and prices the search in that table.
+//! Avoids hash collisions between long strings in Lua's string table, and charges for lookups in
+//! that table.
 //!
-//! Lua keeps one copy of each string, which it finds by a hash. From 32 bytes on that hash skips
-//! bytes. Strings that differ only in an id then share a bucket, and each new one is compared with
-//! all the others. Redis has changed its Lua to hash every byte.
+//! Lua interns every string in a hash table. For strings of 32 bytes or more, its hash skips some
+//! bytes. Strings that differ only in an id can then share a bucket, so that each new one is
+//! compared with all the others. Redis patches its Lua to hash every byte.
 //!
-//! Here each long string that Lua has made is *rehashed* before a script can use it: it moves to
-//! the bucket of a hash of all its bytes. Lua does not look there, so it makes a second copy of a
-//! string that exists already. Such a copy is replaced by the rehashed string.
+//! This crate instead *rehashes* each long string after Lua has created it, and before a script can
+//! use it: the string moves to the bucket for a hash of all its bytes. Lua does not search that
+//! bucket, so it creates a duplicate when the same string occurs again. Rehashing detects the
+//! duplicate, and replaces it with the existing string, so equal strings still have the same
+//! address.
 //!
-//! **A long string is rehashed before it becomes a key of a table,** because a table finds its keys
+//! **A long string must be rehashed before it becomes a table key,** because tables find their keys
 //! by the same hash.
 
 use std::{iter, slice};
@@ -22,7 +25,7 @@ use super::shared::Shared;
 /// in the same order. Longer ones get a hash that is ten times as fast.
 const REDIS_HASH_BYTES_MAX: usize = 256;
 
-// The prices of the two hashes.
+// The costs of the two hash functions.
 const REDIS_HASH_BYTES_PER_STEP: usize = 12;
 const FAST_HASH_BYTES_PER_STEP: usize = 256;
 
@@ -38,7 +41,7 @@ impl Value {
 }
 
 impl Shared {
-    /// Finishes the interning of the value in `slot`, if that is a string, and returns the price.
+    /// Finishes the interning of the value in `slot`, if that is a string, and returns the cost.
     ///
     /// # Safety
     ///
@@ -64,7 +67,8 @@ impl Shared {
         }
     }
 
-    /// Rehashes the value in `slot` if it awaits that, and returns the price.
+    /// Rehashes the value in `slot` if it is a long string that has not been rehashed. Returns the
+    /// cost.
     ///
     /// # Safety
     ///
@@ -78,8 +82,8 @@ impl Shared {
         }
     }
 
-    /// Rehashes all values of the running function if one of them may await that, and returns the
-    /// price.
+    /// Rehashes all values in the running function's frame, if a `__concat` metamethod may have
+    /// left strings that still need it. Returns the cost.
     ///
     /// # Safety
     ///
@@ -101,7 +105,7 @@ impl Shared {
     }
 }
 
-/// Returns a hash of all `bytes`, and its price.
+/// Returns a hash of all `bytes`, and its cost.
 fn hash(bytes: &[u8]) -> (u32, usize) {
     if bytes.len() > REDIS_HASH_BYTES_MAX {
         return (crc32fast::hash(bytes), 4 + bytes.len() / FAST_HASH_BYTES_PER_STEP);
@@ -138,7 +142,7 @@ impl GlobalState {
         }
     }
 
-    /// The price of Lua's search for `string`, which compares it with all strings in its bucket.
+    /// The cost of Lua's search for `string`, which compares it with all strings in its bucket.
     fn search_steps(&self, string: &LuaString) -> usize {
         // Lua compares the bytes only of strings that have the same length.
         let compare_steps = string.len / BYTES_COPIED_PER_STEP;
@@ -147,8 +151,8 @@ impl GlobalState {
         lengths.map(|len| if len == string.len { 1 + compare_steps } else { 1 }).sum()
     }
 
-    /// Rehashes the string in `slot`, or replaces it with the equal string that has been rehashed.
-    /// Returns the price.
+    /// Rehashes the string in `slot`, or replaces it with an equal string that is already rehashed.
+    /// Returns the cost.
     ///
     /// # Safety
     ///
@@ -173,7 +177,8 @@ impl GlobalState {
 
             if let Some(original) = original {
                 *slot = Value::from_string(original);
-                // The copy waits for the collector in a bucket that follows from its address.
+                // The duplicate is garbage, but must stay in the table until it is collected.
+                // Hashing its address spreads such duplicates over the buckets.
                 hash = crc32fast::hash(&(string.addr() as u32).to_le_bytes());
             } else {
                 (*string).marked |= REHASHED;

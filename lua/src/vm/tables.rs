@@ -12,7 +12,8 @@ use super::objects::{SLOTS_SCANNED_PER_STEP, Table, Value};
 use super::shared::READ_ONLY;
 use super::stack::{Fault, Item, Result, Stack, fail};
 
-/// The price of advancing a traversal by one key, on top of the price of the slots that it passes.
+/// The cost of advancing a traversal by one key, in addition to the cost of the slots that it
+/// skips.
 const NEXT_STEPS: usize = 2;
 
 /// The direction in which elements move.
@@ -149,7 +150,7 @@ impl Stack<'_> {
             Toward::Start => elements.rotate_left(1),
             Toward::End => elements.rotate_right(1),
         }
-        // The meter remembers a failure.
+        // The error can be ignored here: the meter remembers it, and fails the next charge.
         let _ = meter.spend(elements.len() / ELEMENTS_MOVED_PER_STEP);
         true
     }

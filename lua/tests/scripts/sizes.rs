@@ -1,4 +1,4 @@
-//! Large scripts and large data work as they do in Redis, at a price near their cost.
+//! Large scripts and large data work as they do in Redis, and are charged steps close to their real cost.
 
 use oarlock_lua::{Exceeded, Reply, ScriptInput};
 

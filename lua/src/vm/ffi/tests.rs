@@ -1,4 +1,4 @@
-//! Our Lua and that of a program's `mlua` are linked into one program, and stay apart.
+//! Tests that this crate's Lua and the Lua of `mlua` can be linked into one program without conflicts.
 
 /// The global symbols that the objects of an archive define.
 ///

@@ -1,8 +1,9 @@
-//! The allocator: blocks with boundary tags, and a list of free blocks for each range of sizes.
+//! The allocator. It uses boundary tags, and segregated free lists: one for each range of sizes.
 //!
-//! A request takes a free block that is large enough and splits off the rest, or else raises the
-//! top of the heap. A block that is freed joins its free neighbours, or lowers the top. So no two
-//! free blocks are adjacent, and the last block is in use. Each operation takes constant time.
+//! An allocation takes a free block that is large enough and splits off the excess, or else raises
+//! the top of the heap. A freed block is merged with its free neighbours, or lowers the top. So no
+//! two free blocks are adjacent, and the last block is always in use. Each operation takes constant
+//! time.
 
 use std::{iter, ptr};
 
@@ -16,7 +17,8 @@ const TAG_BYTES: usize = 8;
 const SMALL_BYTES: usize = 256;
 const LISTS: usize = u128::BITS as usize;
 
-/// A request looks at this many blocks of its own list, which also holds blocks that are too small.
+/// An allocation examines at most this many blocks in the list for its size, which may also contain
+/// blocks that are too small. Then it uses a list of larger blocks.
 const CANDIDATES_MAX: usize = 4;
 
 /// The bit of [`Block::size`] that marks a free block.
@@ -112,7 +114,8 @@ impl Blocks<'_> {
         self.top() + size <= top_max || self.find_free(size).is_some()
     }
 
-    /// Gives up all free blocks, and keeps later blocks from joining the present ones.
+    /// Abandons all free blocks, and prevents later blocks from being merged with the existing
+    /// ones.
     pub(super) fn forget_free(self) {
         let header = self.header();
         header.last_size = 0;
@@ -170,7 +173,7 @@ impl Blocks<'_> {
         if size > old_size {
             let missing = size - old_size;
             if end == self.top() {
-                // A free block is better than a higher top.
+                // Prefer moving into a free block to growing the heap.
                 if self.find_free(size).is_some() || self.raise_top(missing).is_none() {
                     return false;
                 }
@@ -195,7 +198,7 @@ impl Blocks<'_> {
         Some(())
     }
 
-    /// Frees what a block in use has beyond `size`, if that is enough for a block.
+    /// Shrinks a block in use to `size`, if the excess is large enough to become a free block.
     fn trim(self, at: usize, size: usize) {
         let rest = self.size(at) - size;
         if rest >= size_of::<Block>() {

@@ -1,8 +1,8 @@
 //! The memory of a heap: an anonymous mapping that grows with the script and shrinks after it.
 //!
-//! Nothing is reserved in advance, since `ulimit -v` and `ulimit -d` count mapped bytes whether
-//! they are used or not. Heaps lie 4 GiB apart, far below the addresses that the system hands out,
-//! so each finds free addresses behind its end.
+//! No address space is reserved in advance, because `ulimit -v` and `ulimit -d` count mapped bytes
+//! even if they are unused. Instead, heaps are placed 4 GiB apart, far below the addresses that the
+//! system chooses by itself, so the addresses after the end of each heap stay free.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -17,20 +17,25 @@ use crate::vm::meter::MEMORY_BYTES_MAX;
 /// A mapping grows by multiples of this size, and keeps this size between runs.
 const UNIT_BYTES: usize = 1 << 20;
 
-/// A run that needs more than this, and more than half of its thread's free memory, is *large*. It
-/// waits for the permit for large work, so that a process with many threads needs the memory for only
-/// one such run. The other half is for the script's commands.
+/// A run is *large* if it needs more than this, and more than half of the memory that its thread
+/// may use without a permit. The other half is left for the script's commands.
+///
+/// A large run waits for the process's permit for large work (`sync/src/large_work.rs`), so that a
+/// process with many threads needs memory for only one such run at a time.
 const SMALL_RUN_BYTES_MAX: usize = 4 << 20;
 
 /// A heap tries to begin at these multiples of 2^32: from 64 GiB to the end of a 47-bit address
 /// space.
 const START_MULTIPLES: Range<usize> = 16..1 << 15;
 
-/// With the usual limit of memory, no heap grows beyond this size. It is far more than a script may use, so that the operation
-/// which exceeds the limit still gets its memory.
+/// The maximum size of a heap under the default memory limit.
+///
+/// It is far above that limit, so that the allocation which exceeds the limit still succeeds.
+/// `vm/memory.rs` explains why allocations must not fail.
 pub(super) const MAPPED_BYTES_MAX: usize = mapped_bytes_max(MEMORY_BYTES_MAX);
 
-/// The same size for any limit. Offsets have 32 bits.
+/// The maximum size of a heap under the given memory limit. It stays below 4 GiB, because offsets
+/// have 32 bits.
 pub(super) const fn mapped_bytes_max(memory_bytes_max: usize) -> usize {
     const CEILING: usize = (4 << 30) - UNIT_BYTES;
     let bytes = 8 * memory_bytes_max;
@@ -82,8 +87,8 @@ pub(crate) fn check_available(bytes: usize) -> io::Result<()> {
     }
 }
 
-/// Ends the process, as other allocations do when they fail. Failing only the script would give
-/// this node another result than the others.
+/// Aborts the process, as any other failed allocation does. If only the script failed, this node's
+/// result would differ from that of the other nodes.
 fn stop(bytes: usize, cause: &io::Error) -> ! {
     eprintln!(
         "error: the system refused {} MiB of memory for a script: {cause}. The process stops, \
@@ -132,7 +137,7 @@ impl Mapping {
         }
     }
 
-    /// Waits for the permit if a need of `bytes` makes the run large.
+    /// Waits for the permit for large work if needing `bytes` makes this run a large one.
     #[inline]
     pub(super) fn admit(&self, bytes: usize) {
         if bytes > SMALL_RUN_BYTES_MAX && bytes > large_work::free_bytes().unwrap_or(0) / 2 {

@@ -2,11 +2,11 @@
 //!
 //! Lua hashes a table or a function by the lower 32 bits of its address. The heap begins at a
 //! multiple of 2^32, so these bits are the object's offset in the heap, and are the same in every
-//! process. Scripts can see the offsets, so no crate's allocator could serve: its next version
-//! might choose other ones.
+//! process. Scripts can observe the offsets, which rules out a third-party allocator: its next
+//! version might place objects differently.
 //!
-//! `mapping.rs` gets the memory from the system, and `blocks.rs` divides it. `size_classes.rs`
-//! divides it for [`Dialect::One`](crate::Dialect::One).
+//! `mapping.rs` gets the memory from the system, and `blocks.rs` is the allocator.
+//! `size_classes.rs` is the allocator of [`Dialect::One`](crate::Dialect::One).
 
 mod blocks;
 pub(crate) mod mapping;
@@ -36,7 +36,7 @@ impl Image {
         self.bytes.len()
     }
 
-    /// Tells the heap of this image from all other heaps that exist now.
+    /// Identifies the heap of this image. The value is unique among the heaps that currently exist.
     pub(crate) fn heap(&self) -> usize {
         self.heap
     }
@@ -75,7 +75,7 @@ impl Heap {
         self.mapping.admit(bytes);
     }
 
-    /// Lets the heap of this run hold `memory_bytes_max` of live values.
+    /// Lets the heap grow enough for `memory_bytes_max` of live values, until the end of this run.
     pub(super) fn allow(&self, memory_bytes_max: usize) {
         self.mapping.len_max.set(mapped_bytes_max(memory_bytes_max));
     }
@@ -143,7 +143,8 @@ impl Heap {
         unsafe { ptr::copy_nonoverlapping(image.bytes.as_ptr(), self.mapping.at(0), image.len()) };
     }
 
-    /// Returns to the system what a large run has taken.
+    /// Returns the memory that the heap has grown by to the system, and releases the permit for
+    /// large work.
     ///
     /// # Safety
     ///

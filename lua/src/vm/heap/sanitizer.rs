@@ -1,7 +1,10 @@
-//! Tells `AddressSanitizer` which bytes of a heap Lua may touch. By itself it knows only the blocks of
-//! `malloc`, and takes a heap for one large object. Without the sanitizer these functions do nothing.
+//! Tells `AddressSanitizer` which bytes of a heap Lua may access.
+//!
+//! The sanitizer only tracks blocks from `malloc`, and would otherwise treat a heap as one large
+//! object. Without the sanitizer, these functions do nothing.
 
-/// The bytes on each side of a block's content that belong to no other content.
+/// The number of bytes on each side of a block's content that are never part of another block's
+/// content.
 const MARGIN_BYTES: usize = 8;
 
 #[cfg(address_sanitizer)]

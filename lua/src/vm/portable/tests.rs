@@ -1,5 +1,5 @@
-//! The functions give what those of the GNU C library give. That is known only where it is the one
-//! that `glibc` follows, so the tests exist only there.
+//! Compares the replacement functions with those of the GNU C library. The tests are compiled only
+//! for x86-64 with that library, because the module `glibc` reproduces its results on that platform.
 
 use std::ffi::{CStr, CString, c_char};
 use std::ptr;
@@ -10,7 +10,7 @@ use super::{oarlock_format_number, oarlock_strtod};
 
 const ROUNDS: usize = 30_000;
 
-/// A number of any size, or one with few digits, which may lie in the middle between two texts.
+/// A number of any magnitude, or one with few digits, which may be a tie when it is rounded.
 fn any_number(random: &mut Rng) -> f64 {
     match random.u8(..3) {
         0 => f64::from_bits(random.u64(..)),
@@ -50,7 +50,7 @@ fn numbers_are_printed_as_by_the_c_library() {
     }
 }
 
-/// A text of the number in the middle between `number` and the next double.
+/// The decimal text of the midpoint between `number` and the next double.
 fn middle_above(number: f64) -> String {
     let [lower, upper] =
         [number, number.next_up()].map(|it| printed_by_the_library(c"%01400.1080f", it));
