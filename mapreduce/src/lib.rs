@@ -4,7 +4,8 @@
 //! - [`job`] spreads the tasks of a job over workers, on this machine and on others.
 //! - [`timeline`] draws which worker ran which task, and when.
 //!
-//! Names that this documentation hides are for Oarlock's other crates, and not for users.
+//! Items that are hidden from this documentation are for Oarlock's other crates, and are not public
+//! API.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,5 +1,5 @@
-//! What `count`, `index` and `run` do with their files before the work begins: list them, say which
-//! are skipped, and make sure that no input is overwritten.
+//! Input handling that `count`, `run` and `index` share: it lists the files, reports those that are
+//! skipped, and ensures that no input is overwritten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -25,8 +25,10 @@ pub(super) const ENCODING_HELP: &str = "The encoding of text that is not UTF-8, 
     windows-1252, shift_jis or utf-16le; `auto` guesses it and says so, `utf-8` takes all bytes as \
     they are";
 
-/// The files that `paths` stand for. `outputs` are the files and folders that the command writes:
-/// they are skipped inside a folder, and refused if they are named as input. There may be no file.
+/// Expands `paths` to a list of files, which may be empty.
+///
+/// `outputs` are the files and folders that the command writes. They are skipped if they are found
+/// inside an input folder, and are an error if they are named as input.
 pub(super) fn list(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<Vec<InputFile>> {
     refuse_named_outputs(paths, outputs)?;
     let listing = input::list(paths, outputs)?;
@@ -34,7 +36,7 @@ pub(super) fn list(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<Vec<I
     Ok(listing.files)
 }
 
-/// Says that `paths` stand for no file.
+/// The message for `paths` that contain no files.
 pub(super) fn no_files_in(paths: &[PathBuf]) -> String {
     format!("there are no files in {}", names(paths.iter().map(PathBuf::as_path).collect()))
 }
@@ -47,8 +49,11 @@ pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<BTreeSet
     Ok(survey.binary_files)
 }
 
-/// Checks that the timeline can be written to `path`, and would replace nothing but an earlier
-/// timeline. In `--timeline *.txt`, where the value was forgotten, `path` is the first input.
+/// Checks that the timeline can be written to `path`, and would overwrite at most an earlier
+/// timeline.
+///
+/// If a user forgets the option's value, as in `--timeline *.txt`, `path` is really the first input
+/// file.
 pub(super) fn check_timeline(path: &Path) -> anyhow::Result<()> {
     let shown = path.display();
     let cannot_write = || format!("the timeline cannot be written to {shown}");
@@ -73,7 +78,7 @@ pub(super) fn check_timeline(path: &Path) -> anyhow::Result<()> {
 }
 
 fn is_timeline(path: &Path) -> io::Result<bool> {
-    // All our pages are the same up to this beginning of their titles.
+    // All timeline pages are identical up to and including this prefix of their title.
     const TITLE: &str = "oarlock mr";
     let page = timeline::page(TITLE, &[]);
     let beginning = &page[..page.find(TITLE).expect("the page has its title") + TITLE.len()];
@@ -88,12 +93,12 @@ pub(super) fn check_writable(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::access(path, Access::WRITE_OK)?)
 }
 
-/// The folder that has `path` in it.
+/// The parent folder of `path`.
 pub(super) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Refuses an input that the output would replace, or that collects standard output.
+/// Rejects an input that the output would overwrite, or that standard output is redirected to.
 fn refuse_named_outputs(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<()> {
     let outputs: Vec<_> = outputs.iter().filter_map(|path| path.canonicalize().ok()).collect();
     let stdout = io::stdout().as_fd().try_clone_to_owned().and_then(|fd| File::from(fd).metadata());

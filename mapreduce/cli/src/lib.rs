@@ -1,8 +1,9 @@
 //! `oarlock mr`: MapReduce jobs on this machine, and on others that help.
 //!
 //! - `count`, `run`, `index` and `worker` are the subcommands.
-//! - `job` is the course of a job of `run` or `index`, from its input to its output.
-//! - `inputs` lists and checks the files; `temporary` makes folders that never stay behind.
+//! - `job` runs a job of `run` or `index`, from its input to its output.
+//! - `inputs` lists and checks the files.
+//! - `temporary` creates folders that are removed even if the program is killed.
 //! - `spelling` has the options that `count` and `index` share.
 //!
 //! Only the program `oarlock` uses this crate, and any release may change its names.
@@ -54,8 +55,8 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     }
 }
 
-/// Shows the warnings of the job, which include the messages of its commands. Other warnings stay
-/// hidden, because the connections of workers end in every job.
+/// Enables the job's warnings, which include the messages of its commands. Other warnings stay
+/// hidden, because workers disconnect in every normal job.
 fn start_logging() {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("error,JOB=warn"))
         .format(|out, record| writeln!(out, "{}{}", Stream::Stderr.erase_sequence(), record.args()))

@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-/// Waits until its standard input closes, which happens however the program ends, and then removes
-/// the folder `$1`.
+/// A cleanup script. It waits until its standard input closes, which happens however this program
+/// exits, and then removes the folder `$1`.
 const JANITOR_SCRIPT: &str = r#"read -r _; rm -rf -- "$1""#;
 
 pub(super) struct TemporaryFolder {

@@ -1,4 +1,4 @@
-//! The errors of the engine. Each names the file, the cause and, where there is one, the cure.
+//! The errors of the engine. Each names the file, the cause and, if there is one, a fix.
 
 use std::io;
 use std::path::PathBuf;
@@ -29,8 +29,8 @@ pub enum Error {
         /// The error of the decompressor.
         error: io::Error,
     },
-    /// An input is in UTF-16, and its reader takes bytes as they are. Cutting such a text at the
-    /// byte `\n` would cut its characters in two.
+    /// An input is in UTF-16, and is read without decoding. Splitting such text at the byte `\n`
+    /// would split its characters.
     #[error(
         "{}: the text is UTF-16; `iconv -f UTF-16 -t UTF-8` makes a copy that can be read",
         path.display()
@@ -52,7 +52,7 @@ pub enum Error {
         path: PathBuf,
         /// The number of the line, or the offset in bytes if the input cannot be read twice.
         place: String,
-        /// The cause and the cure.
+        /// The cause, and how to fix it.
         why: String,
     },
     /// An intermediate file cannot be written or read.
@@ -63,7 +63,7 @@ pub enum Error {
         /// The error of the operating system.
         error: io::Error,
     },
-    /// An input is sound, but in a format that is not read: an archive or a workbook, for example.
+    /// An input is intact, but has an unsupported format, such as an archive or a workbook.
     #[error("{}: {why}", path.display())]
     Unsupported {
         /// The input.

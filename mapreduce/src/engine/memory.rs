@@ -1,5 +1,7 @@
-//! How much memory this process may still take: the least of the machine's free memory, the limits
-//! of the process's control groups, and its resource limits (`ulimit -v` and `ulimit -d`).
+//! The memory that this process can still allocate.
+//!
+//! This is the minimum of the machine's free memory, and what remains under the process's cgroup
+//! limits and resource limits (`ulimit -v` and `ulimit -d`).
 
 use oarlock_raft::memory;
 
@@ -8,13 +10,13 @@ use super::simd;
 /// The address space that glibc reserves for the arena of a thread.
 const ARENA_BYTES: usize = 64 << 20;
 
-/// The bytes that this process may still take, or `None` if the system does not tell.
+/// The bytes that this process can still allocate, or `None` if the system does not report that.
 pub fn available() -> Option<usize> {
     memory::available()?.try_into().ok()
 }
 
-/// The address space that the resource limits leave, if there is a limit. It counts memory that is
-/// only reserved, too, and an allocation beyond it aborts the process.
+/// The address space that remains under the resource limits, if there is a limit. Memory that is
+/// only reserved also counts, and exceeding the limit aborts the process.
 pub(crate) fn address_space() -> Option<usize> {
     memory::reservable()?.try_into().ok()
 }

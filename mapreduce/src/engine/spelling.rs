@@ -1,7 +1,7 @@
 //! Keys that differ only in their spelling, such as `Oslo`, `OSLO` and `Oslo `.
 //!
-//! Such keys are different keys unless the user asks to ignore a [`Difference`]. A `KeySample`
-//! finds them among the keys of a result, so that the user learns of them.
+//! Such keys are counted separately unless the user asks to ignore a [`Difference`]. A `KeySample`
+//! finds them among the keys of a result, so that the user can be warned.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Difference {
     }
 }
 
-/// The spelling that `key` shares with all keys that differ from it only in the `ignored` ways.
+/// Normalises `key`, so that keys which differ only in the `ignored` ways become equal.
 pub(crate) fn fold<'a>(key: &'a [u8], ignored: &[Difference]) -> Cow<'a, [u8]> {
     let mut key = Cow::Borrowed(key);
     if ignored.contains(&Difference::Form) && !key.is_ascii() {
@@ -183,7 +183,8 @@ impl KeySample {
             keys.sort_unstable();
             keys.dedup();
 
-            // Each key is compared with the most ordinary one, so that few differences combine.
+            // Compare each key with the plainest one in its group, so that each pair has few
+            // differences.
             let oddities = |key: &[u8]| {
                 let is_shouted = !key.iter().any(u8::is_ascii_lowercase);
                 (key.len(), is_shouted)

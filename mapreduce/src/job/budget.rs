@@ -1,18 +1,18 @@
-//! How the tasks of one process share the memory that the process may take.
+//! Divides the memory that is available to a process among its tasks.
 
 use crate::engine::memory;
 
 /// The memory for the coordinator, the connections and their threads.
 const OTHER_BYTES: usize = 32 << 20;
 
-/// The least memory of a worker: the stacks of three threads, and a block of each file that it
+/// The minimum memory for a worker: the stacks of three threads, and one block of each file that it
 /// merges.
 const WORKER_BYTES_MIN: usize = 32 << 20;
 
 /// The most memory that a map task fills with records before it spills them to a file.
 const SORT_BYTES_MAX: usize = 64 << 20;
 
-/// The process may not take enough memory to run even one task.
+/// The process does not have enough memory to run even one task.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "a job needs {} MB of free memory, and has {} MB; raise `ulimit -v`, `ulimit -d` or the limit of \
@@ -24,7 +24,7 @@ pub struct TooLittleMemory {
     available_bytes: usize,
 }
 
-/// Prepares this process to run a job or its workers under a limit on memory. Call it before any
+/// Prepares this process to run a job or its workers under a memory limit. Call it before any
 /// thread starts.
 ///
 /// Under `ulimit -v`, it keeps the C library from reserving most of the address space for threads.
@@ -59,8 +59,9 @@ impl TaskBudget {
         let workers = wanted.min(bytes / WORKER_BYTES_MIN).max(1);
         let share = (bytes / workers).max(WORKER_BYTES_MIN);
 
-        // Only a limit on address space makes the process abort. A line is copied to the sorter,
-        // to the block of a run and to the merge, in vectors that reserve twice what they use.
+        // Only an address space limit makes the process abort, so lines are unlimited without one.
+        // A line is copied to the sorter, to the block of a run and to the merge, and each of those
+        // vectors may reserve twice what it uses.
         let line_bytes_max = address_space.map_or(usize::MAX, |_| share / 10);
         (workers, Self { sort_bytes: (share / 3).min(SORT_BYTES_MAX), line_bytes_max })
     }

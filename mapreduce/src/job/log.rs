@@ -15,7 +15,7 @@ const SEGMENT_BYTES: u64 = 256 << 10;
 const LONE_NODE_ID: u64 = 1;
 const LONE_CLUSTER_ID: u64 = 1;
 
-/// A lone coordinator has no rival in the election, so it need not wait long before it leads.
+/// A single coordinator has no competing candidates, so its election timeout can be short.
 const LONE_ELECTION_TIMEOUT: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_millis(20);
 const LONE_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5);

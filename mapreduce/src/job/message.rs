@@ -28,10 +28,11 @@ pub(super) const AWAIT_END: Method = Method::urgent("Job.AwaitEnd");
 /// Sends a [`ReadRequest`]. The reply is the bytes, which are fewer only at the end of the file.
 pub(super) const READ: Method = Method::bulk("Files.Read");
 
-/// The revision of these messages. A worker can help with a job only if it knows the job's recipe.
+/// The protocol revision of these messages. A worker can join a job only if its revision supports
+/// the job's `Recipe`.
 pub(super) const REVISION: u32 = 2;
 
-/// How long a coordinator holds back its reply to a worker for which it has no task.
+/// The longest time that a coordinator delays its reply to a worker for which it has no task.
 pub(super) const PARKED_MAX: Duration = Duration::from_secs(5);
 
 /// Everything that a worker must know about a job before it asks for a task.
@@ -76,8 +77,11 @@ pub enum Recipe {
     Own,
     /// The built-in index, which lists the files that each word is in.
     Index,
-    /// These shell commands, without counters or settings. A reducer gets its lines sorted with
-    /// their line ends, so `k TAB 1` comes before `k`. Workers of every release know this recipe.
+    /// These shell commands, without counters or settings. Workers of every release support this
+    /// recipe.
+    ///
+    /// The lines of a reducer's input are compared including their line ends, so `k TAB 1` sorts
+    /// before `k`.
     Commands(Commands),
     /// Shell commands with the settings and the counters of Hadoop Streaming.
     Streaming(Streaming),
@@ -87,13 +91,13 @@ pub enum Recipe {
         encoding: String,
         /// Words that differ only in these ways are one word.
         ignored: Vec<Difference>,
-        /// Whether the job says nothing of words that differ only in their Unicode form.
+        /// Whether to suppress the warning about words that differ only in their Unicode form.
         is_exact: bool,
     },
 }
 
 impl Recipe {
-    /// The first [`REVISION`] that knows this recipe.
+    /// The first [`REVISION`] that supports this recipe.
     pub(super) fn revision(&self) -> u32 {
         match self {
             Self::Own | Self::Index | Self::Commands(_) => 1,
@@ -115,7 +119,7 @@ pub(super) struct TaskRequest {
     pub(super) name: String,
     /// The address at which the worker serves its files. `None` if they are in the job's folder.
     pub(super) address: Option<String>,
-    /// The result of the worker's last attempt. It is repeated until a leader has replied.
+    /// The result of the worker's last attempt. The worker resends it until a leader has replied.
     pub(super) report: Option<Report>,
 }
 
@@ -143,7 +147,7 @@ pub(super) enum AttemptResult {
 /// A coordinator's reply to a [`TaskRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum TaskReply {
-    /// This coordinator does not lead. It names the leader, if it knows one.
+    /// This coordinator is not the leader. It gives the leader's id, if it knows it.
     NotLeader(Option<u64>),
     /// There is no task yet: ask again.
     Wait,
@@ -170,12 +174,12 @@ pub(super) enum TaskInput {
     Split(Split, Vec<FileStamp>),
     /// A reduce task reads one file of each map task.
     MapOutputs(Vec<MapOutput>),
-    /// The first reduce task gets this if the summaries of all map tasks show no record.
+    /// There is no input. The first reduce task gets this if all map tasks reported zero records.
     NoRecords,
 }
 
-/// The length and age of a file. A worker compares stamps to see whether the file that it finds at
-/// an input's path is the coordinator's file.
+/// The size and modification time of a file. A worker compares stamps to check whether its local
+/// file at an input's path is the same as the coordinator's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileStamp {
     bytes: u64,

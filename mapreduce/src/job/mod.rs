@@ -6,8 +6,8 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`rules`] | the coordinator's decisions, as a value that is stepped with events |
-//! | `state`, `log` | that value as a state machine, and the Raft log that feeds it |
+//! | [`rules`] | the coordinator's decisions, as a state machine without I/O |
+//! | `state`, `log` | the replication of that state machine through a Raft log |
 //! | `coordinator` | the thread that answers workers, and the collection of the output |
 //! | `worker` | the threads that ask for tasks and run them |
 //! | `budget` | how those threads share the memory |
@@ -15,7 +15,7 @@
 //! | `message`, `transfer` | the messages between processes, and the copying of files |
 //! | `summary` | the counters and messages of a task |
 //! | `folder`, `json_lines` | the names of a job's files, and the lab's format for them |
-//! | `running` | a job as the program that starts it sees it |
+//! | `running` | the handle through which a program starts a job and waits for it |
 //! | `bars` | a job's attempts as the bars of a timeline |
 
 mod bars;

@@ -1,4 +1,4 @@
-//! A job as the program that starts it sees it: a coordinator, and workers in the same process.
+//! The handle through which a program runs a job: a coordinator, and workers in the same process.
 
 use std::io;
 use std::path::PathBuf;
@@ -89,7 +89,7 @@ pub enum JobError {
     /// The job's log cannot be opened.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The system has no room for a file, a thread or a socket.
+    /// An I/O error: for example, a file, a thread or a socket could not be created.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -103,7 +103,7 @@ pub enum Output {
     At(String),
 }
 
-/// The finished tasks that [`RunningJob::restart`] takes over from the job in the log.
+/// Which finished tasks [`RunningJob::restart`] reuses from the job in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reuse {
@@ -158,8 +158,8 @@ impl Definition {
 impl RunningJob {
     /// Begins the job, or resumes it if `log` holds an earlier part of it.
     ///
-    /// The workers of this process run `program`. Workers that join get `recipe`, which must stand
-    /// for the same program.
+    /// The workers of this process run `program`. Workers that join get `recipe`, which must
+    /// describe the same program.
     pub fn start(
         log: JobLog,
         splits: Vec<Split>,
@@ -175,7 +175,7 @@ impl RunningJob {
     /// Like [`start`](Self::start), but also continues a job that has failed, or that had another
     /// reducer. The log must be that of a [lone coordinator](JobLog::alone).
     ///
-    /// The caller vouches that the tasks which `reuse` names would give the same results again.
+    /// The caller must ensure that the tasks selected by `reuse` would give the same results again.
     pub fn restart(
         log: JobLog,
         splits: Vec<Split>,
@@ -188,8 +188,9 @@ impl RunningJob {
         let definition = Definition::new(splits, recipe, options);
         let plan = definition.plan(options)?;
 
-        // The entry is committed before the coordinator starts, which would find the job ended.
-        // The first notice of leadership comes when this peer has elected itself.
+        // Commit the restart before starting the coordinator, which would otherwise see a job that
+        // has already ended. The first leadership notification arrives once this peer has elected
+        // itself.
         log.replicated.leadership().next();
         let restart =
             Command::Restart { plan: plan.clone(), keeps_reduces: reuse == Reuse::AllTasks };

@@ -1,4 +1,4 @@
-//! A job's state, as the state machine that a coordinator applies the job's log to.
+//! The replicated state machine of a job, to which each coordinator applies the job's log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::summary::Counters;
 pub enum Command {
     /// Begins the job. Has no effect if the job has begun already.
     Begin(Plan),
-    /// Steps the job with all events since the previous entry.
+    /// Applies all events since the previous entry to the job.
     Step {
         /// The time by the clock of the leading coordinator.
         now: Millis,
@@ -34,8 +34,8 @@ pub enum Command {
         /// One for each attempt that is done.
         totals: Vec<AttemptTotals>,
     },
-    /// Gives the job a new plan and forgives its failures. Its finished map tasks stay finished.
-    /// Begins the job if it has not begun.
+    /// Gives the job a new plan and resets its failure counts. Its finished map tasks stay
+    /// finished. Begins the job if it has not begun.
     Restart {
         /// The new plan.
         plan: Plan,
@@ -206,7 +206,7 @@ impl JobState {
         self.0.stop(reason);
     }
 
-    /// Makes the loss of a thread of `supervisor` [stop](Self::stop) this coordinator.
+    /// Makes this coordinator [stop](Self::stop) if `supervisor` loses one of its threads.
     pub(super) fn stop_on_loss(&self, supervisor: &ThreadSupervisor) {
         supervisor.stop_on_loss(&self.0);
     }

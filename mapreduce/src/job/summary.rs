@@ -1,10 +1,11 @@
-//! What a successful attempt tells the coordinator besides its files: counters and messages.
+//! The counters and messages that a successful attempt reports to the coordinator.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The most counters that one task may have. They travel in one message, and go into the log.
+/// The maximum number of counters per task. It is limited because they are sent in one message, and
+/// stored in the log.
 const COUNTERS_MAX: usize = 500;
 
 /// The names of a counter and its group are cut to this many characters.

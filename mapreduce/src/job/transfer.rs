@@ -164,8 +164,10 @@ impl Fetcher {
         }
     }
 
-    /// Requests one chunk. Each retry takes a new connection, on which the call waits for the
-    /// dial; a connection that has broken would fail the call at once.
+    /// Requests one chunk.
+    ///
+    /// Each retry uses a new connection, because a call on a new connection waits until it is
+    /// established. A call on the broken connection would fail at once.
     fn request(&self, origin: Origin<'_>, request: &ReadRequest) -> Result<Vec<u8>, FetchError> {
         let args = codec::encode(request).expect("plain data can be encoded");
         let address = match origin {

@@ -52,8 +52,8 @@ impl KeyArgs {
         })
     }
 
-    /// The steps of `--json` if its brackets are part of the names. `None` if that makes no
-    /// difference.
+    /// The steps of the `--json` path if its brackets are read literally, as part of the names.
+    /// `None` if that gives the same path.
     pub(super) fn literal_json_path(&self) -> Option<Vec<String>> {
         let text = self.json.as_deref().filter(|text| !text.starts_with('/'))?;
         let steps: Vec<_> = dotted_parts(text).map(str::to_owned).collect();
@@ -104,8 +104,8 @@ fn json_path(text: &str) -> Vec<String> {
         steps.extend(subscripts.into_iter().map(str::to_owned));
     }
 
-    // A name is looked up in each element of an array anyway. Without the `[]` before it, a file
-    // that is one large array is read element by element, in little memory.
+    // A name is looked up in each element of an array anyway, so a leading `[]` is redundant.
+    // Removing it lets a file that is one large array be read element by element, in little memory.
     if let [first, second, ..] = &steps[..]
         && first == EACH_ELEMENT
         && second != EACH_ELEMENT

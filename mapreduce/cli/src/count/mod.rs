@@ -1,4 +1,4 @@
-//! `oarlock mr count`: its options, and its steps from the files to the result.
+//! `oarlock mr count`: parses its options, runs the count, and writes the result.
 
 mod keys;
 mod output;
@@ -146,8 +146,8 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     written
 }
 
-/// Checks the timeline and the temporary folder now, although they are needed only later. Most
-/// counts never need that folder, so it draws only a warning.
+/// Checks the paths of the timeline and the temporary folder before counting starts. Most counts
+/// never need that folder, so a problem with it is only a warning.
 fn check_other_paths(args: &Args, output: &Output) -> anyhow::Result<()> {
     if let Some(timeline) = &args.timeline {
         inputs::check_timeline(timeline)?;

@@ -1,4 +1,4 @@
-//! Writes the result to standard output, or to a file that appears only when it is whole.
+//! Writes the result to standard output, or atomically to a file.
 
 use std::fs::{Metadata, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -22,7 +22,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Fails at once if a file is in the way, or if the folder cannot be written.
+    /// Fails early if the file exists and may not be replaced, or if its folder is not writable.
     pub(super) fn new(path: Option<&Path>, may_replace: bool) -> anyhow::Result<Self> {
         let Some(path) = path else { return Ok(Self { path: None, may_replace }) };
         let is_folder = path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
@@ -42,7 +42,8 @@ impl Output {
         self.path.as_deref()
     }
 
-    /// Calls `write` to write the result, and then puts the file in its place.
+    /// Calls `write` to write the result. A file is written under a temporary name, and then
+    /// renamed.
     pub(super) fn write_whole(
         &self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -50,7 +51,7 @@ impl Output {
         let Some(path) = &self.path else {
             let mut out = io::stdout().lock();
             return match write(&mut out).and_then(|()| out.flush()) {
-                // A reader that closes the pipe, as `head` does, has seen enough.
+                // It is not an error if the reader closes the pipe early, as `head` does.
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
                 written => written.context("the result cannot be written"),
             };

@@ -1,4 +1,5 @@
-//! Tells whether the finished tasks of a stopped job are valid for the job that is asked for now.
+//! Decides whether the finished tasks of a stopped job can be reused by the job that is requested
+//! now.
 //!
 //! A job's identity is stored in its workspace. It depends neither on the program's version nor on
 //! an unspecified hash algorithm, so a job may be stopped by one release and resumed by the next.
@@ -69,7 +70,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// A number that differs from job to job, and is not 0.
+    /// A non-zero hash of this identity.
     pub(super) fn number(&self) -> u64 {
         StableHash::of(self).max(1)
     }
@@ -103,10 +104,11 @@ impl Phase {
         self
     }
 
-    /// How this phase differs from the one with which a job began, in words for the user.
+    /// Describes for the user how this phase differs from the `earlier` one, with which the job
+    /// began.
     ///
-    /// A file that only exists now is no difference, unless a pattern matches it: the job's
-    /// commands may have written it.
+    /// A file that did not exist earlier does not count as a change, because the job's own commands
+    /// may have written it. The exception is a file that a glob pattern matches.
     pub(crate) fn change_since(&self, earlier: &Self) -> Option<String> {
         if self.settings != earlier.settings {
             return Some("the commands or options have changed".to_owned());

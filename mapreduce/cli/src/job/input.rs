@@ -14,11 +14,12 @@ use super::identity::StableHash;
 const TASK_BYTES: RangeInclusive<u64> = 1 << 20..=16 << 20;
 const TASKS_WANTED: u64 = 32;
 
-/// Tasks grow so that there are about this many at most, because each map task writes a file for
-/// each reduce task.
+/// The approximate maximum number of map tasks. Tasks are made larger to stay within it, because
+/// each map task writes a file for each reduce task.
 const TASKS_MAX: u64 = 10_000;
 
-/// The files of one map task, if each file costs a process, and if it costs only its reading.
+/// The range for the maximum number of files per map task: the first applies if each file needs its
+/// own process, and the second otherwise.
 const FILES_PER_TASK_WITH_PROCESS: RangeInclusive<u64> = 1..=32;
 const FILES_PER_TASK: RangeInclusive<u64> = 256..=8192;
 
@@ -60,8 +61,8 @@ impl JobInput {
         Ok(Self { files, hash: hash.finish(), requested_task_bytes })
     }
 
-    /// The same files, to be read as they are stored. A task decompresses only a piece that is
-    /// marked as compressed, so workers need not know of this choice.
+    /// The same files, marked as uncompressed so that they are read as stored. Tasks only
+    /// decompress pieces that are marked as compressed, so workers need no separate option.
     pub(crate) fn without_decompression(&self) -> Self {
         let as_stored =
             |file: &InputFile| InputFile { packing: Compression::Plain, ..file.clone() };

@@ -1,4 +1,4 @@
-//! The course of a job of `mr run` or `mr index`, from its input to its output.
+//! Runs a job of `mr run` or `mr index`, from listing its input to publishing its output.
 //!
 //! - `args`: the options; `input`: the files, and their division into tasks.
 //! - `workspace`: the job's folder; `identity`: whether a stopped job may resume.
@@ -40,10 +40,11 @@ use workspace::Workspace;
 /// The open files that a process of a job may need: a reduce task merges this many at a time.
 pub(super) const OPEN_FILES: usize = 256;
 
-/// How often the progress is updated, and a request to stop is looked for.
+/// The interval for updating the progress line and checking for a stop request.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Runs a job. `plan` gets the input, and the job that the workspace holds, and says what to run.
+/// Runs a job. `plan` gets the input and any stopped job in the workspace, and returns the job to
+/// run.
 pub(super) fn run(
     args: &JobArgs,
     plan: impl FnOnce(&JobInput, &StoppedJob) -> anyhow::Result<PlannedJob> + Send + 'static,
@@ -98,7 +99,8 @@ impl Course<'_> {
         let job = self.show_progress(job)?;
         let end = self.until_stopped(move |_| job.wait())?;
 
-        // A timeline that cannot be written is an error, but does not cost the output.
+        // If the timeline cannot be written, publish the output first, and return the error
+        // afterwards.
 
         let drawn = self
             .args

@@ -25,7 +25,8 @@ pub(crate) struct PlannedJob {
     pub(crate) reduces: u32,
     /// `None` if this is the [numbered](StoppedJob::Numbered) job that the workspace holds.
     pub(crate) identity: Option<Identity>,
-    /// Tells, after a failure, whether the map command must change, so that its results are void.
+    /// Called after a failure. Returns whether the map command has to change, which invalidates the
+    /// finished map tasks.
     pub(crate) is_map_faulty: Box<dyn Fn() -> bool + Send>,
 }
 
@@ -69,14 +70,15 @@ pub(super) fn start(
     }
 
     let mut log = JobLog::alone(workspace.log().as_deref())?;
-    // A worker that still waits for an earlier job at this address has that job's scripts. With a
-    // cluster id of its own, this job turns the worker away.
+    // A worker may still be waiting at this address for an earlier job, and has that job's scripts.
+    // Deriving the cluster id from the job's identity makes this job reject that worker.
     log.cluster_id = identity.as_ref().map_or(log.cluster_id, Identity::number);
 
     let mut job = match reuse {
         Some(reuse) => {
             let job = RunningJob::restart(log, splits, recipe, program, &options, reuse)?;
-            // Only now does the log say that the results of the earlier reducer are void.
+            // Store the new identity only after the log has recorded that the earlier reducer's
+            // results are invalid. After a crash in between, they must not be reused.
             store_identity()?;
             job
         }
@@ -125,7 +127,8 @@ fn reusable_tasks(identity: &mut Identity, workspace: &Workspace) -> Option<Reus
     Some(Reuse::AllTasks)
 }
 
-/// Says `news`, and how to start over: a command may depend on more than the job can see.
+/// Prints `news`, and explains how to start over, because a command may have dependencies that the
+/// job cannot detect.
 fn announce_reuse(news: &str, workspace: &Workspace) {
     output::remark(format!(
         "{news}; finished tasks are reused, so if they would now give other results, remove {} to \

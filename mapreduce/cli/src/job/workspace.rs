@@ -107,7 +107,7 @@ impl Workspace {
 
     /// Removes the files of an earlier job.
     pub(super) fn clear(&self) -> io::Result<()> {
-        // The identity goes first, so that a half-cleared workspace is never resumed.
+        // Remove the identity first, so that a partly cleared workspace is never resumed.
         if self.folder.join(IDENTITY).exists() {
             fs::remove_file(self.folder.join(IDENTITY))?;
         }

@@ -23,7 +23,7 @@ use split::SplitMode;
 use super::inputs;
 use super::job::{self, Identity, JobArgs, JobInput, Phase, PlannedJob, StoppedJob, hash_splits};
 
-/// All attached files together may have this many bytes, because they travel in one message.
+/// The maximum total size of the attached files, which are sent in one message.
 const ATTACHED_BYTES_MAX: usize = 48 << 20;
 
 /// Run a map and a reduce command over files.
@@ -184,7 +184,8 @@ impl Args {
             surroundings_of(command, here).into_iter().chain(given)
         };
         let map_settings = (&self.map, &self.combine, self.reducers, self.keys(), self.split);
-        // A job without the flag must keep its identity, so that it resumes after an upgrade.
+        // Without `--no-decompress`, the settings must hash as in releases that lack the flag, so
+        // that a stopped job resumes after an upgrade.
         let map = if self.no_decompress {
             Phase::new(&(map_settings, "no-decompress"), map_files)
         } else {
@@ -293,7 +294,8 @@ impl Args {
             return variables;
         }
 
-        // Several coordinators must have the same recipe, so the recipe cannot hold their values.
+        // All coordinators must have the same recipe, so it cannot depend on each machine's values
+        // of the variables.
         for Variable { name, .. } in
             variables.iter().filter(|it| std::env::var_os(&it.name).is_some())
         {

@@ -1,8 +1,9 @@
 //! Recognises a stopped job whose workspace identifies it by a single number, as release 0.1.0
 //! writes it.
 //!
-//! That number is the standard library's default hash of the job. Neither the algorithm nor the
-//! bytes that it is fed are specified, so this file spells both out, and must never change.
+//! That number is the standard library's default hash of the job. Rust specifies neither the
+//! algorithm nor the bytes that `Hash` feeds it, so this file reimplements both, and must never
+//! change.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +25,8 @@ const RECIPE_VARIANT: usize = 2;
 /// The files in these folders are not part of such a job.
 const SYSTEM_FOLDERS: [&str; 6] = ["/bin", "/dev", "/opt", "/proc", "/sbin", "/usr"];
 
-/// If the job of these arguments has `number`, returns its commands as its workers get them.
+/// If the job that these arguments describe hashes to `number`, returns its commands with their
+/// files attached.
 pub(super) fn recognise(
     number: u64,
     commands: Commands,

@@ -1,10 +1,10 @@
 //! Decides which lines of the input one process of the map command reads.
 //!
-//! Cutting a large file lets all workers share it, and joining small files saves a process for
-//! each. Both change the result of a command that treats a file's first line specially, or that
-//! asks for the file's name. So by default a file is not cut if it is a table or the command
-//! expects a header, and small files are joined only for a command that is known to treat each line
-//! by itself. A binary file has no lines, and is never cut or joined.
+//! Splitting a large file lets all workers share it, and grouping small files saves starting a
+//! process for each. Both change the result of a command that treats a file's first line specially,
+//! or that uses the file's name. So by default, a file is not split if it is a table or if the
+//! command expects a header. Small files are grouped only for a command that is known to process
+//! each line independently. A binary file has no lines, and is never split or grouped.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _};
@@ -26,8 +26,8 @@ const SMALL_FILE_BYTES: u64 = 64 << 10;
 const TABLE_EXTENSIONS: [&str; 4] = ["csv", "tsv", "tab", "psv"];
 const TABLE_DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
 
-/// The ways in which `tail`, `sed`, `awk` and Python read or skip a header, without blanks and
-/// quotes.
+/// Common idioms for reading or skipping a header in `tail`, `sed`, `awk` and Python, with
+/// whitespace and quotes removed.
 const HEADER_IDIOMS: [&str; 14] = [
     "tail-n+2",
     "tail+2",
@@ -66,8 +66,8 @@ pub(super) enum SplitMode {
     Header,
 }
 
-/// Divides the input into splits of about equal bytes, and says where a header may be concerned.
-/// The `binary_files` stay whole, and the `commands` run in `here`.
+/// Divides the input into splits of about equal size, and warns if that may affect a header. The
+/// `binary_files` are not split. The `commands` run in `here`.
 pub(super) fn plan(
     input: &JobInput,
     binary_files: &BTreeSet<PathBuf>,
@@ -99,8 +99,8 @@ pub(super) fn plan(
     Ok(splits)
 }
 
-/// The `large` files that are not cut although `--split` is not given. No rule finds every header,
-/// so the user is also told if a file is cut.
+/// Returns those of the `large` files that stay whole when `--split` is not given. Header detection
+/// is only a heuristic, so the user is also warned about files that are split.
 fn whole_by_default<'a>(
     large: &[&'a InputFile],
     input: &JobInput,

@@ -2,12 +2,13 @@
 
 use super::table::PADDING;
 
-/// How the records of an input are laid out. The head of the input decides.
+/// How the records of an input are laid out. It is detected from the beginning of the input.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Layout {
     /// Whether lines end with carriage returns alone.
     pub(super) has_return_ends: bool,
-    /// One for each counted column of a table. They cut the text into the same rows.
+    /// One layout for each counted column of a table. All of them split the text into the same
+    /// rows.
     pub(super) csv: Vec<CsvLayout>,
     pub(super) json: JsonFraming,
 }
@@ -37,7 +38,7 @@ pub(super) struct CsvSyntax {
     pub(super) has_quotes: bool,
 }
 
-/// Enough of a table's header to recognise it if it is repeated.
+/// A fingerprint of a table's header, for recognising the header if it is repeated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeaderMark {
     pub(super) bytes: usize,
@@ -45,7 +46,7 @@ pub(super) struct HeaderMark {
     pub(super) names: NamesMark,
 }
 
-/// Enough of a header's names to recognise them in another order.
+/// A fingerprint of a header's column names, for recognising them in a different order.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NamesMark {
     /// The beginning of the counted column's name, in the first `prefix_bytes` bytes.
@@ -72,18 +73,18 @@ pub(super) enum JsonFraming {
     },
 }
 
-/// A record that is wrong or suspect.
+/// A record that is invalid, or that may have been misread.
 pub(super) struct Flaw {
     /// The offset of the record in the text that was examined.
     pub(super) at: usize,
-    /// The cause and the cure.
+    /// The cause, and how to fix it.
     pub(super) why: String,
 }
 
 /// The result of a search for keys.
 #[derive(Default)]
 pub(super) struct Found {
-    /// How many numbers were written to the spans: two for each key.
+    /// The number of offsets that were written to the spans: two for each key.
     pub(super) span_numbers: usize,
     /// Records that may have been misread: the first one of each kind.
     pub(super) suspects: Vec<Flaw>,

@@ -1,10 +1,11 @@
 //! The work of one counting thread: it takes blocks from the feed, and adds their keys to its
 //! tally.
 //!
-//! The JSON path `t[0]` may also be the name of a member. That meaning holds only if no record of
-//! the whole input has an element `0` in `t`, and standard input cannot be read twice. So a thread
-//! counts both meanings until it finds such an element. Until then its first tally has no key but
-//! `null`, so the two tallies together need no more memory than one.
+//! The JSON path `t[0]` is ambiguous: it may mean element 0 of the array `t`, or literally a member
+//! named `t[0]`. The literal meaning applies only if no record in the whole input has such an
+//! element. That is known only at the end, and standard input cannot be read twice. So a thread
+//! counts both meanings until it finds such an element. Until then, the only key in its first tally
+//! is `null`, so the two tallies need no more memory than one.
 
 use std::sync::Arc;
 
@@ -26,8 +27,8 @@ pub(super) struct Counter<'a> {
     record_bytes_max: usize,
     steps: Steps<'a>,
     pub(super) tally: Tally<'a>,
-    /// The tally of the path's literal meaning, as long as `tally` has no match. An error in it
-    /// fails the count only if that meaning holds.
+    /// The tally for the literal meaning of the path. It is kept as long as `tally` has no match.
+    /// An error in it fails the count only if that meaning is finally used.
     literal_tally: Option<Result<Tally<'a>, Error>>,
 }
 
@@ -95,8 +96,8 @@ impl<'a> Counter<'a> {
         Ok(())
     }
 
-    /// Lets the path's literal meaning take the place of the first one, which no thread has found.
-    /// Keeps the warnings about the files.
+    /// Replaces the tally with the one for the literal meaning of the path, after no thread has
+    /// found a match for the usual meaning. Keeps the warnings about the files.
     pub(super) fn switch_to_literal_path(&mut self) -> Result<(), Error> {
         if let Some(mut tally) = self.literal_tally.take().transpose()? {
             tally.findings.warnings.append(&mut self.tally.findings.warnings);

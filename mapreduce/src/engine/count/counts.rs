@@ -17,8 +17,8 @@ use crate::engine::runs::{FileCursor, Merge, Records, RunReader, read_number, wr
 /// To choose the bounds of the ranges, one in this many keys of a run in memory is sampled.
 const KEYS_PER_SAMPLE: usize = 512;
 
-/// A range spans at most this many samples for each run. That keeps a range's result small, and
-/// still few blocks of a file are read for two ranges.
+/// A range spans at most this many samples per run. That keeps each range's result small, while
+/// only few blocks of a spill file have to be read for two ranges.
 const SAMPLES_PER_RUN_MAX: usize = 8;
 
 /// Each thread gets at least this many ranges, so that the threads finish at about the same time.
@@ -47,7 +47,8 @@ pub(super) enum Run {
 }
 
 impl Counts {
-    /// The guesses that were made about the inputs, and the doubts about them, sorted by file.
+    /// Warnings about guesses that were made, and about input that may have been misread, sorted by
+    /// file.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
@@ -100,7 +101,7 @@ impl Counts {
     }
 
     /// Calls `merge` for each range on the merging threads, and `take` for each result on this
-    /// thread, in the order of the keys. The ranges are dealt to the threads in turn.
+    /// thread, in key order. The ranges are assigned to the threads round-robin.
     pub(super) fn each_range<T: Send>(
         &self,
         merge: impl Fn(&mut KeyRange) -> io::Result<T> + Sync,

@@ -1,6 +1,7 @@
-//! Searches the keys of a result for signs that the user meant another count.
+//! Searches the keys of a result for signs that the user intended to count something different.
 //!
-//! The search looks at the different keys, not at the input, so it costs counting next to nothing.
+//! The search examines only the distinct keys, not the input, so it adds almost nothing to the time
+//! of a count.
 
 use std::io;
 
@@ -16,9 +17,11 @@ const COMPARED_KEYS_MAX: usize = 50_000;
 const WINDOW_KEYS: usize = 1000;
 
 impl Counts {
-    /// Warnings about keys that differ only in their spelling, about repeated headers and about
-    /// blank lines. `keys` is what was counted. Of more than 50,000 different keys, only a sample
-    /// is compared.
+    /// Returns warnings about keys that differ only in their spelling, about repeated headers, and
+    /// about blank lines.
+    ///
+    /// `keys` is what was counted. If there are more than 50,000 distinct keys, only a sample may
+    /// be compared.
     pub fn doubts(&self, keys: &Keys) -> io::Result<Vec<String>> {
         use Difference::{Case, FinalDot, Form, Spaces};
         // Capitals and full stops are ordinary in running text.
@@ -74,7 +77,8 @@ impl Counts {
             return Ok(sample);
         }
 
-        // The keys that follow each spelling of one key are likely to be spellings of each other.
+        // Take a key from the middle, and sample a window after each of its spelling variants.
+        // These windows are likely to contain variants of the same keys.
         let mut bounds = self.bounds();
         let middle = bounds.drain(bounds.len() / 2..).next().unwrap_or_default();
         let middle = middle.trim_ascii_start();
@@ -90,7 +94,8 @@ impl Counts {
     /// The warning if the name of the counted column is among the keys.
     fn repeated_header(&self) -> io::Result<Option<String>> {
         for name in &self.column_names {
-            // Files that were joined by `cat` bring their byte-order marks, behind which a quote is part of the cell.
+            // Files that were concatenated with `cat` keep their byte-order marks. A quote after
+            // such a mark is part of the cell.
             let marked = |quote: &[u8]| ["\u{feff}".as_bytes(), quote, name, quote].concat();
             for key in [name.clone(), marked(b""), marked(b"\"")] {
                 let mut range = KeyRange::new(&self.runs, &key, None)?;

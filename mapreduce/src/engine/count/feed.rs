@@ -21,7 +21,7 @@ pub(super) struct Feed {
 }
 
 struct State {
-    /// The open readers that no thread has.
+    /// The open readers that no thread is using.
     idle: Vec<BlockReader>,
     /// The pieces that are not open yet.
     waiting: VecDeque<Piece>,

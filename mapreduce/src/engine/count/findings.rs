@@ -1,4 +1,4 @@
-//! What a counting thread learns about the input beside the counts, and how the findings of
+//! What a counting thread learns about the input apart from the counts, and how the findings of
 //! several threads are merged.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::reader::Source;
 use crate::engine::input::Warning;
 
-/// What a thread has learned about the input, beside the counts.
+/// What a thread has learned about the input, apart from the counts.
 #[derive(Default)]
 pub(super) struct Findings {
     /// The number of keys, with repetitions.
@@ -18,7 +18,7 @@ pub(super) struct Findings {
     pub(super) column_names: BTreeSet<Vec<String>>,
     /// The most columns that were joined to one key. It is 0 unless a table was counted.
     pub(super) columns: usize,
-    /// For each file and each warning, the first record that draws it.
+    /// For each file and each warning, the first record that causes it.
     suspects: BTreeMap<(PathBuf, String), Suspect>,
     /// The first bad record that was left out, and the number of all such records.
     skipped: Option<(Suspect, u64)>,
@@ -70,7 +70,7 @@ impl Findings {
         }
     }
 
-    /// Notes that so many bad `records` were left out, from `first` on.
+    /// Records that `records` bad records were skipped, of which `first` is the first.
     pub(super) fn add_skipped(&mut self, first: Suspect, records: u64) {
         self.skipped = Some(match self.skipped.take() {
             Some((old, sum)) if old.position() < first.position() => (old, sum + records),

@@ -1,4 +1,4 @@
-//! Counts the words, lines or fields of files, on all processors and within a bound on memory.
+//! Counts the words, lines or fields of files, on all processors and within a memory limit.
 //!
 //! 1. The threads (`counter`) take blocks of whole records from the inputs (`feed`, `reader`).
 //! 2. Each thread finds the keys of its block (`keys`, `rewrite`) and counts them in its own
@@ -62,7 +62,8 @@ const PIECE_BYTES: u64 = 8 << 20;
 /// files take hardly longer to count than to check.
 const CHECKED_FILE_BYTES_MIN: u64 = 4 << 20;
 
-/// If the tables name the counted column differently, this many names are sought among the keys.
+/// The maximum number of column names that are searched for among the keys. There are several if
+/// the tables name the counted column differently.
 const COLUMN_NAMES_MAX: usize = 10;
 
 const LITERAL_PATH: &str = "no JSON record has the array elements that the path names, so its \
@@ -124,8 +125,8 @@ pub fn count_as(
     })
 }
 
-/// Takes the findings of all `counters`. If no record has the keys, the counters switch to the
-/// literal meaning of the path; it is an error if no record has that either.
+/// Merges the findings of all `counters`. If no record has the field or path, switches to the
+/// literal meaning of the JSON path, and fails if no record has that either.
 fn merge_findings(counters: &mut [Counter]) -> Result<Findings, Error> {
     let has_match = |counters: &[Counter]| counters.iter().any(|it| it.tally.findings.has_match);
     let mut findings = Findings::default();

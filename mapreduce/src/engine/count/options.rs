@@ -7,10 +7,10 @@ use std::time::Instant;
 use super::keys::Keys;
 use crate::engine::memory;
 
-/// The memory that is assumed to be free if the system does not tell.
+/// The free memory that is assumed if the system does not report it.
 const AVAILABLE_BYTES_ASSUMED: usize = 2 << 30;
 
-/// The memory that the program and its buffers take beside the tables.
+/// The memory that the program and its buffers need in addition to the hash tables.
 const OTHER_BYTES: usize = 24 << 20;
 
 /// With a smaller table, a thread would do little but spill.
@@ -75,8 +75,8 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Follows `options` as far as the limit on address space allows. The process would abort
-    /// beyond that limit.
+    /// Uses the values of `options`, reduced as necessary to fit an address space limit. Exceeding
+    /// that limit would abort the process.
     pub(super) fn new(options: &Options) -> Self {
         let mut threads = options.threads.max(1);
         let mut memory = options.memory;

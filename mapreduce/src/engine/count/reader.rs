@@ -129,8 +129,9 @@ impl BlockReader {
         Ok(true)
     }
 
-    /// Handles a text that ends too early, for the reason `why`. `rest` is the incomplete record at
-    /// `offset`. That is an error, or a warning if bad records are skipped.
+    /// Handles truncated input. This is an error, or a warning if bad records are skipped.
+    ///
+    /// `why` is the reason, and `rest` is the incomplete record at `offset`.
     fn end_early(
         &mut self,
         offset: u64,
@@ -229,8 +230,11 @@ impl Source {
         Warning { path: self.piece.path.clone(), place: Some(self.place(offset)), text }
     }
 
-    /// Names the line at `offset` in the decoded text, or the byte if the input cannot be read
-    /// again. Lines are counted only now, so that counting keys does not pay for it.
+    /// Describes the position `offset` in the decoded text as a line number, or as a byte offset if
+    /// the input cannot be read again.
+    ///
+    /// Lines are counted only here, by rereading the input, so that normal counting has no
+    /// overhead.
     fn place(&self, offset: u64) -> String {
         match self.line_at(offset) {
             Some(line) => format!("line {line}"),
@@ -262,7 +266,7 @@ impl Source {
             left -= length;
         }
 
-        // Whichever kind of line end the file has, its lines are the larger number.
+        // The file may use either kind of line end, so the larger count is its number of lines.
         Some(1 + line_feeds.max(returns))
     }
 }

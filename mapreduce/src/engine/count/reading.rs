@@ -1,4 +1,4 @@
-//! The options by which a count reads its input.
+//! The options that control how a count reads its input.
 
 use crate::engine::input::Encoding;
 use crate::engine::spelling::Difference;
@@ -21,16 +21,18 @@ pub struct Reading {
     /// Whether the blanks around the values of a padded table belong to the keys. A value that has
     /// blanks before its quotes then keeps the quotes, too.
     pub keeps_padding: bool,
-    /// Whether a quote at the beginning of a field of CSV opens a quoted field. With `None` it does,
-    /// and a quoted field that seems to hold rows of the table draws a warning.
+    /// Whether a quote at the beginning of a CSV field opens a quoted field. `None` means yes, but
+    /// with a warning if a quoted field seems to contain rows of the table.
     pub has_quotes: Option<bool>,
     /// Whether records that are not JSON, and a last record of JSON or CSV that never ends, are
     /// left out with a warning. Otherwise they are errors.
     pub skips_bad_records: bool,
     /// Whether `{"a.b": 1}` and `{"a": {"b": 1}}` have the same member.
     pub merges_dotted_names: bool,
-    /// Another reading of the JSON path, in which brackets are part of the names. Its values are
-    /// counted, with a warning, if no record has the path of [`Options::keys`](super::Options::keys).
+    /// An alternative interpretation of the JSON path, in which brackets are part of the names.
+    ///
+    /// Its values are counted, with a warning, if no record has the path of
+    /// [`Options::keys`](super::Options::keys).
     #[doc(hidden)]
     pub literal_json_path: Option<Vec<String>>,
 }

@@ -55,8 +55,9 @@ impl Spill {
 
     /// A reader that begins at `key` or somewhat before it.
     pub(super) fn read_from(&self, key: &[u8]) -> RunReader<FileCursor> {
-        // The index has only prefixes. A whole `key` might sort after the prefix of a block's first
-        // key and still before that key, so it is shortened, too.
+        // The index only has key prefixes. A full `key` could sort after the prefix of a block's
+        // first key but before that key itself, and the search would then start too late. So `key`
+        // is truncated in the same way.
         let key = &key[..key.len().min(KEY_BYTES)];
         let block = self.blocks.partition_point(|(first, _)| **first < *key).saturating_sub(1);
         let offset = self.blocks.get(block).map_or(0, |block| block.1);

@@ -1,4 +1,4 @@
-//! Tells the caller of a count what one thread does when.
+//! Reports to the caller of a count what each thread is doing and when, for the timeline.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,14 +1,14 @@
-//! The hash table in which one thread counts keys. It allocates nothing for a single key.
+//! The hash table in which one thread counts keys. It makes no allocation per key.
 //!
-//! A *short* key, of up to 16 bytes, is stored in its slot. *Long* keys are stored one after the
-//! other in a text beside the slots. Keys are added in batches: the slots of a whole batch are
-//! prefetched before the first is read, so that their cache misses overlap.
+//! A *short* key, of up to 16 bytes, is stored inline in its slot. *Long* keys are appended to a
+//! separate buffer. Keys are added in batches: the slots of a whole batch are prefetched before the
+//! first is read, so that their cache misses overlap.
 
 use std::ops::Deref;
 
 use crate::engine::simd;
 
-/// The offsets of keys in a text: the beginning and the end of each, in turn.
+/// The positions of keys in a text, as alternating start and end offsets.
 pub(super) type Spans = [u32];
 
 /// The length of the longest key that is stored in its slot.
@@ -49,7 +49,7 @@ pub(super) struct Table {
     bytes_max: usize,
 }
 
-/// The seed of the hash function. It is random, so that no input can be made whose keys all
+/// The seed of the hash function. It is random, to prevent inputs that are crafted to make all keys
 /// collide.
 #[derive(Clone, Copy)]
 pub(super) struct Seed([u64; 2]);
@@ -244,8 +244,8 @@ impl Table {
         self.slots.clear();
         self.text.clear();
 
-        // An empty table can grow without a second copy, so it may reach a size now that it could
-        // not reach while it had keys.
+        // An empty table has no entries to move into a second array, so it may now grow to a size
+        // that was not allowed while it had keys.
         let is_small = 3 * count * size_of::<Entry>() < self.bytes_max;
         self.slots.resize(if is_small { 2 * count } else { count }, Entry::default());
         self.used = 0;

@@ -1,5 +1,7 @@
-//! Examines the head of each file before the work begins, so that a job does not fail hours later
-//! at a file that is no text. Streams are left out, since they can be read only once.
+//! Examines the beginning of each file before the work starts, so that a job does not fail hours
+//! later on a file that is not text.
+//!
+//! Streams are not checked, because they can be read only once.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -22,14 +24,16 @@ pub fn check_text(files: &[InputFile], encoding: Encoding) -> Result<(), Error> 
     Ok(())
 }
 
-/// Checks files whose bytes go to commands that read text. Refuses the same files as
-/// [`check_text`], and UTF-16. Warns of files whose line ends the commands are unlikely to know.
+/// Checks files that are passed to text-processing commands without decoding.
+///
+/// Rejects the same files as [`check_text`], and also UTF-16. Warns about line ends that the
+/// commands are unlikely to handle.
 pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
     let refuse = |format: Format, file: &InputFile, _: &[u8]| Err(format.refusal(&file.path));
     Ok(examine(files, refuse)?.warnings)
 }
 
-/// What the heads of the files of a job of commands show.
+/// The results of examining the beginning of each input file of a job that runs commands.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -41,9 +45,11 @@ pub struct Survey {
     pub warnings: Vec<Warning>,
 }
 
-/// Like [`check_bytes`], but for commands that may read any format: a binary file draws only a
-/// warning. A file that begins with the byte-order mark of UTF-16 is still refused, because
-/// [`Piece::open`](super::Piece::open) refuses it.
+/// Like [`check_bytes`], but for commands that may read any format, so a binary file only causes a
+/// warning.
+///
+/// A file that begins with a UTF-16 byte-order mark is still rejected, because
+/// [`Piece::open`](super::Piece::open) rejects it.
 #[doc(hidden)]
 pub fn survey_bytes(files: &[InputFile]) -> Result<Survey, Error> {
     examine(files, |format, file, head| {
@@ -54,7 +60,8 @@ pub fn survey_bytes(files: &[InputFile]) -> Result<Survey, Error> {
     })
 }
 
-/// How the bytes that a command gets of a binary `file` with this `head` differ from the stored ones.
+/// Describes how the bytes that a command receives differ from those stored in the binary `file`,
+/// which begins with `head`.
 fn change_of_bytes(file: &InputFile, head: &[u8]) -> &'static str {
     if file.packing != Compression::Plain {
         ", decompressed unless you give --no-decompress"
@@ -65,7 +72,7 @@ fn change_of_bytes(file: &InputFile, head: &[u8]) -> &'static str {
     }
 }
 
-/// Reads the head of each file. `on_binary` refuses a binary file, or words the warning about it.
+/// Reads the beginning of each file. For a binary file, `on_binary` returns an error or a warning.
 fn examine(
     files: &[InputFile],
     on_binary: impl Fn(Format, &InputFile, &[u8]) -> Result<Warning, Error>,

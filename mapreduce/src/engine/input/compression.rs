@@ -15,7 +15,7 @@ pub(super) const MAGIC_BYTES: usize = 10;
 /// A compressed file is read in portions of this size.
 const READ_BYTES: usize = 128 << 10;
 
-/// How a file is compressed. The file's first bytes decide, not its name.
+/// How a file is compressed. This is detected from the file's first bytes, not from its name.
 ///
 /// In each format a file may consist of several streams, as `cat a.gz b.gz` makes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,5 @@
-//! Tells by the head of a decompressed input whether it is text, UTF-16 text, or no text at all.
+//! Detects from the beginning (the *head*) of a decompressed input whether it is text, UTF-16 text,
+//! or binary.
 
 use std::path::Path;
 
@@ -97,7 +98,8 @@ fn known_format(head: &[u8], path: &Path) -> Option<Format> {
     FORMATS.iter().find(|(magic, _)| head.starts_with(magic)).map(|&(_, format)| format)
 }
 
-/// Workbooks and documents are zip archives, too. The names of their members give them away.
+/// Workbooks and documents are also zip archives. They are recognised by the names of their
+/// members.
 fn zip_format(head: &[u8], path: &Path) -> Format {
     let has = |name: &str| memchr::memmem::find(head, name.as_bytes()).is_some();
     let is_xlsx = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("xlsx"));
@@ -145,8 +147,10 @@ fn is_mostly_scattered_zeros(bytes: &[u8]) -> bool {
     zeros * 2 > bytes.len() && runs >= RUNS_MIN
 }
 
-/// Not among these are white space, the characters of terminals (bell, backspace, escape), the end
-/// mark of DOS, and the separators of Hive (0x01) and of ASCII (0x1c to 0x1f).
+/// Whether `byte` is a control character that does not normally occur in text.
+///
+/// This excludes whitespace, terminal controls (bell, backspace, escape), the DOS end-of-file
+/// marker, and the separators of Hive (0x01) and of ASCII (0x1c to 0x1f).
 fn is_unusual_control(byte: u8) -> bool {
     matches!(byte, 0x02..=0x06 | 0x0e..=0x19)
 }

@@ -1,9 +1,10 @@
 //! Reads a piece as UTF-8, whatever its encoding is.
 //!
-//! The head of a file decides whether it is UTF-16. All other text is examined chunk by chunk,
+//! UTF-16 is detected from the beginning of a file. All other text is examined chunk by chunk,
 //! because a file may have its first accent after a gigabyte of ASCII:
 //!
-//! - A chunk of valid UTF-8 is handed on in place. This check is all that clean input pays.
+//! - A chunk of valid UTF-8 is passed through in place, so validation is the only cost for such
+//!   input.
 //! - In a chunk that mixes UTF-8 with a legacy encoding, only the legacy lines are converted.
 //! - Any other chunk is converted as a whole.
 //!
@@ -28,8 +29,8 @@ const CHUNK_BYTES: usize = 128 << 10;
 /// Of the lines of a chunk that are not UTF-8, this many are examined closely.
 const EXAMINED_LINES_MAX: usize = 64;
 
-/// A reader of a piece that yields UTF-8. Bytes that are not UTF-8 remain only in lines of damaged
-/// UTF-8, and if the user named that encoding.
+/// A reader that decodes a piece to UTF-8. Invalid bytes remain only in lines of damaged UTF-8, or
+/// if the user specified the encoding `utf-8`.
 pub(crate) struct Decoded {
     text: Text,
     path: PathBuf,
@@ -48,7 +49,7 @@ pub(crate) struct Decoded {
 }
 
 impl Decoded {
-    /// Opens `piece`, and refuses it if it begins a file that is no text.
+    /// Opens `piece`. If it is the first piece of a file, rejects a file that is not text.
     pub(crate) fn open(piece: &Piece, Encoding(named): Encoding) -> Result<Self, Error> {
         let mut decoded = Self {
             text: Text::open(piece)?,
@@ -176,8 +177,8 @@ impl Decoded {
         Ok(end)
     }
 
-    /// Examines a chunk that is not UTF-8 as a whole. Chooses the legacy encoding if that is still
-    /// to do, and returns whether the chunk has lines of UTF-8, too.
+    /// Examines a chunk that is not entirely valid UTF-8. Chooses the legacy encoding if none has
+    /// been chosen yet, and returns whether the chunk also has lines of UTF-8.
     fn examine(&mut self, chunk: &[u8]) -> bool {
         let mut utf8_lines = 0;
         let mut legacy_lines = Vec::new();
@@ -202,8 +203,8 @@ impl Decoded {
             }
         }
 
-        // A legacy line may be valid UTF-8 by accident: seldom in an alphabet, but often enough
-        // in an encoding with two bytes a character.
+        // A legacy line may be valid UTF-8 by accident. That is rare in single-byte encodings, but
+        // fairly common in multi-byte ones.
         let is_single_byte = self.decoder.as_ref().is_some_and(|it| it.encoding().is_single_byte());
         let legacy_lines_per_accident = if is_single_byte { 20 } else { 2 };
         utf8_lines * legacy_lines_per_accident >= legacy_lines.len()
@@ -306,9 +307,11 @@ fn is_utf8(bytes: &[u8]) -> bool {
     encoding_rs::Encoding::utf8_valid_up_to(bytes) == bytes.len()
 }
 
-/// Whether `line`, which is not valid UTF-8, has more bytes in valid characters beyond ASCII than
-/// it has invalid bytes, by a clear margin. A line that was cut off inside a character is like
-/// that.
+/// Whether `line`, which is not valid UTF-8, looks like damaged UTF-8, such as a line that was cut
+/// inside a character.
+///
+/// That is the case if its valid non-ASCII characters have more than twice as many bytes as it has
+/// invalid bytes.
 fn is_damaged_utf8(line: &[u8]) -> bool {
     let mut valid = 0;
     let mut invalid = 0;

@@ -91,23 +91,24 @@ pub(super) fn guess<'a>(lines: impl Iterator<Item = &'a [u8]>) -> &'static encod
     detector.guess(None, Utf8Detection::Deny)
 }
 
-/// Whether `byte` is a character of its own in every encoding that extends ASCII. Digits and
-/// letters are not: Asian encodings use them as the later bytes of a character.
+/// Whether `byte` is a complete character in every ASCII-compatible encoding. Digits and letters
+/// are not, because Asian encodings use them as trailing bytes.
 pub(super) fn is_boundary(byte: u8) -> bool {
     byte < b'0' || byte == b';'
 }
 
-/// Whether `sample` has á, à, é or ü of Mac Roman after a letter. Windows has ‡, ˆ, Ž and Ÿ at
-/// these bytes, which do not stand there. The detector does not know Mac Roman, which Excel on a
-/// Mac writes.
+/// Whether `sample` has the Mac Roman byte for á, à, é or ü after a letter.
+///
+/// In Windows-1252, these bytes are ‡, ˆ, Ž and Ÿ, which are implausible there. Excel on a Mac
+/// writes Mac Roman, and the detector does not support it.
 fn has_mac_letter(sample: &[u8]) -> bool {
     sample.windows(2).any(|pair| {
         matches!(pair, [b'a'..=b'z', 0x87 | 0x88 | 0x8e] | [b'a'..=b'z' | b'A'..=b'Z', 0x9f])
     })
 }
 
-/// Whether `sample` makes ordinary words of western Europe in `encoding`. Text in another encoding
-/// gives itself away by long runs of accents, or by symbols inside words.
+/// Whether `sample` decodes to plausible western European words in `encoding`. Text in another
+/// encoding produces long runs of accents, or symbols inside words.
 fn looks_western(sample: &[u8], encoding: &'static encoding_rs::Encoding) -> bool {
     const PUNCTUATION: &str = "‘’‚“”„«»–—…·´°\u{a0}\u{ad}";
     const RARE_LETTERS: &str = "ŠšŽžŸƒˆÐðÝýÞþ";

@@ -25,7 +25,8 @@ pub struct InputFile {
     /// read only once. A file of length 0 is read as a stream, too, because files such as
     /// `/proc/cpuinfo` report that length and still have text.
     pub bytes: Option<u64>,
-    /// The compression of a file with a length. That of a stream is detected when it is read.
+    /// The compression, if the file's length is known. A stream's compression is detected when it
+    /// is read.
     pub packing: Compression,
 }
 

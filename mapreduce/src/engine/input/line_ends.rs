@@ -17,8 +17,8 @@ pub(in crate::engine) fn has_lone_return(text: &[u8]) -> bool {
     scan.found != 0
 }
 
-/// Whether the lines of a file that begins with `head` end with lone carriage returns: whether
-/// those are more frequent than line feeds.
+/// Whether a file that begins with `head` uses lone carriage returns as line ends. That is assumed
+/// if they outnumber the line feeds.
 pub(in crate::engine) fn mostly_returns(head: &[u8]) -> bool {
     let head = head.trim_ascii_end();
     if !has_lone_return(head) {

@@ -40,7 +40,7 @@ pub struct Skipped {
 pub enum SkipReason {
     /// Its name begins with a dot.
     Hidden,
-    /// It is a `_SUCCESS` file with content. An empty one is skipped without a record.
+    /// It is a non-empty `_SUCCESS` file. An empty one is skipped without being reported.
     SuccessMarker,
     /// The job writes to it.
     Output,
@@ -110,7 +110,8 @@ impl Walk<'_> {
             metadata.as_ref().is_ok_and(|found| self.outputs.contains(&identity(found)));
 
         if is_hidden(&name) {
-            // A hidden output is the job's own working folder, which the user has never seen.
+            // A hidden output is the job's own working folder. The user does not know it, so it is
+            // not reported.
             if !is_output {
                 self.listing.skipped.push(Skipped { path, reason: SkipReason::Hidden });
             }
@@ -137,7 +138,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether entering `folder` would read files twice, or lead in a circle. If a link is to be
+    /// Whether entering `folder` would read files twice, or cause a cycle. If a link is to be
     /// followed, its target becomes a root.
     fn is_repeated(&mut self, folder: &Path, is_link: bool) -> io::Result<bool> {
         if !is_link {

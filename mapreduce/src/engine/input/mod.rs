@@ -1,4 +1,4 @@
-//! The one way in for all input: from the paths that a user names to the text that a task reads.
+//! The input pipeline: from the paths that a user names to the text that a task reads.
 //!
 //! 1. [`list`] finds the files (`listing`).
 //! 2. [`plan()`] cuts them into splits of about equal work.

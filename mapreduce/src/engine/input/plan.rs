@@ -50,8 +50,8 @@ impl Planner {
         Self { split_bytes: split_bytes.max(1), encoding: None }
     }
 
-    /// Plans for tasks that decode their input. A file that does not begin as UTF-8 is not cut, so
-    /// that one decoder and one guess serve all of it.
+    /// Plans for tasks that decode their input. A file that does not begin as UTF-8 is not split,
+    /// so that all of it is decoded with the same guessed encoding.
     #[must_use]
     pub fn decoding(self, encoding: Encoding) -> Self {
         Self { encoding: Some(encoding), ..self }

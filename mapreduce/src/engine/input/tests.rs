@@ -1,4 +1,4 @@
-//! Lists, plans and reads inputs as people have them.
+//! Tests the listing, planning and reading of realistic inputs.
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};

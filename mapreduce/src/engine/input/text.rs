@@ -14,7 +14,7 @@ use crate::engine::Error;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A file may be compressed this many times over. A bound is needed, because a gzip file can
+/// The maximum number of nested compression layers. A limit is needed, because a gzip file can
 /// decompress to itself.
 const LAYERS_MAX: usize = 8;
 

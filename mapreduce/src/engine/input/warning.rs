@@ -1,4 +1,4 @@
-//! Tells the user of a guess that was made about an input, or of a doubt about it.
+//! Warnings about guesses that were made about an input, or about input that may have been misread.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

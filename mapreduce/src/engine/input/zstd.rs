@@ -16,8 +16,8 @@ const BLOCK_BYTES_MAX: usize = 128 << 10;
 /// While the window fills, free memory is checked once per this many blocks (16 MiB).
 const BLOCKS_PER_MEMORY_CHECK: usize = 128;
 
-/// A reader of the decompressed frames. Sound data that it cannot read give an error of the kind
-/// [`ErrorKind::Unsupported`].
+/// A reader of the decompressed frames. Valid data that it cannot decode causes an error of the
+/// kind [`ErrorKind::Unsupported`].
 pub(super) struct ZstdFrames<R> {
     source: BufReader<R>,
     /// The decoder of the current frame, or `None` between frames.

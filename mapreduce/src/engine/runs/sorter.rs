@@ -1,4 +1,4 @@
-//! Sorts records by partition, key and value, within a bound on memory.
+//! Sorts records by partition, key and value, within a memory limit.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};

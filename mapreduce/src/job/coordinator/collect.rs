@@ -15,8 +15,8 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Gives the output of each reduce task its final name, and returns the event that tells the
-    /// rules how this went. All reduce tasks must be done.
+    /// Renames the output of each reduce task to its final name, and returns the event that reports
+    /// the outcome to the rules. All reduce tasks must be done.
     pub(super) fn run(&self, job: &Job) -> Event {
         for (reduce, task) in (0..).zip(job.reduces()) {
             let (attempt, process) = task.winner().expect("all reduce tasks are done");

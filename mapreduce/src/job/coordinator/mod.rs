@@ -31,7 +31,7 @@ use collect::Collector;
 use scheduler::{Notice, Scheduler, Setup};
 use service::JobService;
 
-/// A coordinator gives up a job that has had no leader for this long.
+/// A coordinator stops if its job has begun and has had no leader for this long.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
 
 /// How long a coordinator waits for the others to learn that the job has ended. They learn it from
@@ -121,7 +121,7 @@ impl Coordinator {
         Arc::clone(&self.service)
     }
 
-    /// The supervisor that stops the job at this coordinator when it loses a thread.
+    /// The supervisor that stops this coordinator if one of its required threads is lost.
     pub(super) fn thread_supervisor(&self) -> &ThreadSupervisor {
         self.replicated.raft().thread_supervisor()
     }
@@ -167,7 +167,7 @@ pub(super) fn await_end_at_peers(description: &Description, secret: Option<&Secr
     }
 }
 
-/// Tells the scheduler whenever this coordinator begins or ceases to lead.
+/// Notifies the scheduler whenever this coordinator gains or loses leadership.
 fn forward_leadership(leadership: Leadership, scheduler: &Sender<Notice>) {
     for term in leadership {
         let _ = scheduler.send(Notice::Leads(term.is_some()));
@@ -176,7 +176,8 @@ fn forward_leadership(leadership: Leadership, scheduler: &Sender<Notice>) {
     let _ = scheduler.send(Notice::Leads(false));
 }
 
-/// Stops a job that has begun, once a majority of its coordinators is gone.
+/// Stops this coordinator if the job has begun and has had no leader for `LEADERLESS_MAX`, as
+/// happens when a majority of the coordinators is gone.
 fn stop_when_leaderless(replicated: &Replicated<JobState>, state: &JobState) {
     let is_running = || replicated.raft().stopped().is_none();
     let deadline = || Instant::now() + LEADERLESS_MAX;

@@ -1,8 +1,9 @@
 //! The coordinator's thread: it writes the workers' reports to the log, and hands out the tasks
 //! that the rules choose.
 //!
-//! All events that arrive while one entry is being committed share the next entry. A worker for
-//! which there is no task is parked: it gets its reply as soon as a task can start.
+//! Events are batched: all that arrive while one entry is being committed share the next entry.
+//! Workers use long polling. If there is no task for a worker, its request is *parked*, and is
+//! answered when a task can start, or with a request to ask again after `PARKED_MAX`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::job::rules::{Event, Job, Millis, Order, Plan, Task, TaskId};
 use crate::job::state::{AttemptTotals, Command, JobState};
 use crate::job::summary::TaskSummary;
 
-/// The time after which an entry is submitted again. A leader refuses entries while it
+/// The delay before a rejected entry is submitted again. A leader rejects entries while it
 /// bootstraps its cluster.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 
@@ -30,7 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(10);
 pub(super) enum Notice {
     /// A worker asks for a task.
     Request(TaskRequest, ReplySlot),
-    /// The connection of this process has ended.
+    /// The process with this id has disconnected.
     Disconnected(u64),
     /// This coordinator has become the leader, or has ceased to be.
     Leads(bool),
@@ -258,8 +259,10 @@ impl Scheduler {
         }
     }
 
-    /// If the job has ended, says so to every caller that waits, and returns true. This takes no
-    /// log entry: the end is final, and the other coordinators may have exited already.
+    /// If the job has ended, tells every waiting caller, and returns true.
+    ///
+    /// This needs no log entry, because the end is final. An entry might not even commit, because
+    /// the other coordinators may already have exited.
     fn announce_end(&mut self, batch: &mut Batch) -> bool {
         let Some(end) = self.setup.state.look(|job| job.and_then(Job::end).cloned()) else {
             return false;
@@ -271,7 +274,7 @@ impl Scheduler {
         true
     }
 
-    /// Sends the workers on to the coordinator that leads, if one is known.
+    /// Redirects the workers to the leader, if one is known.
     fn defer_to_leader(&mut self, batch: Batch) {
         let (_, leader) = self.setup.replicated.leader();
         let leader = leader.map(|leader| leader.0).filter(|&id| id != self.setup.node_id);
@@ -350,7 +353,7 @@ fn map_outputs(job: &Job) -> Vec<MapOutput> {
     (0..).zip(job.maps()).filter_map(output).collect()
 }
 
-/// The time in the unit of the rules.
+/// The current time in milliseconds since the Unix epoch, which is the unit that the rules use.
 fn wall_clock() -> Millis {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since_1970.as_millis() as Millis

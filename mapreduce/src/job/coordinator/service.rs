@@ -13,10 +13,10 @@ pub(super) struct JobService {
     scheduler: Sender<Notice>,
     /// The job's description, encoded.
     description: Vec<u8>,
-    /// The lowest revision of a worker that can decode `description`.
+    /// The lowest protocol revision at which a worker can decode `description`.
     revision: u32,
-    /// For workers of a lower revision: a description that they can decode, and that makes them
-    /// leave because they do not have the job's program.
+    /// The reply for workers of a lower revision. They can decode it, and it makes them exit
+    /// because it names a program that they do not have.
     refusal: Vec<u8>,
     warn_of_old_worker: Once,
 }

@@ -1,4 +1,4 @@
-//! The workers that are connected to this coordinator. None of this is in the log.
+//! Tracks the workers that are connected to this coordinator. None of this state is replicated.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -9,11 +9,12 @@ use oarlock_rpc::{ReplySlot, codec};
 use crate::job::message::{PARKED_MAX, TaskReply};
 use crate::job::rules::WorkerId;
 
-/// How long the end of a job waits for idle workers to hear of it. They ask at once, unless their
-/// machine is overloaded.
+/// After the job has ended, how long the coordinator waits until it has told all idle workers. They
+/// normally ask at once, unless their machine is overloaded.
 const DISMISSAL_MAX: Duration = Duration::from_secs(10);
 
-/// How long the end of a job waits for workers that still run a superfluous attempt.
+/// After the job has ended, how long the coordinator waits for workers that are still running a
+/// redundant attempt.
 const BUSY_DISMISSAL_MAX: Duration = Duration::from_secs(1);
 
 /// A worker's request for a task that has no reply yet.
@@ -24,7 +25,8 @@ pub(super) struct OpenRequest {
     reply: ReplySlot,
 }
 
-/// The program waits for the workers to hear that the job has ended.
+/// A pending shutdown: the program is waiting until the workers have been told that the job has
+/// ended.
 struct Dismissal {
     began: Instant,
     /// The program wakes when this is dropped.
@@ -37,8 +39,10 @@ pub(super) struct Workers {
     parked: VecDeque<OpenRequest>,
     /// The workers that have asked here, and have not yet been told that the job has ended.
     present: BTreeSet<WorkerId>,
-    /// The processes that have disconnected and not come back. They are remembered because another
-    /// coordinator may have been the leader at that moment.
+    /// The processes that have disconnected and not reconnected.
+    ///
+    /// Only a leader can log a disconnection. This coordinator may not have been the leader at the
+    /// time, so it remembers them in case it becomes the leader.
     disconnected: BTreeSet<u64>,
     dismissal: Option<Dismissal>,
 }
@@ -93,7 +97,8 @@ impl Workers {
         }
     }
 
-    /// Sends all workers on to the leader, which will also tell them when the job has ended.
+    /// Redirects all workers to the leader, which then also has to tell them when the job has
+    /// ended.
     pub(super) fn redirect(&mut self, requests: Vec<OpenRequest>, leader: Option<u64>) {
         self.reply_to_all(requests, &TaskReply::NotLeader(leader));
         self.present.clear();

@@ -22,8 +22,9 @@ pub trait Application: Send + Sync + 'static {
         false
     }
 
-    /// Shrinks the values that one map task has emitted for `key`. Every pair that this emits must
-    /// have the same key. Default: calls [`reduce`](Self::reduce).
+    /// The optional combiner: pre-aggregates the values that one map task has emitted for `key`.
+    ///
+    /// Every pair that it emits must have that same key. Default: calls [`reduce`](Self::reduce).
     fn combine(&self, key: &[u8], values: &mut Values<'_>, emit: &mut Emit<'_>) {
         self.reduce(key, values, emit);
     }

@@ -14,17 +14,18 @@ use crate::engine::input::{Decoded, Encoding, Warning};
 use crate::engine::spelling::{Difference, KeySample, fold};
 use crate::job::summary::TaskSummary;
 
-/// A map task remembers this many words at most, so as not to emit them again. Then it starts
-/// afresh.
+/// A map task remembers up to this many words to avoid emitting them again. When the set is full,
+/// it is cleared.
 const SEEN_WORDS_MAX: usize = 500_000;
 
-/// The memory that a remembered word takes while the set of them grows.
+/// The peak memory per remembered word, which is reached while the hash set grows.
 const SEEN_WORD_BYTES: usize = 128;
 
-/// This many words of ASCII are searched for other spellings, and at least as many other words.
+/// The sample that is checked for different spellings of a word accepts ASCII words until it has
+/// this size, and other words until it has twice this size.
 const SAMPLED_WORDS: usize = 50_000;
 
-/// Of each kind of warning, this many files are named.
+/// The number of files that are reported individually for each kind of warning.
 const WARNED_FILES_MAX: usize = 3;
 
 /// Lists the files that each word is in, separated by tabs. Words are those of
@@ -38,8 +39,8 @@ impl Index {
     /// [`Planner::decoding`](crate::engine::input::Planner::decoding). Words that differ only in
     /// the `ignored` ways are one word.
     ///
-    /// Guesses are logged as warnings with the target `JOB`. So are words that differ only in their
-    /// Unicode form, unless the index `is_exact`.
+    /// Guessed encodings are logged as warnings with the target `JOB`. So are words that differ
+    /// only in their Unicode form, unless `is_exact` is set.
     pub fn program(
         encoding: Encoding,
         ignored: Vec<Difference>,
@@ -205,7 +206,7 @@ impl DecodingIndex {
     }
 }
 
-/// Finds the words of a file that have not occurred in it lately.
+/// Finds the words of a file, and skips those that it has seen recently.
 struct NewWords {
     seen_max: usize,
     seen: HashSet<Box<[u8]>>,

@@ -23,8 +23,8 @@ pub trait Program: Send + Sync + 'static {
         false
     }
 
-    /// Shrinks the sorted records that one map task has made for one reduce task. The result must
-    /// be sorted too.
+    /// The combiner: pre-aggregates the sorted records that one map task has produced for one
+    /// reduce task. The result must also be sorted.
     fn combine(&self, records: Records, out: &mut TakeRecord<'_>) -> Result<(), Failure> {
         let _ = (records, out);
         Ok(())
@@ -73,7 +73,7 @@ pub trait Program: Send + Sync + 'static {
     }
 
     /// Runs as the first reduce task of a [`Streaming`](crate::job::Streaming) job whose map tasks
-    /// made no record at all, so that `wc -l` can write its 0. Default: writes nothing.
+    /// produced no records, so that `wc -l` can write its 0. Default: writes nothing.
     fn reduce_nothing(
         &self,
         _out: &mut dyn Write,
@@ -105,7 +105,8 @@ pub struct Part<'a> {
     pub name: &'a Path,
     /// Where the bytes are on this machine, which may be in a copy of the file.
     pub piece: &'a Piece,
-    /// Whether the job fails if this attempt does. It is then worth some time to find the cause.
+    /// Whether the job fails if this attempt fails. If so, it is worth spending time on diagnosing
+    /// a failure.
     pub is_last_try: bool,
 }
 

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::task::{TaskId, WorkerId};
 
-/// Something that the coordinator has learned. Where a task is followed by a number, that is the
-/// number of the attempt.
+/// An input to the coordinator's rules. Where a `TaskId` is followed by a `u32`, that is the number
+/// of the attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// A process with workers has joined the job.
@@ -25,7 +25,7 @@ pub enum Event {
     Failed(WorkerId, TaskId, u32, String),
     /// An attempt could not fetch its input from the process with the given id.
     Missed(WorkerId, TaskId, u32, u64),
-    /// The connection of the process with this id has ended.
+    /// The process with this id has disconnected.
     Gone(u64),
     /// A coordinator could not fetch output from the process with this id.
     OutputMissed(u64),

@@ -5,16 +5,16 @@
 //! same state at every coordinator.
 //!
 //! - A worker runs one task at a time. If it asks for a task while it should be running one, the
-//!   assignment was lost and is repeated.
+//!   assignment was lost, and is sent again.
 //! - Reduce tasks begin once all map tasks are done.
-//! - When no task is idle, an idle worker starts a *backup attempt* at a slow task: one that has run
-//!   for [`Plan::deadline`], and for twice the mean time of the finished tasks of its phase. The
-//!   first attempt to finish counts.
-//! - When a process disconnects, its running attempts are given up at once. Its finished tasks
-//!   count until one of its files cannot be fetched. Then all of them that are still needed run
-//!   again.
-//! - A task that fails [`Plan::failures_max`] times ends the job. The loss of a worker does not
-//!   count as a failure.
+//! - When no task is waiting for a worker, an idle worker starts a *backup attempt* (speculative
+//!   execution) of a slow task. A task is slow once it has run for both [`Plan::deadline`] and
+//!   twice the mean duration of the finished tasks in its phase. The first attempt to finish wins.
+//! - When a process disconnects, its running attempts are marked as lost at once. Its finished
+//!   tasks stay finished until one of its files cannot be fetched. Then all of those tasks whose
+//!   output is still needed run again.
+//! - The job fails when one task has failed [`Plan::failures_max`] times. The loss of a worker does
+//!   not count as a failure.
 
 mod events;
 mod task;
@@ -31,7 +31,8 @@ pub use events::{End, Event, Order};
 pub use task::AttemptState as Outcome;
 pub use task::{Attempt, AttemptState, Millis, Task, TaskId, WorkerId};
 
-/// A task is slow once it has run this many times as long as the finished tasks of its phase.
+/// A task is slow once it has run this many times the mean duration of the finished tasks in its
+/// phase.
 const SLOW_TASK_FACTOR: u64 = 2;
 
 /// The size of a job, and its limits.
@@ -189,7 +190,8 @@ impl Job {
         self.plan.maps == plan.maps && self.plan.reduces == plan.reduces
     }
 
-    /// Continues the job under `plan`, which has the same shape, as if no attempt had ever failed.
+    /// Continues the job under `plan`, which must have the same numbers of tasks, as if no attempt
+    /// had ever failed.
     ///
     /// Finished map tasks stay finished. Finished reduce tasks do so only if `keeps_reduces` is set
     /// and the fingerprint is unchanged.
@@ -323,8 +325,8 @@ impl Job {
 
     /// Records that `worker` could not fetch files from `process`.
     ///
-    /// If that process is still connected, the two cannot reach each other. Such a job would never
-    /// end, so the attempt counts as a failure.
+    /// If that process is still connected to the coordinator, the worker presumably cannot reach
+    /// it. Rerunning the tasks could then repeat forever, so the attempt counts as a failure.
     fn fail_fetch(&mut self, worker: WorkerId, id: TaskId, attempt: u32, process: u64) {
         if self.is_connected(process) {
             let reason = format!(
@@ -341,7 +343,7 @@ impl Job {
         self.lose_files(process);
     }
 
-    /// Gives up the running attempts of a process whose connection has ended.
+    /// Marks the running attempts of a disconnected process as lost.
     fn disconnect(&mut self, process: u64) {
         for task in self.maps.iter_mut().chain(&mut self.reduces) {
             task.give_up(process, self.now);
@@ -351,7 +353,8 @@ impl Job {
         }
     }
 
-    /// Makes the tasks that `process` has finished run again, as far as their files are needed.
+    /// Schedules the tasks that `process` has finished to run again, if their output is still
+    /// needed.
     fn lose_files(&mut self, process: u64) {
         for task in &mut self.reduces {
             task.lose_files(process);

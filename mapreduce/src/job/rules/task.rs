@@ -121,7 +121,8 @@ impl Task {
 
     /// Records how attempt `number` has ended.
     ///
-    /// A finished task stays finished. An attempt that was given up as lost may still finish it.
+    /// A finished task stays finished. An attempt that was marked as lost can still finish the
+    /// task, if its report arrives first.
     pub(super) fn end(&mut self, number: u32, state: AttemptState, now: Millis) {
         let is_done = self.is_done();
         let Some(attempt) = self.attempts.get_mut(number as usize) else { return };
@@ -150,8 +151,9 @@ impl Task {
         }
     }
 
-    /// Marks all attempts as lost. With `keeps_result`, the attempt that finished the task stays
-    /// done. The attempts keep their numbers, which name their files.
+    /// Marks all attempts as lost, except the one that finished the task if `keeps_result` is set.
+    ///
+    /// The attempts are not removed, because their numbers are part of their file names.
     pub(super) fn forget_attempts(&mut self, now: Millis, keeps_result: bool) {
         for attempt in &mut self.attempts {
             if !(keeps_result && attempt.outcome == AttemptState::Done) {

@@ -1,4 +1,4 @@
-//! Tests of the rules in virtual time: scripted scenes, and a seeded simulation in which workers are
+//! Tests of the rules in virtual time: scripted scenarios, and a seeded simulation in which workers are
 //! slow, die, and lose files and replies.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -17,13 +17,15 @@ use crate::job::message::{
 };
 use crate::job::transfer::Origin;
 
-/// The pause after a round in which no coordinator led or accepted a connection. A process that
-/// does not listen yet cannot wake a worker, so the worker has to dial again. The pause doubles
-/// with each such round.
+/// The initial back-off after a round in which no coordinator was the leader or accepted a
+/// connection.
+///
+/// A process that is not listening yet cannot notify a worker, so the worker has to keep
+/// reconnecting. The back-off doubles after each such round.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// The patience of the workers that run in a coordinator's own process.
+/// How long the workers in a coordinator's own process keep trying if no coordinator answers.
 const LOCAL_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The time-out of a request, well above the time for which a coordinator may park it.
@@ -33,7 +35,7 @@ const CALL_TIMEOUT: Duration = PARKED_MAX.saturating_mul(3);
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
-    /// No coordinator has answered within the worker's patience.
+    /// No coordinator has answered within the timeout (`WorkerOptions::patience`).
     #[error("no coordinator has answered at {addresses} for {waited:.0?}: {reason}")]
     CoordinatorsGone {
         /// The addresses that were tried.
@@ -46,7 +48,7 @@ pub enum WorkError {
     /// This process cannot or may not run the job's program.
     #[error("{0}")]
     Refused(String),
-    /// The system has no room for a thread, a socket or a folder.
+    /// An I/O error: for example, a thread, a socket or a folder could not be created.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -114,7 +116,7 @@ impl Coordinators {
         Self { connections, leader: Mutex::new(0), leader_found: Condvar::new(), patience }
     }
 
-    /// The coordinator that led last, as a place to fetch files from.
+    /// The most recently known leader, as a source to fetch files from.
     pub(super) fn leader(&self) -> Origin<'_> {
         let connection = &self.connections[*self.leader.lock()];
         match &connection.address {
@@ -165,7 +167,7 @@ impl Coordinators {
     }
 }
 
-/// Dials a coordinator as a peer, so that the coordinator notices when the connection ends.
+/// Connects to a coordinator as a peer, so that the coordinator notices a disconnection.
 fn dial(
     me: Identity,
     node_id: u64,
@@ -196,7 +198,7 @@ fn describe(
 
     let mut backoff = Backoff::default();
     loop {
-        // A new end dials at once, and holds a call back until the dial has ended.
+        // A new `TcpEnd` connects at once, and a call on it waits until that attempt has finished.
         let ends: io::Result<Vec<_>> = candidates.iter().cloned().map(TcpEnd::connect).collect();
         for (options, end) in candidates.iter().zip(&ends?) {
             if let Some(description) = call(end, DESCRIBE, &REVISION) {

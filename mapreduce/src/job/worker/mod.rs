@@ -190,7 +190,7 @@ impl WorkerPool {
                     Some(Report { task: assignment.task, attempt: assignment.attempt, result })
                 }
                 TaskReply::Leave(end) => {
-                    // Other threads of this process may still be running superfluous attempts.
+                    // Other threads of this process may still be running redundant attempts.
                     self.runner.program.stop();
                     return Ok(end);
                 }

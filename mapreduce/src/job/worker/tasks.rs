@@ -168,7 +168,8 @@ impl TaskRunner {
         let mut lines = self.folder.create(name)?;
         json_lines::from_run(run, &mut lines)?;
 
-        // JSON lines have no end mark, so a reader would not notice that a power cut shortened them.
+        // JSON lines have no end marker, so a reader would not notice if a power failure truncated
+        // the file.
         lines.file.sync_all()?;
         Ok(lines)
     }

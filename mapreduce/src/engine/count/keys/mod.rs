@@ -53,7 +53,7 @@ pub enum Keys {
     },
 }
 
-/// What the head of a file tells about the file.
+/// What was detected from the beginning of a file.
 #[derive(Default)]
 pub(super) struct Head {
     pub(super) layout: Layout,
@@ -154,7 +154,8 @@ impl Keys {
         }
     }
 
-    /// The error for an input that ends after a whole record with this `layout`, if that is one.
+    /// The error to report if the input ends after a complete record with this `layout`, or `None`
+    /// if it may end there.
     pub(super) fn unfinished_at_end(layout: &Layout) -> Option<&'static str> {
         let is_in_array = layout.json == JsonFraming::Elements { is_in_array: true };
         is_in_array.then_some("the JSON array is never closed; the file may be cut off")

@@ -38,7 +38,8 @@ pub(crate) fn find(text: &[u8], edges: &mut Vec<u32>) -> usize {
         Words { count, in_word, non_ascii, .. } = words;
     }
 
-    // The zeros that pad the last 64 bytes end the last word, unless there are none.
+    // The zero padding of the last 64-byte chunk normally ends the last word. If the text is a
+    // multiple of 64 bytes long, there is no padding.
     if in_word == 1 {
         edges[count] = text.len() as u32;
         count += 1;
@@ -72,8 +73,8 @@ impl Scan for Words<'_> {
         let mut edges = in_words ^ (in_words << 1 | self.in_word);
         self.in_word = in_words >> 63;
 
-        // Writing whole groups of eight, with garbage after the last edge, is faster than a loop
-        // whose end the processor cannot predict.
+        // Always write groups of eight, with garbage after the last edge. That is faster than a
+        // loop whose exit branch the processor cannot predict.
         let count = edges.count_ones() as usize;
         let room: &mut [u32; 64] = (&mut self.edges[self.count..][..64]).try_into().expect("64");
         for (group, places) in room.chunks_exact_mut(8).enumerate() {
@@ -89,7 +90,8 @@ impl Scan for Words<'_> {
     }
 }
 
-/// Classifies characters beyond ASCII. They take several bytes, and may reach into the next 64.
+/// Classifies non-ASCII characters. They take several bytes, and may continue in the next 64-byte
+/// chunk.
 #[derive(Clone, Copy, Default)]
 struct NonAscii {
     /// How many of the next 64 bytes belong to a character that has been classified.

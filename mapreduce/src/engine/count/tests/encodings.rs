@@ -1,4 +1,4 @@
-//! Text that is not UTF-8, and files that are no text.
+//! Text that is not UTF-8, and files that are not text.
 
 use super::*;
 use crate::engine::input::Encoding;

@@ -130,7 +130,7 @@ fn words_are_runs_of_letters_of_any_alphabet() {
 fn marks_and_joiners_belong_to_the_word_before_them() {
     for word in ["हिन्दी", "தமிழ்", "น้ำ", "မြန်မာ", "తెలుగు", "Vie\u{323}\u{302}t", "می\u{200c}خواهم"]
     {
-        // The blanks move the word across the border between two times 64 bytes.
+        // The blanks move the word across the boundary between two 64-byte chunks.
         for blanks in 40..66 {
             check(Keys::Words, format!("{:blanks$}{word}.", ""), &format!("{word}\t1"));
         }

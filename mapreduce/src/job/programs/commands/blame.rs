@@ -9,7 +9,7 @@ const SEARCH_MAX: Duration = Duration::from_secs(20);
 /// The search gives up when the command succeeds on this many lines: more than any input has.
 const LINES_MAX: u64 = 1 << 40;
 
-/// A message quotes at most this many bytes of the line that is to blame.
+/// The maximum number of bytes of the failing line that an error message quotes.
 const QUOTED_BYTES_MAX: usize = 400;
 
 /// The cause of a command's failure.

@@ -1,7 +1,7 @@
 //! Finds commands that cannot run, before any task has run.
 //!
-//! A check refuses a command only if the command is certain to fail. So it looks for programs only
-//! in the command's first pipeline: later ones may come after a `cd`, or never run at all.
+//! A command is rejected only if it is certain to fail. So only the programs of its first pipeline
+//! are looked up: later pipelines may follow a `cd`, or never run at all.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -105,7 +105,7 @@ impl Checker<'_> {
         interpreter.filter(|_| self.runs_here).map_or(Ok(()), |path| check_interpreter(&path))
     }
 
-    /// Runs the shell with `args`. If it fails, returns its complaint.
+    /// Runs the shell with `args`. If it fails, returns its error output.
     fn run_shell(&self, args: &[&str]) -> Result<(), String> {
         let mut shell = Command::new("/bin/sh");
         shell.args(args).current_dir(self.folder).stdin(Stdio::null());
@@ -113,7 +113,8 @@ impl Checker<'_> {
             Ok(output) if !output.status.success() => {
                 Err(String::from_utf8_lossy(&output.stderr).trim_end().to_owned())
             }
-            // A shell that does not start says nothing about the command. Its task will report it.
+            // If the shell cannot start, the command may still be valid. The task will report that
+            // error.
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -194,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    /// Checks `reduce` in a folder with sound and unsound scripts.
+    /// Checks `reduce` in a folder with valid and invalid scripts.
     fn check(reduce: &str, runs_here: bool) -> Result<(), Failure> {
         let folder = tempfile::tempdir().unwrap();
         for (name, text, mode) in [

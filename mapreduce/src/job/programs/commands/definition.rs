@@ -1,4 +1,4 @@
-//! The commands and settings of a job, in the form in which they travel to its workers.
+//! The commands and settings of a job, in the form in which they are sent to its workers.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ pub struct Commands {
     pub map: String,
     /// Reads the lines that `map` wrote, sorted. Without it, those lines are the output.
     pub reduce: Option<String>,
-    /// Reads the sorted lines that `map` wrote in one task, and writes fewer.
+    /// The combiner: reads the sorted lines that `map` wrote in one task, and pre-aggregates them.
     pub combine: Option<String>,
     /// The files that the commands need, for workers on other machines.
     pub files: Vec<Attached>,
@@ -55,8 +55,8 @@ pub struct Streaming {
     /// Whether one process of the map command reads all files of a task, one after another.
     /// Otherwise each file gets its own process.
     pub shares_processes: bool,
-    /// The header lines of input files, each with the bytes of its file's path. A map process that
-    /// reads a later part of such a file gets the header first.
+    /// The header lines of input files, as pairs of a file's path and its header. A map process
+    /// that reads a later part of such a file gets the header first.
     pub headers: Vec<(Vec<u8>, Vec<u8>)>,
     /// The names and values of environment variables that the commands get on every machine.
     pub environment: Vec<(String, String)>,
@@ -64,14 +64,15 @@ pub struct Streaming {
     pub variables: Vec<Variable>,
 }
 
-/// An environment variable as the job has it. Its value is not sent, because it may be a secret.
+/// The name and a checksum of an environment variable that the job uses. The value is not sent to
+/// workers, because it may be a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Variable {
     /// Its name.
     pub name: String,
     /// A checksum of the value, too short to reveal it. `None` if the variable is unset or empty.
     pub(super) checksum: Option<u16>,
-    /// Whether a command has `$NAME`, and no value of its own for the variable.
+    /// Whether a command expands `$NAME` without assigning the variable itself.
     pub(super) is_required: bool,
 }
 

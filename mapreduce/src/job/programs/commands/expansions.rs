@@ -1,6 +1,7 @@
-//! Finds the variables and the patterns of file names in a command, and their present values.
+//! Finds the environment variables and glob patterns in a command, and their current values.
 //!
-//! The same text is a different command once these values change.
+//! A command with the same text may give different results once these values change, so they are
+//! compared before a stopped job resumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -13,13 +14,15 @@ use super::shell::Script;
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
-/// Returns the values that `command` takes from its surroundings when it runs in `folder`: those of
-/// the environment variables that it names, and the names of the files that its patterns match.
-/// Each value has a description for the user as its key.
+/// Returns the values that `command` gets from its environment when it runs in `folder`.
+///
+/// These are the values of the environment variables that it names, and the names of the files that
+/// its glob patterns match. The key of each value describes it for the user.
 pub fn surroundings_of(command: &str, folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut values = BTreeMap::new();
 
-    // A name counts without a `$` too, as in awk's `ENVIRON["TAG"]`. Shells set `_` as they please.
+    // A name without `$` counts too, as in awk's `ENVIRON["TAG"]`. `_` is excluded, because shells
+    // set it unpredictably.
     let names = command.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in names.filter(|name| !["", "_"].contains(name)) {
         if let Some(value) = env::var_os(name) {
@@ -40,7 +43,8 @@ pub(super) fn expanded_files(command: &str, folder: &Path) -> BTreeSet<PathBuf> 
     expandable_words(command).iter().flat_map(|word| expand(word, folder)).collect()
 }
 
-/// The words of `command` that the shell may expand to names of files. None of them runs a program.
+/// The words of `command` that the shell may expand to file names. Words with a command
+/// substitution are excluded, so expanding them runs no program.
 fn expandable_words(command: &str) -> BTreeSet<String> {
     let words = Script::parse(command).unwrap_or_default().words;
     let expanded = words.into_iter().filter(|word| word.literal.is_none());

@@ -1,7 +1,8 @@
 //! Finds the files that commands use.
 //!
-//! Workers get the files that a command *names*. A stopped job may resume only if none of the files
-//! has changed that a command *uses*, which includes the files that its scripts mention.
+//! There are two sets of files. Those that the command line itself names are sent to the workers.
+//! Those that a command *uses* also include the files that its scripts mention. A stopped job may
+//! reuse its finished tasks only if none of the files that they used has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,8 +24,8 @@ const SCRIPT_EXTENSIONS: [&str; 12] =
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 impl Commands {
-    /// Returns the commands for workers on other machines: with the files that they name in
-    /// `folder`, and the files `extra`, attached.
+    /// Prepares the commands for workers on other machines, by attaching the files that they name
+    /// in `folder`, and the files `extra`.
     ///
     /// A file below `folder` keeps its name. Any other file gets a new name, also in the commands.
     /// Installed programs, such as the Python of a virtualenv, are not sent: they only work where
@@ -63,7 +64,7 @@ impl Attachments<'_> {
         }
 
         let mut rewritten = command.to_owned();
-        // From the last word to the first, so that a replacement moves no word that is yet to come.
+        // Iterate backwards, so that a replacement does not shift the spans of the remaining words.
         for word in words_of(command).iter().rev() {
             let mut source = command[word.span.clone()].to_owned();
             for name in files_named_by(word, command, self.folder) {
@@ -115,9 +116,10 @@ impl Attachments<'_> {
     }
 }
 
-/// Returns the files that `command` is likely to read when it runs in `folder`: the files that it
-/// names, also by a pattern or a variable, and, in turn, the files and modules that those scripts
-/// mention.
+/// Returns the files that `command` is likely to read when it runs in `folder`.
+///
+/// These are the files that it names directly, by a glob pattern or by a variable, and recursively
+/// the files and modules that those scripts mention.
 ///
 /// A file whose name a script computes is not found.
 pub fn files_used_by(command: &str, folder: &Path) -> BTreeSet<PathBuf> {
@@ -130,7 +132,7 @@ pub fn files_used_by(command: &str, folder: &Path) -> BTreeSet<PathBuf> {
     let written: Vec<_> = written.map(|mention| Path::new(mention.text)).collect();
 
     let mut used = BTreeSet::new();
-    // Links and `..` give a file many names, among which the search could go in circles.
+    // Symbolic links and `..` give a file many names, so track canonical paths to avoid cycles.
     let mut seen = BTreeSet::new();
     while let Some(name) = pending.pop() {
         let path = folder.join(&name);

@@ -87,8 +87,8 @@ fn end_of_field(line: &[u8], separator: u8, number: u32) -> usize {
 }
 
 impl KeyFormat {
-    /// Whether the order of `sort_by` keeps together the lines that have the same key, or those
-    /// that have the same partition fields. Most reducers rely on that.
+    /// Whether sorting by `sort_by` keeps lines adjacent that have the same key, or the same
+    /// partition fields. Most reducers rely on that.
     pub fn sorts_groups_together(&self) -> bool {
         let last_of = |range: &FieldRange| range.last.unwrap_or(u32::MAX);
         let begins_with = |first: u32, last: u32| {
@@ -115,8 +115,8 @@ impl KeyFormat {
         &line[..end_of_field(line, self.separator, self.key_fields)]
     }
 
-    /// The hash that chooses the reduce task of `line`. It is MD5, so that the files of the output
-    /// are the ones that `madoop` writes.
+    /// The hash that selects the reduce task of `line`. It is MD5, so that the output is
+    /// partitioned in the same way as by `madoop`.
     pub(super) fn hash(&self, line: &[u8]) -> u128 {
         let mut hasher = Md5::new();
         if self.partition_by.is_empty() {
@@ -135,7 +135,8 @@ impl KeyFormat {
         u128::from_be_bytes(hasher.finalize().into())
     }
 
-    /// Appends bytes to `out` whose order is the order of `sort_by`, and then that of the key.
+    /// Appends a sort key to `out`. Comparing sort keys bytewise orders the lines by `sort_by`, and
+    /// then by their key.
     fn encode_sort_key(&self, line: &[u8], out: &mut Vec<u8>) {
         for range in &self.sort_by {
             let start = out.len();
@@ -198,7 +199,8 @@ fn split_digits(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
 }
 
-/// Reverses the order of encodings of which none is a prefix of another.
+/// Inverts all bits. This reverses the sort order of encodings, provided that none is a prefix of
+/// another.
 fn invert(bytes: &mut [u8]) {
     for byte in bytes {
         *byte = !*byte;
@@ -213,7 +215,7 @@ pub(super) enum RecordLayout {
     WholeLine,
     /// The record's key is the line's key, and its value is the rest of the line.
     KeyAndRest,
-    /// The record's key only serves the order, and its value is the line.
+    /// The record's key is used only for sorting, and its value is the whole line.
     SortKeyAndLine,
 }
 

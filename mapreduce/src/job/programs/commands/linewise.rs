@@ -1,8 +1,8 @@
-//! Recognises the map commands that are known to treat each line by itself.
+//! Recognises map commands that are known to process each line independently.
 //!
-//! Such a command writes the same lines for several files in one process as in a process for each.
-//! No trial run can show that, so this file holds a short list of programs and their options. Any
-//! command that is not on the list may count lines, stop early or read a header.
+//! Such a command writes the same lines whether several files share one process or each file gets
+//! its own. A test run cannot prove that, so this file has a short allowlist of programs and
+//! options. Any other command might count lines, stop early or read a header.
 
 use std::path::Path;
 
@@ -16,8 +16,8 @@ const GREP_FLAGS: &str = "aEFGhiovwx";
 const CUT_OPTIONS: [&str; 4] = ["-b", "-c", "-d", "-f"];
 
 impl Commands {
-    /// Whether the map command, run in `folder`, is known to treat each line by itself: it is one
-    /// pipeline of plain uses of `cat`, `cut`, `grep` and `tr`.
+    /// Whether the map command, run in `folder`, is known to process each line independently: it is
+    /// one pipeline of simple uses of `cat`, `cut`, `grep` and `tr`.
     pub fn maps_each_line_alone(&self, folder: &Path) -> bool {
         let text = self.map.as_str();
         let Some(script) = Script::parse(text) else { return false };
@@ -68,8 +68,10 @@ fn is_grep_flag(word: &str) -> bool {
     !letters.is_empty() && letters.chars().all(|letter| GREP_FLAGS.contains(letter))
 }
 
-/// Whether `set` is an operand of `tr` that holds no line feed. A `tr` that reads or writes line
-/// feeds is affected by the one that is added after a file without a final line end.
+/// Whether `set` is an operand of `tr` that contains no line feed.
+///
+/// When files share a process, a line feed is added after each file that lacks a final one. That
+/// could change the output of a `tr` that translates from or to line feeds.
 fn is_printable_set(set: &str) -> bool {
     let is_plain = |c: char| !c.is_control() && c != '\\' && c != '[';
     ["[:lower:]", "[:upper:]"].contains(&set)

@@ -21,7 +21,8 @@ use crate::job::summary::TaskSummary;
 /// The name of a reducer's input in messages.
 const SORTED_INPUT: &str = "its sorted input";
 
-/// This many lines of a map process are examined for keys that end at a blank.
+/// The number of output lines of a map process that are checked for a space in place of the tab
+/// after the key.
 const SAMPLED_LINES: u64 = 100;
 
 /// The reducers that treat a line as a whole, and so need no tab in it.
@@ -89,8 +90,8 @@ impl CommandProgram {
         Ok(Self::new(commands, folder))
     }
 
-    /// Whether the map command was found to fail reproducibly. Then the command or its input must
-    /// change, and the job's finished map tasks are of no further use.
+    /// Whether the map command has failed reproducibly. The command or its input then has to
+    /// change, so the job's finished map tasks cannot be reused.
     pub fn is_map_faulty(&self) -> bool {
         self.is_map_faulty.load(Ordering::Relaxed)
     }
@@ -156,7 +157,7 @@ impl CommandProgram {
         describe(&self.map, error, &place)
     }
 
-    /// Runs a command that has failed on prefixes of its input, to find the line that is to blame.
+    /// Reruns a failed command on prefixes of its input, to find the line that causes the failure.
     fn find_blame(
         &self,
         command: &Launcher,
@@ -273,8 +274,8 @@ impl Program for CommandProgram {
         summary: &mut TaskSummary,
     ) -> Result<(), Failure> {
         self.job.check_variables(summary)?;
-        // As in `madoop`, a partition without lines gets no process. Many reducers would write a
-        // line for a key that does not exist.
+        // As in `madoop`, no reducer is started for an empty partition. Given no input, many
+        // reducers would write a line for a key that does not exist.
         let Some(mut feed) = self.lines_of(records)? else { return Ok(()) };
         let Some(command) = &self.reduce else { return Ok(feed(out)?) };
         let take = |output: &mut dyn Read| io::copy(output, out).map(drop);
@@ -314,7 +315,7 @@ impl Program for CommandProgram {
                 record_stderr(command, stderr, summary);
                 out.write_all(&output)?;
             }
-            // A reducer that cannot cope with empty input has lost no data.
+            // A reducer that fails on empty input has lost no data, so a warning is enough.
             Err(RunError::Command(failure)) => summary.warn(&format!(
                 "the output is empty: the map command wrote no line, and `{}` fails without input ({})",
                 command.text, failure.status
@@ -354,7 +355,7 @@ fn record_stderr(command: &Launcher, stderr: Stderr, summary: &mut TaskSummary) 
     }
 }
 
-/// Says where in the input `input_name` the blame lies.
+/// Describes where in the input `input_name` the command fails.
 fn place_of(
     blame: Blame,
     input_name: &str,

@@ -240,7 +240,8 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// The text of the next token, with its quotes, so that a quoted keyword is no keyword.
+    /// The text of the next token, including its quotes, so that a quoted word never matches a
+    /// keyword.
     fn peek(&self) -> Option<&'a str> {
         Some(&self.text[self.tokens.get(self.next)?.word.span.clone()])
     }

@@ -5,7 +5,8 @@ use std::io::{self, BufRead as _, BufReader, Read};
 
 use crate::job::summary::Counters;
 
-/// Begins the report `MARK STAGE CODE`, which the shell writes when a watched stage has ended.
+/// The prefix of the report `MARK STAGE CODE`, which the shell writes when a monitored pipeline
+/// stage exits (see `verdict.rs`).
 pub(super) const STAGE_MARK: &str = "oarlock-stage-ended:";
 
 /// The most bytes that a stage's report has: the mark, two numbers and a line end.
@@ -24,10 +25,10 @@ const MESSAGE_BYTES_MAX: usize = 8 << 10;
 /// Everything that a command has written to standard error.
 #[derive(Default)]
 pub(super) struct Stderr {
-    /// The end of the command's own messages.
+    /// The last `MESSAGE_BYTES_MAX` bytes of the command's own messages.
     pub(super) messages: String,
     pub(super) counters: Counters,
-    /// The watched stages that ended with another code than 0: the stage's index, and the code.
+    /// The index and exit code of each monitored stage that exited with a non-zero code.
     pub(super) stage_codes: Vec<(usize, i32)>,
 }
 
@@ -38,8 +39,8 @@ impl Stderr {
         let mut stream = BufReader::new(stream);
         let mut line = Vec::new();
         while (&mut stream).take(MESSAGE_BYTES_MAX as u64).read_until(b'\n', &mut line)? > 0 {
-            // A piece of a long line may end inside a stage's report, so its last bytes wait for
-            // the next piece.
+            // A long line is read in pieces, and a piece may end inside a stage's report. So its
+            // last bytes are held back until the next piece arrives.
             let is_cut = !line.ends_with(b"\n") && line.len() >= MESSAGE_BYTES_MAX;
             let held_back = if is_cut { REPORT_BYTES_MAX } else { 0 };
             let complete = line.len().saturating_sub(held_back);

@@ -58,8 +58,10 @@ impl Streaming {
         names.into_iter().map(variable).collect()
     }
 
-    /// Compares the job's variables with those of this process. It is an error if a command would
-    /// get nothing in place of a value. Other differences may be intended, and draw a warning.
+    /// Compares the job's variables with those of this process.
+    ///
+    /// It is an error if a command expands a variable that the job has set, but that is unset or
+    /// empty here. Other differences may be intended, and only cause a warning.
     pub(super) fn check_variables(&self, summary: &mut TaskSummary) -> Result<(), Failure> {
         for Variable { name, checksum, is_required } in &self.variables {
             let own = checksum_of(name);

@@ -36,11 +36,11 @@ pub(super) struct CommandFailure {
     pub(super) status: String,
     /// The end of its messages on standard error.
     pub(super) messages: String,
-    /// A likely cause, and its cure.
+    /// A likely cause, and how to fix it.
     pub(super) hint: Option<&'static str>,
 }
 
-/// Judges the runs of one command.
+/// Decides whether a run of one command has failed.
 #[derive(Default)]
 pub(super) struct Judge {
     /// The stages that write into a pipe. A stage reports under its index in this list.
@@ -56,8 +56,8 @@ struct WatchedStage {
 }
 
 impl Judge {
-    /// Returns the judge for the shell command `text`, and the text that the shell must run in its
-    /// place.
+    /// Returns the `Judge` for the shell command `text`, and the instrumented command that the
+    /// shell must run instead of `text`.
     pub(super) fn of_shell_command(text: &str) -> (Self, String) {
         let Some(script) = Script::parse(text) else { return (Self::default(), text.to_owned()) };
 
@@ -118,7 +118,7 @@ impl Judge {
         Err(CommandFailure { status, messages, hint })
     }
 
-    /// The last watched stage that may have lost lines, judging by its exit code, with that code.
+    /// The last monitored stage whose exit code suggests that it lost lines, and that code.
     fn failed_stage(&self, stderr: &Stderr) -> Option<(&WatchedStage, i32)> {
         let is_quiet = stderr.messages.is_empty();
         let is_harmless = |stage: &WatchedStage, code| match code {

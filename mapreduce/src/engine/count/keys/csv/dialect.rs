@@ -30,14 +30,15 @@ pub(super) struct Sample<'a> {
     pub(super) width: usize,
 }
 
-/// How well a delimiter fits. A greater rating is better, and earlier fields weigh more.
+/// How well a delimiter fits. A greater rating is better. Ratings compare field by field, in the
+/// order of their declaration.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rating {
-    /// It makes a regular table, and does not look like punctuation or a decimal comma.
+    /// The delimiter yields a regular table, and does not look like punctuation or a decimal comma.
     is_convincing: bool,
     /// The rows that have the table's width.
     fitting_rows: usize,
-    /// The fields with a quote in their middle, which a wrong delimiter leaves.
+    /// The number of fields with a quote in the middle, which is a sign of a wrong delimiter.
     stray_quotes: Reverse<usize>,
     /// Values hardly ever contain tabs.
     is_tab: bool,
@@ -100,7 +101,8 @@ impl<'a> Sample<'a> {
         let padded_rows = padded.fitting_rows().filter(|row| row.is_padded()).count();
         let fitting_rows = padded.fitting_rows().count();
         let is_mostly_padded = padded_rows * 2 > fitting_rows;
-        // This is so with a row such as `1, "Berg, Anna",Oslo`.
+        // For example, the row `1, "Berg, Anna",Oslo` has three fields only if the blank is
+        // padding.
         let fits_better = fitting_rows > strict.fitting_rows().count();
 
         if is_mostly_padded || fits_better { padded } else { strict }

@@ -1,8 +1,8 @@
 //! Recognises the rows of a table that hold no data: totals, ruled lines, comments, repeated
 //! headers, and a second row of the header.
 //!
-//! Each of them could also be data, so they are counted with a warning unless the user asks for the
-//! data only.
+//! Any of these could also be data. So they are counted, with a warning, unless the user gives
+//! `--data-only`.
 
 use super::dialect::{NO_DELIMITER, Row};
 use crate::engine::count::block::{CsvLayout, HeaderMark, NamesMark};
@@ -18,7 +18,7 @@ const COMMENT: &str =
 const DOUBTFUL_TOTALS: &str = "this row was left out as a row of totals, but could be data; without \
                                --data-only such rows are counted";
 
-/// The byte with which programs of DOS end a file.
+/// The end-of-file marker of DOS programs.
 const END_MARK: u8 = 0x1a;
 
 /// The labels of rows of totals, in lower case.
@@ -60,8 +60,10 @@ const LAST_LINES: usize = 5;
 /// The values that stand for a missing number, in lower case.
 const MISSING_VALUES: [&str; 9] = ["na", "n/a", "#n/a", "nan", "null", "none", "-", "?", "unknown"];
 
-/// The warning about `row`, which has no line end, if it holds no data. A repeated header
-/// is not recognised here: it shows among the keys of the result, which is cheaper to search.
+/// The warning about `row`, which has no line end, if it holds no data.
+///
+/// Repeated headers are not detected here. They show up among the keys of the result, which are
+/// cheaper to search.
 fn classify(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
     let is_padding = |byte: &u8| *byte == layout.syntax.delimiter || b" \"".contains(byte);
     let filled = &row[row.iter().position(|byte| !is_padding(byte))?..];
@@ -121,7 +123,8 @@ fn is_row_count(row: &[u8]) -> bool {
     digits > 0 && matches!(words, b" row)" | b" rows)" | b" row affected)" | b" rows affected)")
 }
 
-/// The warning if `row`, which is left out, could well be data, as that of a company named Total.
+/// The warning if `row`, which is skipped as a row of totals, could well be data, such as the row
+/// of a company named Total.
 pub(super) fn doubt_about(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
     let is_header = layout.header.is_some_and(|header| header.matches(row));
     if is_header || classify(row, layout) != Some(TOTALS) {
@@ -158,7 +161,8 @@ impl HeaderMark {
         Self { bytes: row.len(), checksum: crc32fast::hash(row), names }
     }
 
-    /// Whether `row` is the header. Files that were joined by `cat` bring their byte-order marks.
+    /// Whether `row` is the header. It may begin with a byte-order mark, if files were concatenated
+    /// with `cat`.
     fn matches(self, row: &[u8]) -> bool {
         let row = row.strip_prefix(BOM).unwrap_or(row).trim_ascii_end();
         row.len() == self.bytes && crc32fast::hash(row) == self.checksum
@@ -174,8 +178,8 @@ pub(super) fn looks_like_header(row: &Row, rows_below: &[Row]) -> bool {
         && row.cells().enumerate().any(|(at, cell)| is_name(&cell) && has_numbers(rows_below, at))
 }
 
-/// Whether `row`, which follows `header`, belongs to the header: it has units, or it has the names
-/// of the columns, and `header` only those of their groups.
+/// Whether `row`, which follows `header`, is a second header row. It may contain units, or the
+/// column names while `header` only names groups of columns.
 pub(super) fn continues_header(header: &Row, row: &Row, rows_below: &[Row]) -> bool {
     let is_unit = |(column, cell): (usize, &str)| {
         cell.is_empty() || cell.starts_with(['(', '[']) || has_numbers(rows_below, column)

@@ -50,7 +50,8 @@ pub enum Column {
 pub(in super::super) struct Table {
     /// One for each counted column.
     pub(in super::super) layouts: Vec<CsvLayout>,
-    /// The names of the columns, if repeated headers are counted and would give that key.
+    /// The names of the counted columns, which a repeated header would produce as a key. `None` if
+    /// there is no header, a name is empty, or repeated headers are skipped.
     pub(in super::super) column_names: Option<Vec<String>>,
     /// The offset of the first row to count.
     pub(in super::super) rows_start: usize,
@@ -75,23 +76,23 @@ impl Table {
     }
 }
 
-/// The head of a file, read with each possible delimiter.
+/// The beginning of a file, parsed with each candidate delimiter.
 struct Samples<'a> {
     text: &'a [u8],
     /// Whether the user or the file has named the delimiter.
     is_delimiter_given: bool,
     /// Whether a second row of the header is left out.
     is_data_only: bool,
-    /// The readings that split rows, the best one first.
+    /// The samples whose delimiter splits the rows, best first.
     split: Vec<Sample<'a>>,
-    /// The reading as a single column.
+    /// The sample that treats each row as a single column.
     whole: Sample<'a>,
 }
 
-/// The reading of a table without a header to go by.
+/// The choice of a delimiter, when there is no column name to identify the right one.
 enum Choice<'a> {
     Clear(&'a Sample<'a>),
-    /// Two readings fit equally well.
+    /// Two delimiters fit equally well.
     Tie([&'a Sample<'a>; 2]),
 }
 
@@ -166,7 +167,7 @@ impl<'a> Samples<'a> {
         let first = tables.next().unwrap_or_else(|| Err("no column was given".to_owned()));
         let joined = first.and_then(|first| tables.try_fold(first, |all, next| all.join(next?)));
 
-        // A header line `a,b` is two columns before it is the name of one.
+        // Prefer to read a header line `a,b` as two columns, rather than as one column named `a,b`.
         let names_one_column = |name: &&str| {
             let is_whole_line = |header: Header| header.sample.syntax.delimiter == NO_DELIMITER;
             self.header(name).is_some_and(|header| joined.is_err() || !is_whole_line(header))
@@ -211,8 +212,8 @@ impl<'a> Samples<'a> {
         Ok(table)
     }
 
-    /// The header that has `name`. A row of several columns comes before a line that is the name
-    /// alone, since that line may be a title.
+    /// The header row that contains `name`. A row with several columns is preferred to a line that
+    /// contains only the name, because that line may be a title.
     fn header(&self, name: &str) -> Option<Header<'_>> {
         let headers = self.split.iter().filter_map(|sample| Header::find(sample, name));
         let headers = headers.filter(|header| self.is_delimiter_given || header.width() > 1);
@@ -268,7 +269,7 @@ impl<'a> Samples<'a> {
             ),
         };
 
-        // If the rows do not decide, CSV has commas.
+        // If the rows do not determine the delimiter, assume a comma.
         let commas = Sample::new(self.text, b',', self.whole.syntax.has_quotes);
         if self.is_delimiter_given || !commas.has_column(number) {
             return Err(doubt);
@@ -323,7 +324,8 @@ impl<'a> Samples<'a> {
         table
     }
 
-    /// Lets a `table` of one counted column begin below its header, which is the first of `rows`.
+    /// Makes a `table` with one counted column start below its header, which is the first of
+    /// `rows`.
     fn skip_header(&self, table: &mut Table, rows: &[Row]) {
         let header = &rows[0];
         table.rows_start = header.end;
@@ -380,8 +382,8 @@ impl<'a> Samples<'a> {
 impl<'a> Header<'a> {
     /// Finds the header that has `name` among the first rows of `sample`.
     ///
-    /// A header fills more cells than each row above it. That tells it from a row of data that
-    /// happens to have `name` as a value, and from a title that happens to be `name`.
+    /// A header has more non-empty cells than any row above it. That distinguishes it from a data
+    /// row that happens to contain `name`, and from a title that happens to be `name`.
     fn find(sample: &'a Sample<'a>, name: &str) -> Option<Self> {
         let mut found: Option<Self> = None;
         let mut filled_above = 0;
@@ -430,7 +432,8 @@ impl<'a> Header<'a> {
             |column: usize| rows_below.iter().filter_map(move |row| row.cells().nth(column));
         let is_number = |cell: &str| cell.parse::<f64>().is_ok();
 
-        // A number above a column of words is a name. So are numbers that count upwards.
+        // A number above a column of words is a column name. So are consecutive numbers, such as
+        // years.
         let stands_above_words =
             below(self.column).any(|cell| !cell.is_empty() && !is_number(&cell));
         let numbers: Vec<u64> = cells.iter().filter_map(|cell| cell.parse().ok()).collect();
@@ -442,7 +445,8 @@ impl<'a> Header<'a> {
         let has_recurring_word = cells.iter().enumerate().any(|(column, cell)| {
             !cell.is_empty() && !is_number(cell) && below(column).any(|other| other == *cell)
         });
-        // If name and number mean the same column, a header would only lose the first row.
+        // If the name and the number select the same column, treating the row as a header would
+        // only drop it from the count.
         self.column + 1 == number || has_recurring_word || is_number(&cells[0])
     }
 }

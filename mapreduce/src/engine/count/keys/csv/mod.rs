@@ -72,11 +72,12 @@ pub(super) fn find(block: &mut Block, reading: &Reading, spans: &mut Vec<u32>) -
     suspects
 }
 
-/// Appends the span of one column in each row of `block`. Returns the first row that is wider than
-/// the header, too short to have the column, or seems to hold no data; and the first quoted field
-/// that seems to hold rows.
+/// Appends the span of one column in each row of `block`, and returns the suspicious records.
 ///
-/// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
+/// These are the first row that is wider than the header, is too short to have the column, or seems
+/// to hold no data, and the first quoted field that seems to contain rows.
+///
+/// Blank lines are skipped. So are lines with only delimiters, which is how spreadsheets save an
 /// empty row.
 fn find_column(
     block: &mut Block,
@@ -136,7 +137,7 @@ fn find_column(
     suspects.map(|(at, why)| Flaw { at, why: why.to_owned() }).collect()
 }
 
-/// Is told of each field, and keeps those of one column.
+/// Receives every field, and keeps the spans of those in one column.
 struct ColumnPicker<'a> {
     text: &'a [u8],
     layout: CsvLayout,
@@ -174,7 +175,7 @@ impl<'a> ColumnPicker<'a> {
 
         let are_earlier_fields_empty = start - row_start == column;
         if are_earlier_fields_empty && self.text[start..end].trim_ascii().is_empty() {
-            // The row is empty, so its span is taken back.
+            // The row is empty, so remove the span that was added for it.
             if column > wanted {
                 self.spans.truncate(self.spans.len() - 2);
             }

@@ -1,9 +1,9 @@
 //! Cuts CSV into fields.
 //!
-//! A quote has a meaning only at the beginning of a field, as in RFC 4180. The field then runs to
-//! the next quote that is not doubled. If all quotes are of this kind, a byte is quoted exactly if
-//! an odd number of quotes precede it, and [`FieldEnds`] computes that for 64 bytes at once. Text
-//! with a stray quote, such as `5" pipe`, is read byte by byte by [`each_field`].
+//! As in RFC 4180, a quote is special only at the beginning of a field. The field then extends to
+//! the next quote that is not doubled. If all quotes follow this rule, a byte is inside quotes
+//! exactly if an odd number of quotes precede it, and [`FieldEnds`] computes that for 64 bytes at
+//! once. Text with a stray quote, such as `5" pipe`, is read byte by byte by [`each_field`].
 
 use crate::engine::count::block::CsvSyntax;
 use crate::engine::count::keys::lines::DELIMITERS;
@@ -78,7 +78,8 @@ pub(in super::super) fn replace_lone_returns(
         let is_separator = byte == b'\n' || byte == b'\r' || delimiters.contains(&byte);
         position = position.after(has_quotes && byte == b'"', is_separator);
 
-        // A carriage return before another one becomes a blank line, which is no row.
+        // A carriage return that is followed by another one only adds a blank line, which is
+        // skipped.
         let is_lone = byte == b'\r' && text.get(at + 1).is_some_and(|&next| next != b'\n');
         if is_lone && position == Position::FieldStart {
             text[at] = b'\n';
@@ -127,7 +128,7 @@ pub(super) struct FieldEnds<F> {
     quoted: u64,
     /// 1 if a quote may follow the previous byte: if that was a separator or a quote.
     allows_quote: u64,
-    /// Whether a quote was found inside an unquoted field. All results are void then.
+    /// Whether a quote was found inside an unquoted field. If so, all results are invalid.
     pub(super) has_stray_quote: bool,
     /// Not 0 if a line feed was quoted.
     quoted_line_feeds: u64,

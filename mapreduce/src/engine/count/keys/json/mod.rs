@@ -1,7 +1,8 @@
 //! Finds a value of each JSON record, as `jq -r` writes it.
 //!
-//! `records` cuts the text into records, and `path` follows the path inside one record. `dotted`
-//! finds the value in a record that has `a.b` for `a` and `b`, or the reverse.
+//! `records` splits the text into records, and `path` follows the path inside one record. `dotted`
+//! finds the value if the record has a member `a.b` where the path has nested names, or the
+//! reverse.
 
 mod dotted;
 mod path;
@@ -32,8 +33,8 @@ const OTHER_NESTING: &str = "this record has a dotted name where the path has ne
                              reverse; such values were counted as `null`, and --merge-dotted \
                              counts both forms";
 
-/// In each block, this many records that lack the value are searched for another spelling of its
-/// name, unless they are longer than this.
+/// In each block, up to this many records that lack the value are searched for another spelling of
+/// its name. Records longer than `SEARCHED_RECORD_BYTES_MAX` are not searched.
 const SEARCHED_RECORDS_MAX: usize = 4;
 const SEARCHED_RECORD_BYTES_MAX: usize = 16 << 10;
 
@@ -176,13 +177,14 @@ pub(super) fn has_match(block: &Block, path: &[String], reading: &Reading) -> bo
     let text = block.text();
     let mut search = Search::new(path, reading);
     Records::new(text, block.layout.json).any(|record| {
-        // An empty array on the way gives neither a value nor a gap.
+        // An empty array along the path yields no values, and counts as a match.
         let values = search.values(&text[record.clone()], record.start);
         values.is_ok_and(|values| values.is_empty() || values.iter().any(Option::is_some))
     })
 }
 
-/// The error if no record has a value at `path`, or `None` if `block` has no sound records.
+/// The error to report if no record has a value at `path`, or `None` if `block` has no valid
+/// records.
 pub(super) fn mismatch(block: &Block, path: &[String]) -> Option<String> {
     let text = block.text();
     let mut all_records = Records::new(text, block.layout.json).map(|record| &text[record]);
@@ -224,7 +226,7 @@ fn key_of(value: &RawValue, framing: JsonFraming) -> serde_json::Result<Cow<'_, 
     }
 }
 
-/// `json` without the white space between its tokens, so that indentation makes no other key.
+/// `json` without the whitespace between its tokens, so that indentation does not affect the key.
 fn compact(json: &str) -> String {
     let mut is_in_string = false;
     let mut is_escaped = false;
@@ -236,7 +238,7 @@ fn compact(json: &str) -> String {
     json.chars().filter(is_kept).collect()
 }
 
-/// Places and words an error in the record that begins at `record_start`.
+/// Returns the position and the message for an error in the record that begins at `record_start`.
 fn flaw(text: &[u8], record_start: usize, error: &serde_json::Error) -> Flaw {
     if error.is_eof() {
         let why = "the JSON value does not end on its line; `jq -c .` writes each on one line";

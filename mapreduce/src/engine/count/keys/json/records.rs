@@ -1,5 +1,6 @@
-//! Cuts JSON text into records. This only matches brackets and quotes; the parser checks each
-//! record afterwards. An array of any length is thus read in little memory.
+//! Splits JSON text into records, so that an array of any length can be read in little memory.
+//!
+//! This module only matches brackets and quotes. The parser validates each record afterwards.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use super::path::EACH_ELEMENT;
 use crate::engine::count::block::JsonFraming;
 use crate::engine::count::keys::lines;
 
-/// Decides by the `head` of a file how its records are separated.
+/// Detects from the `head` of a file how its records are separated.
 pub(in super::super) fn framing(head: &[u8], path: &[String]) -> JsonFraming {
     let framing = framing_by_first_value(head, path);
     // The first line of a log may be a banner, or the end of a record that was cut off.
@@ -45,7 +46,8 @@ pub(super) fn is_json(text: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(text).is_ok()
 }
 
-/// Whether the next record is sure to begin after `record`, although `record` is not JSON.
+/// Whether the invalid `record` can be skipped safely, because the start of the next record is
+/// certain.
 pub(super) fn can_skip(record: &[u8], framing: JsonFraming) -> bool {
     framing == JsonFraming::Lines || matches!(record, [b'{', .., b'}'] | [b'[', .., b']'])
 }
@@ -145,8 +147,8 @@ impl Iterator for Records<'_> {
 
 const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// The length of the byte-order mark that begins `text`, or 0. Files that were joined by `cat`
-/// bring their marks.
+/// The length of the byte-order mark that begins `text`, or 0. Marks occur in the middle of a file
+/// that was concatenated with `cat`.
 fn mark_bytes(text: &[u8]) -> usize {
     if text.starts_with(BOM) { BOM.len() } else { 0 }
 }
@@ -166,8 +168,9 @@ fn value_length(text: &[u8]) -> Option<usize> {
             b']' | b'}' => depth -= 1,
             b'"' => {
                 at = string_end(text, at)?;
-                // No string has a line feed. The parser reports that, with the right line. If
-                // no text follows, the file may have been cut off.
+                // A JSON string cannot contain a line feed. End the value here, so that the parser
+                // reports the error with the right line. If no text follows, the file may be
+                // truncated instead.
                 if text[at] == b'\n' {
                     return (at + 1 < text.len()).then_some(at + 1);
                 }

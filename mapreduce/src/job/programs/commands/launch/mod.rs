@@ -1,4 +1,5 @@
-//! Runs one command as a process: feeds its standard input, reads its output, and judges its end.
+//! Runs one command as a process: writes its standard input, reads its output, and decides whether
+//! it failed.
 
 mod process_groups;
 
@@ -42,7 +43,7 @@ pub(super) struct Launcher {
     pub(super) text: String,
     /// The command's working directory.
     folder: PathBuf,
-    /// Variables that the command gets, beside those of this process.
+    /// Environment variables that the command gets in addition to those of this process.
     environment: Vec<(String, String)>,
     executable: Executable,
     judge: Judge,
@@ -128,7 +129,8 @@ impl Launcher {
         command
     }
 
-    /// The system's errors mislead here: a script whose interpreter is missing is "not found".
+    /// Replaces a misleading system error. For example, the system reports a script as "not found"
+    /// if its interpreter is missing.
     fn explain_start_error(&self, error: &io::Error) -> io::Error {
         let cause = match &self.executable {
             Executable::File(path) => check_program_file(path).err(),

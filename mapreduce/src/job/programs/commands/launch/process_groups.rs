@@ -6,8 +6,9 @@
 //! If the job's program is killed by SIGKILL, it cannot end its commands. A watchdog process does
 //! that: it reads the list of running groups from a pipe, and kills them when the pipe closes.
 //!
-//! A command runs before its id is known. For that moment the watchdog is told the pipe that will
-//! be the command's standard error, and finds the command by it in `/proc`.
+//! A command starts running before its process id is known, and the job's program could be killed
+//! in between. So the watchdog is first told the inode of the pipe that will be the command's
+//! standard error. With that, it can find the command in `/proc`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -20,8 +21,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// The watchdog. Each line of its input has the inode of a starting command's pipe or a dash, and
-/// then all running groups.
+/// The watchdog's shell script. Each input line has the inode of a starting command's pipe (or a
+/// dash if there is none), followed by the ids of all running groups.
 const WATCHDOG_SCRIPT: &str = r#"
     pipe=- groups=
     while read -r first rest; do pipe=$first groups=$rest; done
