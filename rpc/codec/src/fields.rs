@@ -1,4 +1,4 @@
-//! The numbers and byte strings that snapshots are made of: how they are written, and read back.
+//! Writes and reads the integers and byte strings of which snapshots consist.
 //!
 //! Integers of fixed width are little-endian. A reading error is a sentence that says what is wrong
 //! with the bytes; the parameter `what` names the expected item in that sentence.

@@ -31,11 +31,11 @@ use serde::{Deserialize, Serialize};
 /// The upper bound for every type's [`Wire::MAX_BYTES`].
 pub const MAX_BYTES: usize = 64 << 20;
 
-/// The size limit of the few types that [are long](Wire::IS_LONG).
+/// The size limit of the few types that are [exempt from the normal limit](Wire::IS_LONG).
 #[doc(hidden)]
 pub const LONG_BYTES_MAX: usize = 2047 << 20;
 
-/// The first size of the buffer for a value whose type gives no estimate.
+/// The initial buffer size for a value whose type gives no estimate.
 const LEN_HINT_DEFAULT: usize = 256;
 
 /// Setting a limit makes bincode count the bytes that lengths claim. [`decode_as`] then lowers the
@@ -63,8 +63,8 @@ pub trait Wire: Serialize + DeserializeOwned {
     /// state machine's snapshot has no limit.
     const MAX_BYTES: usize = 1 << 20;
 
-    /// Whether the limit is [`LONG_BYTES_MAX`] instead, because the type's users keep limits of their own. Only
-    /// replies and the calls of peers can be that long.
+    /// Whether the size limit is [`LONG_BYTES_MAX`] instead, because the code that uses the type enforces its own
+    /// limits. Only replies and calls between peers can be that long.
     #[doc(hidden)]
     const IS_LONG: bool = false;
 

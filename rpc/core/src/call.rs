@@ -8,7 +8,8 @@ use crate::denial::Denial;
 use crate::promise::{Awaited, promise};
 use crate::reception::ReceptionWatcher;
 
-/// A server that owes an answer, and has sent no byte for this long, is *silent*: it hangs, or is cut off.
+/// A server that has an outstanding call and has sent no byte for this long is *silent*: it is assumed to hang or to be
+/// unreachable.
 pub const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 /// A longer message should take the bulk lane, so that it delays no short call.
@@ -20,7 +21,7 @@ pub const URGENT_BYTES_MAX: usize = 128 << 10;
 /// heartbeat, a vote).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Messages on which a time-out depends.
+    /// Messages that must arrive before a timeout, such as heartbeats and votes.
     Urgent,
     /// Large transfers that may be slow.
     Bulk,
@@ -72,8 +73,10 @@ pub trait End: Send + Sync + 'static {
         true
     }
 
-    /// Whether a long call or reply is on its way, and its bytes have moved recently. The server is then slow to
-    /// reach but alive, so a caller should neither count this time against a deadline nor send its call again.
+    /// Whether a long call or reply is in transfer, and has made progress recently.
+    ///
+    /// The server is then alive, but the link is slow. So a caller should neither count this time against a deadline
+    /// nor resend its call.
     ///
     /// Default: false.
     #[doc(hidden)]
@@ -81,8 +84,8 @@ pub trait End: Send + Sync + 'static {
         false
     }
 
-    /// Tells `watcher` how the server receives this end's dials: now, and after each change. The watcher
-    /// runs like a [completion](Self::start).
+    /// Calls `watcher` with the result of this end's connection attempts: at once, and after each change. The same
+    /// rules apply to it as to a [completion](Self::start).
     ///
     /// Default: the watcher is never called.
     #[doc(hidden)]
@@ -97,9 +100,12 @@ pub trait End: Send + Sync + 'static {
         call
     }
 
-    /// Like [`start`](Self::start), for a caller that takes a missing reply to mean that the server is
-    /// down. Such an *inquiry* does not fail because of an earlier dial or an old connection: it waits
-    /// for a dial that begins after it. The server may get it twice, so it must do no harm if it is late or repeated.
+    /// Like [`start`](Self::start), for an *inquiry*: a call whose failure the caller takes as evidence that the server
+    /// is down.
+    ///
+    /// So an inquiry must not fail because of an earlier connection attempt or a stale connection. In those cases it
+    /// waits for an attempt that starts after it. The server may receive it late or twice, so it must be idempotent and
+    /// harmless when delayed.
     ///
     /// Default: `start`.
     #[doc(hidden)]
@@ -144,12 +150,12 @@ impl Completion {
         Self { callback: Some(Box::new(f)), is_patient: false }
     }
 
-    /// How long a [patient](Self::patient) call waits.
+    /// How much longer a [patient](Self::patient) call may wait for its reply.
     #[doc(hidden)]
     pub const PATIENCE: Duration = Duration::from_secs(600);
 
-    /// Lets the call outlast the time-out of its end, for a caller that has a deadline of its own. Such a call of a
-    /// peer may also [be long](crate::codec::Wire::IS_LONG).
+    /// Extends the call's timeout, for a caller that enforces its own deadline. Between peers, such a call may also
+    /// [exceed the normal size limit](crate::codec::Wire::IS_LONG).
     #[doc(hidden)]
     #[must_use]
     pub fn patient(mut self) -> Self {

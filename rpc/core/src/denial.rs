@@ -1,10 +1,11 @@
-//! The answer of a server that will not serve a caller.
+//! The error with which a server permanently refuses a call or a connection.
 
 use std::sync::Arc;
 
-/// Why a call was not executed, and would not be if it were repeated unchanged: a wrong password, a
-/// missing right, or a certificate that one side does not accept. It displays as a sentence for the
-/// user.
+/// The reason why a call was refused, and would be refused again: a wrong password, a missing permission, or a
+/// certificate that one side does not accept.
+///
+/// The call was not executed. The value displays as a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{sentence}")]
 pub struct Denial {
@@ -13,13 +14,13 @@ pub struct Denial {
 }
 
 impl Denial {
-    /// A denial for the reason `sentence`, which should also name the cure.
+    /// Creates a denial with the message `sentence`, which should also say how to fix the problem.
     pub fn new(sentence: impl AsRef<str>) -> Self {
         Self { sentence: sentence.as_ref().into(), is_of_connection: false }
     }
 
-    /// Whether the whole connection was denied, and not this call alone. Another server, with another
-    /// certificate or password, may then still take the call.
+    /// Whether the whole connection was denied, and not just this call. Another server, with a different certificate or
+    /// password, may then still accept the call.
     pub fn is_of_connection(&self) -> bool {
         self.is_of_connection
     }
@@ -27,7 +28,7 @@ impl Denial {
     /// The denial of a call by the server at `address`.
     #[doc(hidden)]
     pub fn of_call(address: &str, why: &str) -> Self {
-        // The text comes from the remote, and goes to a terminal or a log.
+        // The text comes from the remote side and ends up on a terminal or in a log, so remove control characters.
         let why = why.replace(char::is_control, " ");
         Self::new(format!("{address}: {why}"))
     }

@@ -1,22 +1,25 @@
-//! How the server of an end receives its dials.
+//! The results of connection attempts. The transport reports them so that Raft learns when a peer refuses its
+//! connections.
 
-/// What the latest dial of an [`End`](crate::End) has found at its address.
+/// The result of the latest connection attempt (*dial*) of an [`End`](crate::End).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reception {
-    /// The intended node is not there.
+    /// The intended node is not reachable at the address.
     Absent,
-    /// A process may listen, and has not answered yet. A node that reads its directory is such a process.
+    /// The result is not known yet. A process may be listening without answering the handshake, as a node does while it
+    /// reads its data directory.
     Pending,
-    /// The node has accepted the dial.
+    /// The node accepted the connection.
     Accepted,
-    /// A node of another cluster has refused the dial.
+    /// A node of another cluster refused the connection.
     OtherCluster,
-    /// A node has refused the dial, because the two do not have the same secret.
+    /// A node refused the connection because the two sides do not have the same secret.
     OtherSecret,
-    /// A node has refused the dial, because it has another id or speaks another version.
+    /// A node refused the connection because it has a different id or protocol version.
     OtherNode,
 }
 
-/// Is told of an end's [`Reception`], until it returns false. It must not block, except on a short lock.
+/// A callback that receives each change of an end's [`Reception`], until it returns false. It must not block, except on
+/// a short lock.
 pub type ReceptionWatcher = Box<dyn Fn(Reception) -> bool + Send>;

@@ -18,8 +18,8 @@ pub struct Address {
 pub struct NotAnAddress(String);
 
 impl Address {
-    /// Like [`str::parse`], and also reads an IPv4 address in the short form that the system knows,
-    /// such as `127.1:7001`. That may be a typing mistake, so `warn` gets a sentence about it.
+    /// Like [`str::parse`], but also accepts the short IPv4 forms of `inet_aton`, such as `127.1:7001`. Such a form may
+    /// be a typo, so `warn` is called with a warning.
     pub fn parse_or_expand(text: &str, warn: impl FnOnce(String)) -> Result<Self, NotAnAddress> {
         let text = text.trim();
         let short = text.rsplit_once(':').and_then(|(host, port)| Some((expand_ipv4(host)?, port)));

@@ -17,8 +17,7 @@ impl Credentials {
     /// The longest password that a hello carries, in bytes.
     pub const PASSWORD_BYTES_MAX: usize = 512;
 
-    /// The credentials of `user`. If they exceed the limits above, an end that has them denies its
-    /// calls.
+    /// The credentials of `user`. If they exceed the limits above, an end that uses them denies all its calls.
     pub fn new(user: impl Into<String>, password: impl Into<Vec<u8>>) -> Self {
         Self { user: user.into(), password: password.into() }
     }
@@ -39,7 +38,7 @@ impl Credentials {
         differing == 0 && self.password.len() == expected.len()
     }
 
-    /// Fails with a sentence if a hello cannot carry the credentials.
+    /// Returns an error message if the credentials are too long for the handshake.
     pub(crate) fn check_lengths(&self) -> Result<(), String> {
         let parts = [
             ("user's name", self.user.len(), Self::USER_BYTES_MAX),

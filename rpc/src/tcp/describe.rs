@@ -1,4 +1,4 @@
-//! Reads what a dialer sends from any source of bytes, for the fuzzer.
+//! Parses the client side of a connection from any byte source, for the fuzzer.
 
 use std::io::Read;
 

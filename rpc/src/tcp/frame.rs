@@ -43,7 +43,7 @@ pub(crate) enum Frame<'a> {
         call_id: u64,
         reason: &'a [u8],
     },
-    /// A reply that has taken over the buffer that it was read into.
+    /// A long reply that owns the buffer into which it was read, to avoid a copy.
     LongReply {
         call_id: u64,
         payload: Vec<u8>,

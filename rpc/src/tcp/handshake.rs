@@ -1,5 +1,5 @@
-//! The handshake: which node dials which, in which protocol version, and whether the listener
-//! accepts.
+//! The handshake, in which the connecting side (*dialer*) identifies itself and the node that it wants, and the
+//! listener chooses a protocol version or refuses.
 //!
 //! The layout is in the [module's documentation](super). The messages have no checksum, because the
 //! receiver compares every field that matters with the value it expects.
@@ -26,8 +26,8 @@ pub const VERSION_MIN: u16 = 1;
 /// The highest version of the protocol that this build speaks.
 pub const VERSION_MAX: u16 = 1;
 
-/// What a port that takes only TLS answers to plaintext. It is an error in the protocol of Redis, and
-/// a dialer knows it by its first four bytes.
+/// The reply of a TLS-only port to a plaintext connection. It is a valid Redis protocol error, and an RPC client
+/// recognises it by its first four bytes.
 pub const TLS_REQUIRED: &str = "-TLSREQUIRED this address takes only TLS connections; turn TLS on in \
     the client, as with --tls or rediss://\r\n";
 
@@ -36,7 +36,7 @@ const KNOWS_DENIALS: u8 = 1;
 const HAS_CREDENTIALS: u8 = 2;
 const IS_GATEWAY: u8 = 4;
 const HAS_GATEWAY_DETAILS: u8 = 8;
-/// The codes of the refusals that a dialer tells apart.
+/// The refusal codes that a dialer distinguishes.
 const OTHER_VERSION: u8 = 2;
 const OTHER_CLUSTER: u8 = 3;
 const OTHER_NODE: u8 = 4;
@@ -74,15 +74,15 @@ pub(crate) struct Hello {
     pub(crate) listener_id: u64,
     pub(crate) lane: Lane,
     pub(crate) role: Role,
-    /// Whether the dialer can read the frame of a denial. Only a client says so.
+    /// Whether the dialer can decode denial frames. Only clients send this flag.
     pub(crate) knows_denials: bool,
-    /// Whether the dialer is a client that pings, and passes on the commands of Redis clients.
+    /// Whether the dialer is a gateway: a client that sends pings and forwards the commands of Redis clients.
     pub(crate) is_gateway: bool,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) gateway_details: Option<GatewayDetails>,
 }
 
-/// What a gateway says of itself in its hello. A gateway of 0.4.0 says nothing.
+/// The additional fields in a gateway's hello. Gateways of release 0.4.0 send none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayDetails {
     /// A random number that the two connections of one end share.
@@ -176,7 +176,7 @@ pub(crate) enum HandshakeError {
     /// The other side refuses this one.
     #[error("refused by the remote (code {code}): {reason}")]
     RefusedByRemote { code: u8, reason: String },
-    /// The listener's gate denies this client, or TLS does not come about.
+    /// The listener's gate denied this client, or TLS could not be established.
     #[error("{0}")]
     Denied(String),
     #[error("the handshake failed: {0}")]
@@ -184,7 +184,7 @@ pub(crate) enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// What this failure of a dial says of the listener.
+    /// What this failed connection attempt reveals about the listener.
     pub(crate) fn reception(&self) -> Reception {
         match self {
             Self::RefusedByRemote { code: OTHER_CLUSTER, .. } => Reception::OtherCluster,
@@ -384,7 +384,8 @@ pub(crate) fn accept(
         }
         None => (None, answer),
     };
-    // Before the dialer can go on: it must not be pushed out while it is answered.
+    // Report this before sending the answer. Otherwise a newer connection could evict this one as silent, although the
+    // dialer already has its answer and proceeds.
     if keys.is_some() && received.is_ok() {
         on_secret();
     }

@@ -6,8 +6,8 @@
 //!
 //! # The handshake
 //!
-//! The dialer sends first. Magic, versions and length are at the same offsets in every version.
-//! Later versions append to the body, and a reader ignores the bytes it does not know.
+//! The connecting side (*dialer*) sends the first message, its *hello*. Magic, versions and length are at the same
+//! offsets in every version. Later versions append to the body, and a reader ignores the bytes that it does not know.
 //!
 //! | offset | bytes | the dialer's hello |
 //! |---|---|---|
@@ -70,16 +70,16 @@
 //! A peer or a gateway that dials sends a ping first, and then one every second: a request of the method
 //! `Link.Ping` with the call id 0 and no arguments. The listener does not answer it.
 //!
-//! A listener that has had a ping, and finds that it has read and handled nothing for 3 s, sends a
-//! challenge: a reply with the call id 0, whose eight bytes count these silences. It answers every
-//! call with "no reply" until a ping has those bytes as its arguments. So a call that a pause or a
-//! cut link has held up never reaches its service.
+//! If a listener has received a ping, and later finds that it has read and handled nothing for 3 s, it sends a
+//! *challenge*: a reply with the call id 0, whose eight bytes are the number of such silences so far. It then answers
+//! every call with "no reply" until a ping echoes those bytes as its arguments. So a call that was delayed by a process
+//! pause or a broken link never reaches its service.
 //!
 //! # Receipts
 //!
-//! While a long request of a peer or a gateway arrives, the listener sends receipts: empty replies with
-//! the call id 0. So a listener that owes an answer and sends no byte for a second hangs or is cut off,
-//! however slow the link is.
+//! While a listener is receiving a long request from a peer or a gateway, it reports progress with *receipts*: empty
+//! replies with the call id 0. So if a reply is due and the listener sends no byte for a second, it hangs or is
+//! unreachable. A slow link alone cannot cause that.
 //!
 //! # Threads
 //!

@@ -71,7 +71,8 @@ impl Names {
             Thread::checkpoint();
             self.answered(&asked, (self.look_up)(&asked));
         };
-        // Without its answer, this name would never be looked up again.
+        // Record the failure as the result. Otherwise `is_asked` would stay set, and the name would never be resolved
+        // again.
         if let Err(error) = Thread::needed("rpc-look-up").spawn_detached(look_up) {
             self.answered(address, Err(format!("no thread for it can be started: {error}")));
         }

@@ -1,12 +1,15 @@
-//! Keeps a peer's calls from reaching their service after a silence of their connection.
+//! Rejects the calls of a peer or gateway that may have been delayed in transit for a long time.
 //!
-//! A call can wait for any length of time in a paused process, in a proxy or behind a cut link. Its
-//! caller gives up meanwhile, and a write that is handled afterwards would overwrite newer ones.
+//! A call can wait indefinitely in a paused process, in a proxy, or behind a broken link. Its caller gives up
+//! meanwhile, and a write that is executed afterwards would overwrite newer ones.
 //!
-//! The dialer pings, so a healthy connection is never silent. After a silence, the listener sends a
-//! *challenge*, and answers every call with "no reply" until a ping echoes that challenge. The calls
-//! that follow the echo were queued after the silence. The connection stays open, so the replies to
-//! earlier calls still arrive. The dialer sends its inquiries again, since they do no harm if they are late.
+//! The connecting side (*dialer*) sends regular pings, so a healthy connection is never idle. A *silence* is a period
+//! of 3 s or more in which the listener has read and handled nothing. After a silence, the listener sends a
+//! *challenge*, and answers every call with "no reply" until a ping echoes that challenge. Calls that follow the echo
+//! must have been queued after the silence.
+//!
+//! The connection stays open, so the replies to earlier calls still arrive. The dialer resends its rejected inquiries,
+//! since those are harmless when late.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -28,7 +31,8 @@ pub(crate) fn ping(challenge: &[u8]) -> Vec<u8> {
     frame::request(PING_ID, PING_METHOD, challenge).expect("a ping is not too long")
 }
 
-/// The frame by which a listener says that it is receiving a long request. A dialer of 0.4.0 ignores it.
+/// The frame with which a listener reports that it is still receiving a long request. A dialer of release 0.4.0 ignores
+/// it.
 pub(crate) fn receipt() -> Vec<u8> {
     frame::reply(PING_ID, &[]).expect("a receipt is not too long")
 }
@@ -40,15 +44,15 @@ pub(crate) fn is_ping(call_id: u64, method: &str) -> bool {
 
 /// Counts the silences of one accepted connection, on its reader thread.
 ///
-/// It cannot tell a pause of this process from a handler that blocks, or from a wait for room for
-/// replies. All three delay the calls that follow, so all three count.
+/// It cannot distinguish a pause of this process from a blocked handler, or from waiting for unsent replies to drain.
+/// All three delay the following calls, so all three count as silences.
 pub(crate) struct SilenceWatch {
     silence_max: Duration,
     /// When the reader last received bytes or took a frame.
     progress_at: Cell<Instant>,
-    /// A dialer of an earlier release never pings, so its silences mean nothing.
+    /// Whether the dialer sends pings. One of an earlier release does not, so its idle periods are ignored.
     has_pinged: Cell<bool>,
-    /// How many pings have arrived that are no echo.
+    /// The number of pings received, not counting echoes of challenges.
     regular_pings: Cell<u32>,
     silences: Cell<u64>,
     /// The number of the last silence for which a challenge was sent.
@@ -58,7 +62,8 @@ pub(crate) struct SilenceWatch {
 }
 
 impl SilenceWatch {
-    /// `now` must precede the handshake's answer, because the dialer may send calls from then on.
+    /// Creates a watch. `now` must be earlier than the handshake's answer, because the dialer may send calls from then
+    /// on.
     pub(crate) fn new(silence_max: Duration, now: Instant) -> Self {
         Self {
             silence_max,
@@ -88,8 +93,8 @@ impl SilenceWatch {
         }
     }
 
-    /// How long after connecting the dialer queued the last ping that has arrived. Pings wait in line with the calls,
-    /// so this time stands still while one long call arrives.
+    /// The dialer's time since connecting at which it queued the last ping that has arrived. Pings are queued in order
+    /// with calls, so this time stops while a long call is arriving.
     pub(crate) fn dialer_time(&self) -> Duration {
         self.silence_max / PINGS_PER_SILENCE * self.regular_pings.get().saturating_sub(1)
     }
@@ -99,7 +104,7 @@ impl SilenceWatch {
         self.has_pinged.get() && self.echoed.get() < self.silences.get()
     }
 
-    /// The frame of the challenge that is due, once for each silence.
+    /// Returns the challenge frame if one must be sent. That happens once for each silence.
     pub(crate) fn take_challenge(&self) -> Option<Vec<u8>> {
         let silence = self.silences.get();
         let is_due = self.suspects_calls() && self.challenged.replace(silence) < silence;

@@ -11,7 +11,7 @@ use crate::tcp::encryption::session::{SessionReader, TlsSession};
 /// The most plaintext that one write encrypts.
 const WRITE_LEN_MAX: usize = 64 << 10;
 
-/// A node that has too many connections says this in plaintext, also to a client that speaks TLS.
+/// The start of the error that a node with too many connections sends. It is sent in plaintext, even to a TLS client.
 const FULL: &str = "-ERR max number of clients";
 
 /// A TCP connection, with or without TLS.
@@ -30,8 +30,8 @@ impl From<TcpStream> for Stream {
 }
 
 impl Stream {
-    /// Performs the client's handshake of `session` on a blocking `socket`. An error that no retry
-    /// cures has a `TlsError` [within](super::TlsError::within).
+    /// Performs the client's handshake of `session` on a blocking `socket`. An error that a retry cannot fix
+    /// [wraps](super::TlsError::within) a `TlsError`.
     pub fn connect_tls(
         socket: TcpStream,
         session: Box<dyn TlsSession>,
@@ -169,7 +169,8 @@ impl DeadlineReader<'_> {
         })
     }
 
-    /// Waits for the server's first bytes. A full server must not be taken for one without TLS.
+    /// Waits for the server's first bytes, and fails if they say that it has too many clients. Otherwise that plaintext
+    /// error would be misreported as a server without TLS.
     fn check_not_full(&self) -> io::Result<()> {
         let mut first = [0; FULL.len()];
         self.wait(|socket| socket.peek(&mut first))?;

@@ -1,5 +1,5 @@
-//! One connection attempt: resolves the name, connects to the first address that answers, and
-//! performs the handshake.
+//! One connection attempt (*dial*): resolves the name, connects to the first address that answers, and performs the
+//! handshake.
 
 use std::cell::Cell;
 use std::io;
@@ -45,7 +45,7 @@ pub enum DialError {
     /// The end was closed meanwhile.
     #[error("the end is closed")]
     Closed,
-    /// The listener does not accept the credentials, or TLS does not come about.
+    /// The listener rejected the credentials, or TLS could not be established.
     #[error(transparent)]
     Denied(Denial),
 }
@@ -99,7 +99,7 @@ pub(crate) fn dial(
     let denied = |why: String| DialError::Denied(Denial::of_connection(&options.address, &why));
     options.check().map_err(denied)?;
 
-    // The silence of one address must not hide the node at another.
+    // Once a node has answered at one address, an unreachable later address must not report it as absent.
     let has_found = Cell::new(false);
     let report = |reception| {
         if !(reception == Reception::Absent && has_found.get()) {
@@ -132,7 +132,7 @@ pub(crate) fn dial(
             });
             match dialled {
                 Ok(connected) => return Ok(connected),
-                // A denial says more than the silence of the name's other addresses.
+                // A denial is more informative than a failure at another address, so it takes precedence.
                 Err(e @ DialError::Denied(_)) => failure = Some(e),
                 Err(e) => _ = failure.get_or_insert(e),
             }
@@ -178,7 +178,8 @@ fn connect(
     socket.connect_timeout(&address.into(), options.connect_timeout).map_err(DialError::Connect)?;
     let stream = TcpStream::from(socket);
 
-    // A dial of a local port that nothing listens on may pick that very port to dial from.
+    // When connecting to a local port without a listener, the kernel may choose that same port as the source port. The
+    // socket is then connected to itself.
     if stream.local_addr().is_ok_and(|local| local == address) {
         return Err(DialError::Itself);
     }

@@ -1,10 +1,11 @@
 //! A link is one lane of an end, with its calls in flight. Its phase decides whether a new call is
 //! sent, held or failed.
 //!
-//! A call stays in the table until it ends by a reply, a time-out, a broken connection or the end
-//! being dropped. The thread that removes the call completes it, so each completion runs exactly
-//! once, and never under the lock. An [inquiry](crate::End::start_inquiry) also stays through one
-//! failed dial or broken connection, and through the pause after it. If a [silence] has held it up, it is sent again.
+//! A call stays in the table until it ends by a reply, a timeout, a broken connection or the end being dropped. The
+//! thread that removes the call completes it, so each completion runs exactly once, and never under the lock.
+//!
+//! An [inquiry](crate::End::start_inquiry) survives one failed connection attempt or broken connection, and the
+//! back-off after it. It is also resent if the listener rejects it as possibly stale after a [silence].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ pub(crate) struct Link {
     pub(crate) reception: ReceptionWatch,
     pub(crate) liveness: Arc<Liveness>,
     timer: Arc<Timer>,
-    /// The length of a [silence]. Only the link of a peer or a gateway has one, and pings.
+    /// How long a connection must be idle to count as a [silence]. It is set only for peers and gateways, and only
+    /// their links send pings.
     silence_max: Option<Duration>,
     state: Mutex<State>,
     /// Notified when the phase changes so that the link's thread must dial or exit.
@@ -40,7 +42,8 @@ struct State {
     /// The calls in flight, by id. All have the same time-out, so they expire in the order of their
     /// ids, give or take the time it takes to start a call.
     calls: BTreeMap<u64, InFlight>,
-    /// The calls up to this id have passed that time-out. Only [patient](Completion::patient) ones are left.
+    /// The calls up to this id have passed their normal timeout. Only [patient](Completion::patient) ones remain, with
+    /// extended deadlines.
     overdue_through: Option<u64>,
     /// When the last ping was queued.
     pinged_at: Instant,
@@ -56,14 +59,14 @@ enum Phase {
         waits_for: Option<Interrupt>,
     },
     Connected(Arc<Outgoing>),
-    /// The last dial failed or the connection broke; the next dial is not due yet. If the dial was
-    /// denied, so are the calls.
+    /// The last connection attempt failed or the connection broke, and the back-off has not ended. If the attempt was
+    /// denied, new calls get the same denial.
     Down(Option<Denial>),
     /// The end is being dropped.
     Closed,
 }
 
-/// What becomes of a call if the link is down, or goes down.
+/// What happens to a call if the link is down, or goes down.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallKind {
     /// It fails.
@@ -75,16 +78,18 @@ pub(crate) enum CallKind {
 struct InFlight {
     deadline: Instant,
     done: Completion,
-    /// The frame of an inquiry, until a dial has begun after the inquiry's start.
+    /// For an inquiry, a copy of its frame for resending. The first connection attempt that starts after the inquiry
+    /// takes it.
     frame_for_next_dial: Option<Vec<u8>>,
-    /// Whether the call may have been sent before the echo of a challenge, so that the listener drops it.
+    /// Whether the call may have been sent before a challenge was echoed, in which case the listener rejects it as
+    /// possibly stale.
     is_suspected: bool,
 }
 
 struct Held {
     call_id: u64,
     frame: Vec<u8>,
-    /// When the call began. An inquiry has no such time, because it does no harm if it is late.
+    /// When the call started. It is `None` for an inquiry, which may be sent however late.
     since: Option<Instant>,
 }
 
@@ -95,7 +100,7 @@ impl Phase {
 }
 
 impl State {
-    /// Removes a call that has timed out, or else gives the next deadline.
+    /// Removes and returns a call that has timed out. If there is none, returns the next deadline as the error.
     fn take_expired(&mut self, now: Instant) -> Result<InFlight, Option<Instant>> {
         let is_connected = matches!(self.phase, Phase::Connected(_));
         let mut next = None;
@@ -115,7 +120,7 @@ impl State {
         }
     }
 
-    /// Ends the pause. The new dial holds the inquiries that have waited for it.
+    /// Ends the back-off and starts a connection attempt. The waiting inquiries are queued for the new connection.
     fn dial_again(&mut self) {
         let to_hold = |(&call_id, call): (&u64, &mut InFlight)| {
             Some(Held { call_id, frame: call.frame_for_next_dial.take()?, since: None })
@@ -167,7 +172,7 @@ impl Link {
         let unsent_max = self.options.unsent_bytes_max;
         if matches!(state.phase, Phase::Unused) {
             state.phase = Phase::dialling();
-            // The timer's thread starts that of the link.
+            // Wake the timer thread, which starts the link's thread.
             self.timer.arm(now);
         }
 
@@ -194,7 +199,8 @@ impl Link {
             .insert(call_id, InFlight { deadline, done, frame_for_next_dial, is_suspected: false });
         drop(state);
         self.timer.arm(deadline);
-        // A connection that refuses a frame may have just broken, so an inquiry stays.
+        // If the frame is refused, the connection may have just broken. An inquiry then waits for the next connection
+        // instead of failing.
         if let Some((out, frame)) = send
             && !out.send(frame)
             && !is_inquiry
@@ -234,14 +240,16 @@ impl Link {
         }
     }
 
-    /// Echoes the `challenge` that the listener behind `out` has sent after a silence.
+    /// Echoes the `challenge` that the listener has sent on `out` after a silence.
     pub(crate) fn echo(&self, out: &Outgoing, challenge: &[u8]) {
-        // A call is in the table before its frame is sent, so this order misses none.
+        // Mark the calls after queueing the echo. A call enters the table before its frame is queued, so every call
+        // that precedes the echo gets marked.
         out.send_always(silence::ping(challenge));
         self.state.lock().calls.values_mut().for_each(|call| call.is_suspected = true);
     }
 
-    /// Fails a call that the listener behind `out` will not answer, unless it is an inquiry that a silence has held up.
+    /// Handles a "no reply" frame by failing the call. An inquiry that may have been rejected because of a silence is
+    /// resent instead.
     pub(crate) fn on_no_reply(&self, out: &Outgoing, call_id: u64) {
         let frame = self.state.lock().calls.get_mut(&call_id).and_then(|call| {
             std::mem::take(&mut call.is_suspected).then(|| call.frame_for_next_dial.clone())?
@@ -261,8 +269,8 @@ impl Link {
 
     /// Fails the calls that have timed out, and returns the next deadline.
     ///
-    /// The calls of a peer or a gateway do not time out during a transfer, up to [`Completion::PATIENCE`]. Their
-    /// callers would send them again, so a message that needs longer than the time-out would never arrive.
+    /// The calls of a peer or a gateway do not time out during a transfer, for up to [`Completion::PATIENCE`].
+    /// Otherwise their callers would resend them, and a message that takes longer than the timeout would never arrive.
     pub(crate) fn expire(&self, now: Instant) -> Option<Instant> {
         if let Some(transfer_deadline) = self.silence_max.and(self.liveness.transfer_deadline()) {
             let oldest = self.state.lock().calls.first_key_value()?.1.deadline;
@@ -282,8 +290,8 @@ impl Link {
         }
     }
 
-    /// Sends a ping if one is due, and returns the time of the next one. A busy link pings too,
-    /// which spares each call the work of noting its time.
+    /// Sends a ping if one is due, and returns the time of the next one. A busy link pings too, so that calls need not
+    /// record when the link was last used.
     pub(crate) fn ping(&self, now: Instant) -> Option<Instant> {
         let interval = self.silence_max? / PINGS_PER_SILENCE;
         let mut state = self.state.lock();
@@ -297,7 +305,7 @@ impl Link {
         state.pinged_at = now;
         drop(state);
 
-        // A connection that is too full for a ping has other bytes to send.
+        // If the send queue is full, the ping can be dropped: the queued bytes serve the same purpose.
         out.send(silence::ping(&[]));
         Some(now + interval)
     }
@@ -335,7 +343,7 @@ impl Link {
         // The cork keeps `send` from writing to the socket under this lock.
         let cork = out.cork();
         if self.silence_max.is_some() {
-            // The listener watches only over the calls that follow a ping.
+            // Start with a ping, because the listener rejects stale calls only on a connection that has pinged.
             out.send_always(silence::ping(&[]));
         }
 
@@ -346,7 +354,7 @@ impl Link {
         let waited_for = waits_for.take();
         let mut refused = Vec::new();
         for Held { call_id, frame, since } in std::mem::take(held) {
-            // The listener cannot know of a delay that came before its connection.
+            // The listener cannot detect a delay from before the connection existed, so stale calls are failed here.
             let is_late =
                 since.zip(self.silence_max).is_some_and(|(since, max)| since + max <= now);
             // A held call may have timed out already.
@@ -367,8 +375,8 @@ impl Link {
         true
     }
 
-    /// Enters the down phase after a failed dial or a broken connection, and fails all calls but
-    /// the inquiries that wait for the next dial.
+    /// Enters the down phase after a failed connection attempt or a broken connection. Fails all calls except the
+    /// inquiries that wait for the next attempt.
     pub(crate) fn down(&self, denial: Option<&Denial>) {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Closed) {

@@ -1,4 +1,4 @@
-//! The thread of a link: dials, reads replies until the connection breaks, pauses, dials again.
+//! The thread of a link. It connects, reads replies until the connection breaks, backs off, and connects again.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(crate) fn run(link: &Link) {
                 last_failure = None;
                 note_connection(link, &parts.socket);
                 let reason = receive(link, parts).to_string();
-                // Closing the end breaks its connection, which is no failure.
+                // Closing the end also breaks its connection, which should not be logged as a failure.
                 if !link.is_closed() {
                     note_failure(link, &mut last_failure, reason);
                 }
@@ -87,7 +87,8 @@ fn receive(link: &Link, Parts { socket, sealer, opener }: Parts) -> ReadError {
     end
 }
 
-/// An end has two links to the same listener, so operators are told only of the urgent one.
+/// The log level for a link's events. An end has two links to the same listener, so only the urgent one logs above
+/// debug level.
 fn level_for(link: &Link, level: Level) -> Level {
     if link.lane == Lane::Urgent { level } else { Level::Debug }
 }

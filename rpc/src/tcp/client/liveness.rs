@@ -1,11 +1,13 @@
-//! The failure detector: tells a server that is slow to reach from one that hangs or is cut off.
+//! The failure detector, which distinguishes a server behind a slow link from one that hangs or is unreachable.
 //!
-//! The only evidence of life is a byte that arrives from the server, on either lane. Bytes that leave
-//! prove nothing: they may sit in a send buffer or a proxy, and the kernel of a paused process still
-//! acknowledges them. While a long call arrives, and delays the calls behind it, the server sends *receipts*.
-//! So a healthy server that owes an immediate answer always sends bytes, however slow the link is.
+//! Only bytes that arrive from the server, on either lane, count as evidence that it is alive. Sent bytes prove
+//! nothing: they may sit in a send buffer or a proxy, and the kernel of a paused process still acknowledges them.
 //!
-//! The detector has no timer and sends nothing. Its caller has a heartbeat, and asks for the verdict at each beat.
+//! While a server receives a long call, which delays the calls behind it, it sends empty progress frames (*receipts*).
+//! So a healthy server with an outstanding call that it answers immediately always sends some bytes, however slow the
+//! link is.
+//!
+//! The detector has no timer and sends nothing. Its caller has a heartbeat, and checks the detector in each round.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,10 +16,11 @@ use parking_lot::Mutex;
 
 use crate::SILENT_AFTER;
 
-/// A silence lasts for at least this many checks, so a process does not take its own pause for the silence of others.
+/// A server counts as silent only after at least this many checks, so that a process does not mistake its own pause for
+/// the server's failure.
 const CHECKS_MIN: u32 = 8;
 
-/// What both lanes of one end have heard from its server.
+/// The failure detector's state, which both lanes of an end share.
 #[derive(Default)]
 pub(crate) struct Liveness {
     /// Whether a byte has arrived since the last check.
@@ -37,7 +40,7 @@ impl Liveness {
         *self.transferred_at.lock() = Some(Instant::now());
     }
 
-    /// When the present transfer counts as over unless it makes more progress. `None` if there is no transfer.
+    /// When the current transfer will count as finished unless it makes more progress. `None` if there is no transfer.
     pub(crate) fn transfer_deadline(&self) -> Option<Instant> {
         let deadline = (*self.transferred_at.lock())? + SILENT_AFTER;
         (Instant::now() < deadline).then_some(deadline)

@@ -30,12 +30,12 @@ use timer::Timer;
 
 /// The client side of a TCP connection to one address.
 ///
-/// It connects in the background, and reconnects whenever the connection breaks. Each lane has its
-/// own connection; the bulk lane is dialled on first use. A call that starts during a dial waits
-/// for that dial. A call that starts between two dials fails at once.
+/// It connects in the background, and reconnects whenever the connection breaks. Each lane has its own connection; that
+/// of the bulk lane is opened on first use. A call that starts during a connection attempt waits for that attempt. A
+/// call that starts during the back-off between attempts fails at once.
 ///
-/// A peer's call fails without reaching its service if it has waited for a dial for 3 s, or if a
-/// silence of 3 s on its connection has held it up.
+/// A peer's call is not delivered if it may be stale. It fails if it has waited 3 s for a connection, or if it was in
+/// transit while the listener read nothing from the connection for 3 s.
 ///
 /// Dropping the end fails all calls in flight and joins its threads. The last owner may drop it
 /// inside one of its completions, but must then hold no lock that its other completions take.
@@ -46,7 +46,7 @@ pub struct TcpEnd {
     timer: Arc<Timer>,
     /// The thread of the timer, and that of the urgent lane.
     threads: Vec<Thread>,
-    /// The timer's thread starts this one at the first call on the bulk lane.
+    /// The thread of the bulk lane. The timer thread starts it at the first call on that lane.
     bulk_thread: Arc<Mutex<Option<Thread>>>,
 }
 
@@ -95,8 +95,11 @@ impl TcpEnd {
         Ok(end)
     }
 
-    /// Whether the connected server has owed an answer, and sent no byte, for [`SILENT_AFTER`](crate::SILENT_AFTER). It then
-    /// hangs, or is cut off. Call this about ten times a second, and say whether a call is open that the server answers at once.
+    /// Whether the connected server has sent no byte for [`SILENT_AFTER`](crate::SILENT_AFTER) while a reply was due.
+    /// It then hangs or is unreachable.
+    ///
+    /// Call this about ten times per second. `owes_answer` says whether a call is outstanding that the server would
+    /// answer immediately.
     #[doc(hidden)]
     pub fn check_silence(&self, owes_answer: bool) -> bool {
         self.links[0].liveness.check_silence(owes_answer && self.is_connected())
@@ -121,7 +124,7 @@ impl TcpEnd {
 }
 
 fn spawn(name: String, body: impl FnOnce() + Send + 'static) -> io::Result<Thread> {
-    // All groups of a node share the end, whichever of them has made it.
+    // All groups of a node share the end, so its threads must not inherit the log scope of the group that created it.
     log_scope::within(None, || Thread::needed(name).spawn(body))
 }
 
@@ -130,7 +133,7 @@ fn spawn_for(link: &Arc<Link>) -> io::Result<Thread> {
     spawn(link.options.thread_name(link.lane, "in"), move || link_thread::run(&link))
 }
 
-/// Starts the `thread` of `link`, if that has none and has got its first call.
+/// Starts the `thread` of `link` if the link has received its first call and has no thread yet.
 fn start_if_used(link: &Arc<Link>, thread: &Mutex<Option<Thread>>) {
     let mut thread = thread.lock();
     if thread.is_some() || !link.is_dialling() {

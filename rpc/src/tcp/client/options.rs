@@ -11,11 +11,12 @@ use crate::tcp::encryption::Secret;
 use crate::tcp::encryption::session::TlsConnector;
 use crate::tcp::handshake::{GatewayDetails, Hello, Role};
 
-/// The longest pause between two dials of a peer. It is short because a restarted node cannot serve
-/// clients until the leader has dialled it.
+/// The maximum back-off between connection attempts to a peer. It is short because a restarted node cannot serve
+/// clients until the leader has connected to it.
 const PEER_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// The same for a gateway. It has the other nodes meanwhile, and there may be hundreds of gateways.
+/// The maximum back-off for a gateway. It is longer because a gateway can use the other nodes meanwhile, and there may
+/// be hundreds of gateways.
 const GATEWAY_BACKOFF_MAX: Duration = Duration::from_millis(400);
 
 /// The listener that an end dials, the identity that it presents, and its limits.
@@ -55,8 +56,8 @@ pub struct EndOptions {
     pub unsent_bytes_max: usize,
 }
 
-// Only `tls` hides these traits. The options never change the connector, which is shared between
-// threads and so has to outlast the panic of one of them anyway.
+// Only the `tls` field prevents these traits from being implemented automatically. The options never modify the
+// connector, and it is shared between threads, so it must tolerate a panic in one of them anyway.
 impl UnwindSafe for EndOptions {}
 impl RefUnwindSafe for EndOptions {}
 
@@ -73,8 +74,9 @@ impl EndOptions {
         Self::new(address.into(), no_node, 0, Role::Client)
     }
 
-    /// The options for a gateway. It is a client whose calls, like those of a peer, no silence may hold up.
-    /// It asks the listener for no reply longer than `reply_bytes_max`.
+    /// The options for a gateway: a client that pings like a peer, so that the listener can reject its stale calls.
+    ///
+    /// It tells the listener to send no reply longer than `reply_bytes_max`.
     #[doc(hidden)]
     pub fn gateway(address: impl Into<String>, reply_bytes_max: u64) -> Self {
         let gateway_details = Some(GatewayDetails { id: fastrand::u64(..), reply_bytes_max });
@@ -129,7 +131,7 @@ impl EndOptions {
         }
     }
 
-    /// Fails with a sentence if no dial with these options can succeed.
+    /// Returns an error message if no connection attempt with these options can succeed.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.tls.is_some() && self.secret.is_some() {
             return Err("a connection uses TLS or a secret; give only one of them".to_owned());

@@ -1,10 +1,10 @@
-//! Keeps what the dials of a link find, and tells the changes to its watchers.
+//! Stores the result of a link's latest connection attempt, and notifies watchers when it changes.
 
 use parking_lot::Mutex;
 
 use crate::{Reception, ReceptionWatcher};
 
-/// The watchers run under the lock, so that they get the changes in their order.
+/// The latest result and its watchers. They are called under the lock, so they see the changes in order.
 pub(crate) struct ReceptionWatch(Mutex<State>);
 
 struct State {
@@ -13,7 +13,7 @@ struct State {
 }
 
 impl ReceptionWatch {
-    /// The watch of a link whose first dial has not ended.
+    /// Creates the state for a link whose first connection attempt has not finished.
     pub(crate) fn new() -> Self {
         Self(Mutex::new(State { latest: Reception::Pending, watchers: Vec::new() }))
     }

@@ -21,13 +21,14 @@ use crate::tcp::socket;
 const BUFFER_LEN: usize = 128 << 10;
 /// A buffer that has grown beyond this size is freed once it is empty.
 const BUFFER_LEN_KEPT: usize = 1 << 20;
-/// The most frames that are handled before their corked replies are sent.
+/// The maximum number of frames that are handled before their buffered (corked) replies are sent.
 const CORKED_MAX: usize = 32;
 /// The longest frame of a guest, in bytes.
 const GUEST_FRAME_LEN_MAX: usize = 64 << 10;
 /// A guest that sends nothing for this long loses its connection.
 const GUEST_SILENCE_MAX: Duration = Duration::from_secs(60);
-/// This is Raft's default heartbeat interval, because the reports stand in for heartbeats that wait behind a transfer.
+/// How often a transfer in progress is reported. It equals Raft's default heartbeat interval, because the reports
+/// replace the heartbeats that are queued behind the transfer.
 const TRANSFER_REPORT_INTERVAL: Duration = SILENT_AFTER.checked_div(20).unwrap();
 
 /// The other side of a connection.
@@ -35,7 +36,7 @@ const TRANSFER_REPORT_INTERVAL: Duration = SILENT_AFTER.checked_div(20).unwrap()
 pub(crate) enum Remote {
     Server,
     Peer,
-    /// A caller that is no member of the cluster.
+    /// A caller that is not a member of the cluster.
     Caller {
         frame_len_max: usize,
     },
@@ -43,7 +44,7 @@ pub(crate) enum Remote {
     Guest,
 }
 
-/// Why no more frames come.
+/// The reason why reading has stopped.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error("the other side has closed it")]
@@ -83,18 +84,19 @@ impl Read for Source<'_> {
 pub(crate) struct Observers<'a> {
     /// Called after each read from the socket.
     pub(crate) on_bytes: &'a dyn Fn(),
-    /// Called once in each [`TRANSFER_REPORT_INTERVAL`] during which bytes have arrived, and a frame was always incomplete.
+    /// Called once per [`TRANSFER_REPORT_INTERVAL`] while bytes keep arriving and no read ends at a frame boundary.
     pub(crate) on_transfer: &'a dyn Fn(),
-    /// Is told by how much the buffer has grown.
+    /// Receives the size changes of the read buffer.
     pub(crate) meter: Option<MemoryMeter>,
 }
 
-/// A socket that reports its bytes before they are decrypted, so that a record that arrives slowly
-/// is no silence.
+/// A socket that reports arriving bytes before they are decrypted. Otherwise an encrypted record that arrives slowly
+/// would look like a silent connection.
 struct WatchedStream<'a> {
     socket: &'a TcpStream,
     observers: &'a Observers<'a>,
-    /// The last report of the present transfer, or else its first read. `None` after a read that has ended with a frame.
+    /// The time of the current transfer's last report, or else of its first read. `None` after a read that ended at a
+    /// frame boundary.
     transfer_since: Option<Instant>,
 }
 
@@ -119,9 +121,8 @@ impl Read for WatchedStream<'_> {
 /// Reads frames from `out`'s connection until it ends, and calls `on_frame` for each. `opener`
 /// decrypts an encrypted connection.
 ///
-/// Replies to the frames of one read are sent together. A server pauses its reading while the remote
-/// is not reading its replies, so that they cannot pile up. Only one side of a connection may do
-/// that, or both could wait for ever.
+/// Replies to the frames of one read are sent together. A server stops reading while the remote side does not read its
+/// replies, so that they cannot accumulate. Only one side of a connection may do that, or the two could deadlock.
 pub(crate) fn read_frames(
     out: &Outgoing,
     opener: Option<Opener>,
@@ -140,7 +141,8 @@ pub(crate) fn read_frames(
 
     let mut transfer = None;
     loop {
-        // Only a server's frames count: any caller could claim a length, and send nothing.
+        // Only a server's frames count as a large transfer. An arbitrary caller could announce a long frame and then
+        // send nothing.
         let reply_len = incoming
             .next_len()
             .filter(|len| remote == Remote::Server && *len >= TRANSFER_BYTES_MIN);
@@ -209,7 +211,8 @@ pub(crate) struct Incoming {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
-    /// Only a buffer beyond [`BUFFER_LEN_KEPT`] is charged, since a smaller one is never freed.
+    /// The buffer's share of the memory budget. Only a buffer above [`BUFFER_LEN_KEPT`] is charged, since a smaller one
+    /// is never freed.
     charge: Charge,
 }
 
@@ -248,8 +251,8 @@ impl Incoming {
         }
     }
 
-    /// Hands the buffer over to the next frame, a reply of `len` bytes. A copy would double the
-    /// memory that the reply takes.
+    /// Returns the next frame, a reply of `len` bytes, by moving the read buffer into it. A copy would double the
+    /// reply's memory use.
     fn take_long_reply(&mut self, len: usize) -> Result<Frame<'static>, FrameError> {
         let frame_end = self.start + len;
         let frame = frame::parse(&self.buffer[self.start..frame_end])?;

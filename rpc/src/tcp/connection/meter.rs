@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-/// Replaces a buffer's old size in a memory budget by its new one, both in bytes. It must not block.
+/// A callback that updates a memory budget when a buffer changes size. It receives the old and the new size in bytes,
+/// and must not block.
 pub type MemoryMeter = Arc<dyn Fn(usize, usize) + Send + Sync>;
 
 /// Sizes are rounded down to this unit, so that short calls never touch the shared budget.
 const UNIT_BYTES: usize = 64 << 10;
 
-/// The amount for which one buffer is in the budget, until this value is dropped.
+/// The amount that is charged to the budget for one buffer. Dropping this value releases it.
 #[derive(Default)]
 pub(crate) struct Charge {
     meter: Option<MemoryMeter>,

@@ -23,15 +23,16 @@ use crate::codec::MAX_BYTES;
 use crate::tcp::encryption::halves::Sealer;
 use crate::tcp::socket;
 
-/// A sender leaves more unsent bytes than this to the writer thread, because copying them takes
+/// With more unsent bytes than this, a sender leaves the writing to the writer thread, because copying them takes
 /// longer than waking that thread.
 const INLINE_LEN_MAX: usize = 128 << 10;
-/// The most writes that one sender makes, including those for frames that others queue meanwhile.
+/// The maximum number of writes that a sender makes itself, including those for frames that other threads queue
+/// meanwhile.
 const SEND_ROUNDS: usize = 4;
 /// A server reads no more requests of a connection while this many bytes of replies are unsent.
 const BACKLOG_LEN_MAX: usize = 4 << 20;
 
-/// A queue that has to grow gets at most this much spare room.
+/// The maximum spare capacity that the queue gets when it grows.
 const SPARE_LEN_MAX: usize = 1 << 20;
 
 /// The writer thread ends after this long without work.
@@ -60,15 +61,17 @@ struct State {
     buffer: Option<WriteBuffer>,
     /// How many bytes of frames are in the queue and in the buffer.
     unsent: usize,
-    /// The same with the sent part of the buffer, which is freed only as a whole.
+    /// The memory charged for the frames. It includes the part of the buffer that is already sent, because the buffer
+    /// is freed only as a whole.
     charge: Charge,
-    /// The length of one frame that alone exceeds the limit of unsent bytes, and so does not count for it.
+    /// The length of a frame above `MAX_BYTES`, which is exempt from the limit on unsent bytes. Otherwise that one
+    /// frame could make all later sends fail.
     exempt: usize,
     /// Present while a long frame is unsent.
     transfer: Option<Transfer>,
     /// The last writer thread. It never runs a handler or a completion, so any thread may join it.
     writer: Option<Thread>,
-    /// Whether that thread will look for work again.
+    /// Whether that thread is still running and will check for work again.
     has_writer: bool,
     closed: bool,
 }
@@ -233,7 +236,8 @@ impl Outgoing {
             log::warn!(target: "NETW", "a connection is closed, since its thread cannot start: {error}");
         })?;
         state.has_writer = true;
-        // This joins the earlier writer, which needs the lock no more.
+        // Replacing the handle joins the previous writer thread. That cannot deadlock, because that thread no longer
+        // needs the lock.
         state.writer = Some(writer);
         Ok(())
     }
@@ -290,7 +294,8 @@ impl Outgoing {
     }
 }
 
-/// Appends a frame. By itself, a queue that holds a long reply would double its memory.
+/// Appends a frame with bounded spare capacity. The default growth of `Vec` would double the memory of a queue that
+/// holds a long reply.
 fn append(queue: &mut Vec<u8>, frame: &[u8]) {
     if frame.len() > queue.capacity() - queue.len() {
         queue.reserve_exact(frame.len() + queue.len().min(SPARE_LEN_MAX));

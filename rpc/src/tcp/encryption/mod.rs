@@ -33,7 +33,7 @@ const OVERHEAD: usize = 32 + 16;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     key: [u8; SECRET_LEN],
-    /// A second key, which only a listener uses.
+    /// A second key that is accepted for incoming connections during a rotation. It is never used for outgoing ones.
     other_key: Option<[u8; SECRET_LEN]>,
 }
 
@@ -68,7 +68,8 @@ impl Secret {
         Self { key, other_key: None }
     }
 
-    /// This secret for a node that also accepts connections with the `other`, while a cluster changes from one to the other.
+    /// Returns this secret, extended to also accept incoming connections that use `other`. Use it while a cluster
+    /// rotates from one secret to the other.
     #[must_use]
     pub fn also_accepting(self, other: &Self) -> Self {
         Self { other_key: Some(other.key), ..self }

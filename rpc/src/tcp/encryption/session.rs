@@ -1,7 +1,7 @@
-//! TLS as the connections use it, and the two halves into which a session is split.
+//! The TLS interface that connections use, and the sending and receiving halves of a session.
 //!
-//! Nothing here names a library, so the code that serves connections is the same in a build without
-//! the feature `tls`. Such a build merely has no way to begin a session.
+//! Nothing here depends on a TLS library, so the code that serves connections is the same in a build without the
+//! feature `tls`. Such a build simply cannot create a session.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 /// The most bytes that one read takes from a socket.
 const READ_LEN: usize = 16 << 10;
 
-/// One side of a TLS connection. It never waits, and does no I/O but in [`send`](Self::send).
+/// One side of a TLS connection. It never blocks, and does no I/O except in [`send`](Self::send).
 pub trait TlsSession: Send {
-    /// Takes received bytes, and appends the plaintext of all records that are now complete to
-    /// `clear`. So no plaintext ever waits in the session.
+    /// Processes received bytes, and appends the plaintext of all complete records to `clear`. The session therefore
+    /// never buffers plaintext.
     ///
     /// After an error the session is over, and may have an alert to [`send`](Self::send).
     fn open(&mut self, received: &[u8], clear: &mut Vec<u8>) -> Result<(), TlsError>;
@@ -32,10 +32,10 @@ pub trait TlsSession: Send {
     /// Whether the handshake is still under way.
     fn is_handshaking(&self) -> bool;
 
-    /// Whether the other side has announced that it sends no more.
+    /// Whether the other side has sent `close_notify`, so that no more data follows.
     fn has_ended(&self) -> bool;
 
-    /// Queues the announcement that this side sends no more.
+    /// Queues `close_notify`, which tells the other side that no more data follows.
     fn end(&mut self);
 
     /// The common name in the other side's certificate, once that is verified.
@@ -54,13 +54,13 @@ pub trait TlsAcceptor: Send + Sync {
     fn begin(&self) -> Result<Box<dyn TlsSession>, TlsError>;
 }
 
-/// Why TLS cannot be set up, or why a session has failed. It displays as a sentence with the cure.
+/// Why TLS cannot be set up, or why a session has failed. Its message also suggests a fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TlsError(pub(crate) String);
 
 impl TlsError {
-    /// The `TlsError` that `error` was made of, if any.
+    /// The `TlsError` that `error` wraps, if any.
     pub fn within(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
@@ -75,8 +75,8 @@ impl From<TlsError> for io::Error {
 /// A session that a reading and a writing thread share. Neither holds the lock while it waits.
 pub(crate) type SharedSession = Arc<Mutex<Box<dyn TlsSession>>>;
 
-/// Encrypts `clear`, and appends all queued records to `records`. A session that has failed appends
-/// none, which the writer takes for a broken connection.
+/// Encrypts `clear`, and appends all queued records to `records`. A failed session appends none, which the writer
+/// treats as a broken connection.
 pub(crate) fn seal(session: &SharedSession, clear: &[u8], records: &mut Vec<u8>) {
     let mut session = session.lock();
     let is_sealed = session.seal(clear).is_ok();
@@ -103,8 +103,8 @@ impl SessionReader {
         self.taken < self.clear.len()
     }
 
-    /// Reads plaintext into `into`. Returns 0 at the end of the stream, announced or not: the
-    /// protocols above notice a message that is cut off.
+    /// Reads plaintext into `into`. Returns 0 at the end of the stream, with or without `close_notify`: the protocols
+    /// above detect a truncated message themselves.
     pub(crate) fn read(&mut self, source: &mut impl Read, into: &mut [u8]) -> io::Result<usize> {
         while !self.has_unread() {
             self.clear.clear();

@@ -150,7 +150,8 @@ fn serve_requests(
     let on_bytes = || watch.iter().for_each(|watch| watch.on_progress(Instant::now()));
     let on_transfer = || {
         if watch.is_some() {
-            // A connection that is too full for a receipt has other bytes to send.
+            // If the send queue is full, the receipt can be dropped: the queued bytes also show that this side is
+            // alive.
             out.send(silence::receipt());
         }
         if let Some(watch) = watch

@@ -1,4 +1,4 @@
-//! Remembers the nodes of other clusters that take this node for one of their members.
+//! Tracks the nodes of other clusters that try to connect to this node as one of their members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,8 @@ pub struct ForeignPeers {
 }
 
 impl ForeignPeers {
-    /// The node ids of the peers that still dial. A peer does so ten times a second, so a few seconds without a dial mean that it has stopped.
+    /// The node ids of the peers that have tried to connect in the last 3 s. A peer retries ten times per second, so
+    /// one that is missing has stopped trying.
     pub fn ids(&self) -> BTreeSet<u64> {
         self.ids_at(Instant::now())
     }

@@ -1,4 +1,4 @@
-//! The gate, which decides for each connection of a client what that client may call.
+//! The *gate*: the hook that authorises each client connection, and chooses the service that the client may call.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ pub struct Caller {
     pub credentials: Option<Credentials>,
     /// The common name in the client's certificate, which TLS has verified.
     pub certificate_name: Option<String>,
-    /// Whether the connection comes from this machine. So does one through a local proxy.
+    /// Whether the connection comes from this machine. That is also true of a remote client behind a local proxy.
     pub is_local: bool,
     /// The client's address.
     pub address: SocketAddr,
     /// Whether the client says that it is a gateway.
     #[doc(hidden)]
     pub is_gateway: bool,
-    /// What a gateway says of itself.
+    /// The additional fields in a gateway's hello.
     #[doc(hidden)]
     pub gateway_details: Option<GatewayDetails>,
 }
@@ -54,12 +54,12 @@ impl Caller {
     }
 }
 
-/// A [`Gate`]'s consent to a connection.
+/// A [`Gate`]'s decision to accept a connection, with the service and limits for it.
 #[derive(Clone)]
 pub struct Admission {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) is_guest: bool,
-    /// The longest arguments of a call.
+    /// The size limit of a call's arguments.
     pub(crate) call_bytes_max: usize,
     pub(crate) meter: Option<MemoryMeter>,
     /// See [`Admission::with_second_connection_for`].
@@ -72,14 +72,15 @@ impl Admission {
         Self { service, is_guest: false, call_bytes_max: MAX_BYTES, meter: None, gateway_id: None }
     }
 
-    /// The same for a *guest*, a client that has not authenticated although it should. A guest's
-    /// connection is closed at a request of more than 64 KiB, after 60 s of silence, and when the
-    /// server is full and another connection needs its place.
+    /// Like `to`, for a *guest*: a client that is required to authenticate but has not.
+    ///
+    /// A guest's connection is closed if it sends a request of more than 64 KiB, if it is idle for 60 s, or if the
+    /// server is full and a new connection arrives.
     pub fn as_guest_to(service: Arc<dyn Service>) -> Self {
         Self { is_guest: true, ..Self::to(service) }
     }
 
-    /// Lets a client that is no guest make calls of up to `bytes`, if that is more than the usual limit.
+    /// Raises the size limit of calls to `bytes`, if that is above the default. It has no effect on a guest.
     #[doc(hidden)]
     #[must_use]
     pub fn with_calls_of(self, bytes: usize) -> Self {

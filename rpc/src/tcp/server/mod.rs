@@ -76,13 +76,13 @@ impl TcpServer {
         Self { shared, local_addr: None, accepting: Mutex::new(None) }
     }
 
-    /// Changes [`ServerOptions::connections_max`]. Connections beyond a lower number stay.
+    /// Changes [`ServerOptions::connections_max`]. Lowering it does not close existing connections.
     #[doc(hidden)]
     pub fn set_connections_max(&self, connections_max: usize) {
         self.shared.registry.set_connections_max(connections_max);
     }
 
-    /// The nodes of other clusters that take this server for one of their members.
+    /// The nodes of other clusters that try to connect to this server as one of their members.
     #[doc(hidden)]
     pub fn foreign_peers(&self) -> &ForeignPeers {
         &self.shared.foreign_peers

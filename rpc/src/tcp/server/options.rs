@@ -21,9 +21,9 @@ pub struct ServerOptions {
     pub client_service: Option<Arc<dyn Service>>,
     /// A connection that has not completed its handshake within this time is closed. Default: 5 s.
     pub handshake_timeout: Duration,
-    /// The most connections. Each has two threads. Default: 1,024.
+    /// The maximum number of connections. Each has up to two threads. Default: 1,024.
     pub connections_max: usize,
-    /// The most connections in the handshake. A further one closes the oldest. Default: 64.
+    /// The maximum number of connections in the handshake. An additional one closes the oldest. Default: 64.
     pub handshaking_max: usize,
     /// With more unsent bytes than this on a connection, further replies on it are dropped.
     /// Default: 64 MiB.

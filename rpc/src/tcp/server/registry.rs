@@ -22,7 +22,7 @@ pub(crate) struct Registry(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     connections_max: usize,
-    /// The most connections in each of the stages `Silent` and `Proving`.
+    /// The maximum number of connections in each of the stages `Silent` and `Proving`.
     handshaking_max: usize,
     stopped: bool,
     next_id: u64,
@@ -188,7 +188,7 @@ impl State {
         excess.is_some_and(|excess| excess >= gateway_ids.collect::<BTreeSet<_>>().len())
     }
 
-    /// Returns false if there is no guest.
+    /// Closes the oldest unauthenticated connection. Returns false if there is none.
     fn close_oldest_guest(&mut self) -> bool {
         let oldest = self.live.values_mut().find(|entry| entry.stage == Stage::Guest);
         oldest.map(Entry::close).is_some()

@@ -1,4 +1,4 @@
-//! Calls that a silence has held up are lost, and their connection goes on.
+//! Calls that were delayed by a silence of their connection are rejected, and the connection stays usable.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener};

@@ -1,6 +1,6 @@
-//! The fields of an X.509 certificate (RFC 5280) that rustls checks but does not tell.
+//! Parses the fields of an X.509 certificate (RFC 5280) that rustls checks but does not expose.
 //!
-//! Nothing here decides whether a certificate is signed by the right authority.
+//! Nothing here verifies that a certificate is signed by a trusted certificate authority (CA).
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -32,13 +32,14 @@ impl fmt::Display for Date {
 
 /// A certificate's fields.
 pub(super) struct Certificate<'a> {
-    /// Whether it is of version 1, which rustls accepts only for an authority.
+    /// Whether it is an X.509 version 1 certificate, which rustls accepts only for a CA.
     pub(super) is_version_1: bool,
-    /// The name of the authority that has signed it, in DER.
+    /// The name of the CA that signed it, in DER.
     pub(super) issuer: &'a [u8],
     pub(super) not_before: Date,
     pub(super) not_after: Date,
-    /// The subject's common name. It is `None` if there are several, since a name decides rights.
+    /// The subject's common name. It is `None` if there are several, because the name determines permissions and must
+    /// be unambiguous.
     pub(super) common_name: Option<&'a str>,
     pub(super) is_for_servers: bool,
     pub(super) is_for_clients: bool,
@@ -59,7 +60,7 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// When the certificate in `der` ends, unless it is damaged.
+/// When the certificate in `der` expires. `None` if it cannot be parsed.
 pub fn certificate_end(der: &[u8]) -> Option<SystemTime> {
     Some(Certificate::parse(der)?.not_after.time())
 }
@@ -72,7 +73,8 @@ fn only_common_name<'a>(subject: &X509Name<'a>) -> Option<&'a str> {
     name.as_str().ok().filter(|_| is_text)
 }
 
-/// A certificate without a list of purposes has them all. One with a damaged list has none.
+/// Checks the extended key usage. A certificate without that extension is valid for all purposes, and one with a
+/// malformed extension for none.
 fn has_purpose(
     certificate: &X509Certificate<'_>,
     is_listed: fn(&ExtendedKeyUsage<'_>) -> bool,

@@ -1,4 +1,4 @@
-//! The client's settings: which servers it trusts, and when it shows a certificate of its own.
+//! The client's TLS configuration: which servers it trusts, and when it presents its own certificate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,22 +22,23 @@ use super::files::{Contents, PemFile, Renewable, TlsFiles, fields, provider};
 use super::session::Session;
 use crate::tcp::encryption::session::{TlsConnector, TlsError, TlsSession};
 
-/// A new connection looks for renewed files if the last look is this long ago.
+/// A new connection checks the files for changes if the last check is at least this old.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The client's side of TLS. New connections take renewed files.
+/// The client's side of TLS. New connections use the updated files after a certificate renewal.
 ///
-/// It accepts a server whose certificate names the dialled host and is signed by one of the authorities. Under any name, it
-/// also accepts a server whose certificate is itself among them, or is the client's own: so a tool reaches the node whose
-/// files it shares.
+/// It accepts a server whose certificate matches the host name and is signed by a trusted certificate authority (CA).
+///
+/// It also accepts a server under any name if its certificate is itself in the CA file, or is the client's own
+/// certificate. So a tool can connect to the node whose files it shares.
 pub struct TlsClient {
     config: Renewable<ClientConfig>,
     looked_at: Mutex<Instant>,
 }
 
 impl TlsClient {
-    /// Reads and checks `files`. Without authorities, the client trusts those of the system, or those
-    /// in the file that `SSL_CERT_FILE` names.
+    /// Reads and checks `files`. Without a CA file, the client trusts the system's CAs, or those in the file that
+    /// `SSL_CERT_FILE` names.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let config = Renewable::load(files, Box::new(build))?;
         Ok(Self { config, looked_at: Mutex::new(Instant::now()) })
@@ -111,7 +112,7 @@ fn system_roots() -> Result<RootCertStore, TlsError> {
 #[derive(Debug)]
 struct Verifier {
     roots: RootCertStore,
-    /// The certificates in the file of authorities, among which a self-signed server is.
+    /// The certificates in the CA file. A self-signed server certificate is trusted by being listed there.
     listed: Vec<CertificateDer<'static>>,
     own: Option<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -166,7 +167,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Checks a server's certificate that is in one of the client's files, and so needs no signature.
+/// Checks the validity period and purpose of a server certificate that is in one of the client's own files. Its
+/// signature need not be verified.
 fn check_known(certificate: &CertificateDer<'_>) -> Result<(), CertificateError> {
     let fields = fields(certificate);
     let now = SystemTime::now();
@@ -181,8 +183,10 @@ fn check_known(certificate: &CertificateDer<'_>) -> Result<(), CertificateError>
     }
 }
 
-/// Shows the client's certificate only if the server could accept it. A tool that has found a node's
-/// certificate in its environment would otherwise be refused where certificates are optional.
+/// Presents the client's certificate only if the server could accept it.
+///
+/// Otherwise a tool that has picked up a node's certificate from its environment would be refused by a server at which
+/// client certificates are optional.
 #[derive(Debug)]
 struct OwnCertificate(Option<Arc<CertifiedKey>>);
 

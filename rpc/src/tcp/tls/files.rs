@@ -1,7 +1,7 @@
-//! The files of TLS: reads them, checks them, and makes new settings when they have changed.
+//! Reads and checks certificate and key files, and rebuilds the TLS configuration when they change.
 //!
-//! A change is found by comparing contents. So it does not matter whether a file is written in place,
-//! renamed, or reached through a link that is swapped.
+//! Changes are detected by comparing contents. So it does not matter whether a file is overwritten in place, renamed,
+//! or reached through a symbolic link that is swapped.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -20,18 +20,19 @@ use rustls::{InconsistentKeys, RootCertStore};
 use super::certificate::Certificate;
 use crate::tcp::encryption::session::TlsError;
 
-/// The longest file, in bytes. A system's list of all public authorities has a twentieth of that.
+/// The size limit of a file. A system's bundle of all public certificate authorities (CAs) is about a twentieth of
+/// that.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The files of one side, in PEM format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsFiles {
-    /// This side's certificate, followed by those of any intermediate authorities.
+    /// This side's certificate, followed by those of any intermediate certificate authorities (CAs).
     pub certificate: Option<PathBuf>,
     /// The private key of that certificate.
     pub key: Option<PathBuf>,
-    /// The certificates of the authorities, of which one must have signed the other side's.
+    /// The trusted CA certificates. One of them must have signed the other side's certificate.
     pub authorities: Option<PathBuf>,
 }
 
@@ -85,7 +86,7 @@ impl PemFile {
         let ascii: String = ascii.map(|byte| char::from(*byte)).collect();
         let lines: Vec<&str> = ascii.lines().map(str::trim).collect();
 
-        // Joined files may lack the line break between them.
+        // Concatenated files may lack the line break between them.
         let text = lines.join("\n").replace("----------BEGIN", "-----\n-----BEGIN");
         let file = Self { path: path.to_owned(), text };
         if bytes.len() as u64 > FILE_BYTES_MAX {
@@ -94,7 +95,7 @@ impl PemFile {
         Ok(file)
     }
 
-    /// The error that this file `is_wrong`.
+    /// An error whose message is this file's path followed by `is_wrong`.
     pub(super) fn error(&self, is_wrong: impl Display) -> TlsError {
         TlsError(format!("{} {is_wrong}", self.path.display()))
     }
@@ -141,7 +142,7 @@ impl PemFile {
         })
     }
 
-    /// The certificates as authorities, of which at least one has not expired.
+    /// The certificates as trusted CAs. Fails if all of them have expired.
     pub(super) fn roots(&self) -> Result<RootCertStore, TlsError> {
         let certificates = self.certificates()?;
         let ends = certificates.iter().map(|der| fields(der).not_after);
@@ -163,7 +164,7 @@ pub(super) fn fields<'a>(der: &'a CertificateDer<'_>) -> Certificate<'a> {
     Certificate::parse(der).expect("it was parsed when its file was read")
 }
 
-/// The texts of [`TlsFiles`].
+/// The contents of the [`TlsFiles`].
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Contents {
     pub(super) certificate: Option<PemFile>,
@@ -172,7 +173,8 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    /// This side's certificates with their key, if they are valid now and belong together.
+    /// This side's certificate chain and private key. Fails unless the certificate is currently valid and matches the
+    /// key.
     pub(super) fn identity(&self) -> Result<Option<CertifiedKey>, TlsError> {
         let (file, key_file) = match (&self.certificate, &self.key) {
             (Some(file), Some(key_file)) => (file, key_file),
@@ -220,7 +222,7 @@ fn check_usable(certificate: &Certificate<'_>) -> Result<(), String> {
 /// Makes settings from the contents of files.
 type Build<T> = Box<dyn Fn(&Contents) -> Result<T, TlsError> + Send + Sync>;
 
-/// Settings that follow their files.
+/// A TLS configuration that is rebuilt when its files change.
 pub(super) struct Renewable<T> {
     pub(super) files: TlsFiles,
     build: Build<T>,
@@ -231,7 +233,7 @@ struct State<T> {
     settings: Arc<T>,
     /// What `settings` were made from.
     contents: Contents,
-    /// What the last look has found.
+    /// The result of the last attempt to read the files.
     seen: Result<Contents, TlsError>,
 }
 
@@ -247,8 +249,9 @@ impl<T> Renewable<T> {
         Arc::clone(&self.state.lock().settings)
     }
 
-    /// Reads the files again, and returns whether there are new settings. After an error the old
-    /// ones stay. If the files `must_rest`, they count only once two looks in a row have found the same.
+    /// Rereads the files, and returns whether the configuration has changed. After an error, the old one stays in use.
+    ///
+    /// With `must_rest`, changed files are used only once two consecutive calls have read the same contents.
     pub(super) fn renew(&self, must_rest: bool) -> Result<bool, TlsError> {
         if self.files.has_pipe() {
             return Ok(false);

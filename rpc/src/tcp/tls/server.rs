@@ -1,4 +1,4 @@
-//! The server's settings: its certificate, and what it asks of clients.
+//! The server's TLS configuration: its certificate, and whether it requires client certificates.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -11,19 +11,19 @@ use super::files::{Contents, Renewable, TlsFiles, fields, provider};
 use super::session::Session;
 use crate::tcp::encryption::session::{TlsAcceptor, TlsError, TlsSession};
 
-/// Whether a server that knows authorities asks its clients for certificates.
+/// Whether a server with trusted certificate authorities (CAs) asks its clients for certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientCertificates {
     /// A client without a valid certificate is refused.
     Required,
-    /// A client may show none. One that shows an invalid certificate is refused.
+    /// A client may connect without a certificate. One that presents an invalid certificate is refused.
     Optional,
     /// No client is asked.
     Ignored,
 }
 
-/// The server's side of TLS. It takes renewed files without disturbing a connection.
+/// The server's side of TLS. It can load renewed certificates without affecting existing connections.
 pub struct TlsServer(Renewable<Settings>);
 
 struct Settings {
@@ -33,8 +33,8 @@ struct Settings {
 }
 
 impl TlsServer {
-    /// Reads and checks `files`, which must name a certificate and its key. Without authorities, no
-    /// client is asked for a certificate.
+    /// Reads and checks `files`, which must name a certificate and its key. Without a CA file, no client is asked for a
+    /// certificate.
     pub fn load(files: TlsFiles, clients: ClientCertificates) -> Result<Self, TlsError> {
         Renewable::load(files, Box::new(move |contents| build(contents, clients))).map(Self)
     }
@@ -49,7 +49,7 @@ impl TlsServer {
         self.0.current().expires_at
     }
 
-    /// Whether the current certificate can serve as a client's too.
+    /// Whether the current certificate is also valid for client authentication.
     pub fn is_also_for_clients(&self) -> bool {
         self.0.current().is_for_clients
     }
@@ -57,8 +57,8 @@ impl TlsServer {
     /// Reads the files again, and returns whether new connections get new settings from now on. After
     /// an error the old settings stay.
     ///
-    /// Call it about once a second: changed files count once two calls in a row have found the same,
-    /// so that a certificate is not judged before its key has been written.
+    /// Call it about once per second. Changed files are used only once two consecutive calls have read the same
+    /// contents, so that a new certificate is not checked before its key has been written.
     pub fn renew(&self) -> Result<bool, TlsError> {
         self.0.renew(true)
     }

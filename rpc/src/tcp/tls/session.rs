@@ -1,4 +1,4 @@
-//! A connection of rustls as a [`TlsSession`], and the sentences for its errors.
+//! Implements [`TlsSession`] for a rustls connection, and translates its errors into messages for users.
 
 use std::io::{self, BufRead as _, Write};
 
