@@ -29,25 +29,25 @@ use oarlock_rpc::{Completion, End, Method, SILENT_AFTER};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
-/// The time from one regular beat to the next.
+/// The interval between regular beats.
 pub const BEAT: Duration = Duration::from_millis(100);
 
-/// A node is silent once a question has been open for this many regular beats.
+/// A node counts as silent once a poll has been outstanding for this many regular beats.
 const SILENT_AFTER_BEATS: u64 = (SILENT_AFTER.as_millis() / BEAT.as_millis()) as u64;
 
-/// One part of a node that asks the other nodes.
+/// A component that polls the other nodes periodically.
 pub trait Section: Send + Sync + 'static {
-    /// Asks the questions that are due. It runs on the heartbeat's thread, and must not block.
+    /// Sends the polls that are due. It runs on the heartbeat thread, and must not block.
     fn on_beat(self: Arc<Self>, beat: &Beat<'_>);
 }
 
-/// One beat, as the sections see it.
+/// One round of the heartbeat, as passed to each section.
 pub struct Beat<'a> {
-    /// The heartbeat that takes the questions.
+    /// The heartbeat through which the section sends its polls.
     pub heartbeat: &'a Arc<Heartbeat>,
-    /// The ends to the other nodes.
+    /// The connections to the other nodes.
     pub others: Peers,
-    /// `None` between two regular beats.
+    /// The beat's sequence number. `None` for an extra beat between two regular ones.
     number: Option<u64>,
 }
 
@@ -59,7 +59,7 @@ impl Beat<'_> {
     }
 }
 
-/// A kind of question.
+/// A kind of poll. At most one poll of each kind is outstanding for a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Topic {
     method: Method,
@@ -68,17 +68,18 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// A call whose failure says nothing about its node.
+    /// An ordinary call. Its failure does not mark the node as silent.
     pub const fn call(method: Method) -> Self {
         Self { method, group: 0, is_inquiry: false }
     }
 
-    /// An [inquiry](End::start_inquiry): it dials its node if need be, and its failure makes that node silent.
+    /// An [inquiry](End::start_inquiry): it waits for a new connection attempt if necessary, and its failure marks the
+    /// node as silent.
     pub const fn inquiry(method: Method) -> Self {
         Self { is_inquiry: true, ..Self::call(method) }
     }
 
-    /// The same question about one `group`. Those about different groups are open side by side.
+    /// The same poll for a specific `group`. Polls for different groups can be outstanding at the same time.
     #[must_use]
     pub const fn of_group(self, group: u64) -> Self {
         Self { group, ..self }
@@ -100,12 +101,13 @@ pub struct Heartbeat {
 
 #[derive(Default)]
 struct Contact {
-    /// The beat in which each open question was asked, by its method and group.
+    /// The outstanding polls by method and group, each with the number of the beat from which its age is counted.
     open: BTreeMap<(&'static str, u64), u64>,
     has_failed: bool,
 }
 
-/// Keeps a section in its heartbeat. Dropping it waits for the present beat, so no section may do that.
+/// Keeps a section attached to its heartbeat. Dropping it waits for the current beat to finish, so dropping it inside a
+/// section would deadlock.
 #[must_use]
 pub struct Attachment {
     heartbeat: Arc<Heartbeat>,
@@ -119,19 +121,19 @@ impl Drop for Attachment {
 }
 
 impl Heartbeat {
-    /// A heartbeat without a thread. `others` gives the ends to the other nodes.
+    /// Creates a heartbeat without starting its thread. `others` returns the connections to the other nodes.
     pub fn new(others: impl Fn() -> Peers + Send + Sync + 'static) -> Arc<Self> {
         let (wake, wakeups) = bounded(1);
         let (sections, contacts, number) = Default::default();
         Arc::new(Self { others: Box::new(others), sections, contacts, number, wake, wakeups })
     }
 
-    /// Like [`new`](Self::new), for the node of the peer `first`, whose members are the nodes.
+    /// Like [`new`](Self::new), but polls the other members of the Raft group of `first`.
     pub fn among(first: Raft) -> Arc<Self> {
         Self::new(move || first.ends())
     }
 
-    /// Starts the thread of the node `me`, which ends when the result is dropped.
+    /// Starts the heartbeat thread of the node `me`. The thread stops when the returned handle is dropped.
     pub fn start(self: &Arc<Self>, me: PeerId) -> io::Result<Thread> {
         let (stop, stopped) = bounded(0);
         let heartbeat = Arc::clone(self);
@@ -147,19 +149,21 @@ impl Heartbeat {
         Attachment { heartbeat: Arc::clone(self), section }
     }
 
-    /// The ends to the other nodes.
+    /// The connections to the other nodes.
     pub fn others(&self) -> Peers {
         (self.others)()
     }
 
-    /// Asks for a beat before the next regular one. Never blocks.
+    /// Requests an extra beat before the next regular one. Never blocks.
     pub fn hurry(&self) {
-        // If the channel is full, that beat is asked for already.
+        // If the channel is full, an extra beat is already pending.
         _ = self.wake.try_send(());
     }
 
-    /// Asks `node` through `end`, unless it has an open question on this `topic`. Only then is `args` called. `hear` gets
-    /// the reply, or `None` if the call has failed, and must not block.
+    /// Polls `node` through `end`, unless a poll on this `topic` is outstanding there. `args` is called only if the
+    /// poll is sent.
+    ///
+    /// `hear` receives the reply, or `None` if the call fails. It must not block.
     pub fn ask(
         self: &Arc<Self>,
         (node, end): (PeerId, &dyn End),
@@ -194,7 +198,8 @@ impl Heartbeat {
         }
     }
 
-    /// The verdict on the node of `peer`.
+    /// Whether the node of `peer` is considered unresponsive: an inquiry has failed since its last reply, or a poll is
+    /// overdue.
     pub fn is_silent(&self, peer: PeerId) -> bool {
         let number = self.number.load(Ordering::Relaxed);
         self.contacts.lock().get(&peer.node()).is_some_and(|contact| {
@@ -202,12 +207,12 @@ impl Heartbeat {
         })
     }
 
-    /// Notes that `node` has called, and so is up again.
+    /// Records a call from `node`. That proves that the node is up, so an earlier failed inquiry is forgotten.
     pub fn note_call_of(&self, node: PeerId) {
         self.update(node, |contact| contact.has_failed = false);
     }
 
-    /// A beat in which all regular questions are due, for a caller that runs a section itself.
+    /// Returns a beat in which all periodic polls are due, for a caller that runs a section directly.
     pub fn full_beat(self: &Arc<Self>) -> Beat<'_> {
         Beat { heartbeat: self, others: self.others(), number: Some(0) }
     }
@@ -237,7 +242,8 @@ impl Heartbeat {
             for section in &*self.sections.lock() {
                 Arc::clone(section).on_beat(&beat);
             }
-            // An end that a sleeping thread kept would stay open after its node has left.
+            // Release the connections before sleeping. Otherwise one could stay open after its node has left the
+            // cluster.
             drop(beat);
 
             select! {

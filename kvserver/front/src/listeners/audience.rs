@@ -1,4 +1,8 @@
-//! Tells the node's listeners what the entries have done, and tells Raft when to hurry for their sake.
+//! Reports the effects of each applied entry to the node's listeners: blocked clients, subscribers and client-side
+//! caches.
+//!
+//! It also tells Raft when listeners may be waiting for an entry, so that commits are announced and applied without
+//! delay.
 
 use std::mem;
 use std::sync::Arc;
@@ -12,23 +16,23 @@ use crate::listeners::Listeners;
 use crate::listeners::journal::{Journal, News};
 use crate::listeners::selection::permissions_marker;
 
-/// A follower stays prompt for this many entries after its last listener has left. A worker leaves
-/// with each job, and comes back for the next.
+/// The state machine still counts as watched for this many entries after its last listener has left. A queue worker
+/// stops waiting while it processes a job, and returns for the next.
 const WATCHED_ENTRIES: u32 = 1000;
 
-/// The listeners, as one state machine sees them.
+/// One state machine's connection to the listeners. It collects the events of the entry that is being applied.
 #[derive(Debug, Default)]
 pub struct Audience {
     pub listeners: Arc<Listeners>,
-    /// A machine that a program runs without Raft has no journal, and passes its news on itself.
+    /// The change feed. A state machine that a program runs without Raft has none, and delivers its events directly.
     pub journal: Option<Arc<Journal>>,
     pub is_of_further_group: bool,
-    /// What the present entry has done so far, for the journal.
+    /// The events of the current entry so far, for the change feed.
     news: News,
-    /// Whether listeners of other nodes may be waiting for one of the last entries.
+    /// Whether an entry since the last `take_news` has an event for which listeners at other nodes may be waiting.
     has_news: bool,
     watched_entries_left: u32,
-    /// How often the settings had been changed when they were last published.
+    /// The version (change count) of the settings that were last reported.
     settings_changes: u64,
     /// The users of those settings.
     users: Users,
@@ -37,8 +41,11 @@ pub struct Audience {
 }
 
 impl Audience {
-    /// Lets `keyspace` note the changes of the next entry, if clients may cache its keys. A client that begins to
-    /// cache during the entry misses nothing: the entry is committed, so its reads see the entry.
+    /// Makes `keyspace` record the keys that the next entry changes, if any client may cache them, and the commands
+    /// that its scripts call, if `MONITOR` needs them.
+    ///
+    /// A client that starts caching during the entry misses nothing: the entry is already committed, so the client's
+    /// reads see its effects.
     pub fn begin_entry(&self, keyspace: &mut Keyspace, callers: Option<&Callers>) {
         keyspace.activity.script_calls.is_on = self.listeners.taps.are_open()
             && self.journal.as_ref().is_none_or(|it| it.is_of_leader.load(Ordering::Relaxed));
@@ -51,7 +58,7 @@ impl Audience {
         }
     }
 
-    /// Passes on all that has happened to `keyspace` since the last call.
+    /// Collects the events that `keyspace` has recorded since the last call, and wakes the affected blocked clients.
     pub fn report(&mut self, keyspace: &mut Keyspace) {
         self.watched_entries_left = if self.listeners.is_in_use() {
             WATCHED_ENTRIES
@@ -70,7 +77,8 @@ impl Audience {
         keyspace.activity.reset();
     }
 
-    /// Reports that the machine has published these `settings`.
+    /// Handles the `settings` that the state machine has published. If they have changed, queues a change feed marker
+    /// for each user with changed permissions.
     pub fn report_settings(&mut self, settings: &Settings) {
         let changes = settings.changes();
         if mem::replace(&mut self.settings_changes, changes) == changes {
@@ -86,20 +94,23 @@ impl Audience {
         self.markers.extend(affected.map(|user| permissions_marker(user.name())));
 
         if !self.is_of_further_group {
-            // Every node must learn soon that a user has lost a right, and may withhold messages until then.
+            // Announce this commit at once. Every node must soon learn of a revoked permission, and may hold back
+            // pub/sub messages until it does.
             self.has_news = true;
             self.listeners.on_settings(settings);
         }
     }
 
-    /// Ends the reports on the entry at `index`.
+    /// Finishes the entry at `index`, and appends its events to the change feed. Without a feed, delivers them
+    /// directly.
     pub fn end_entry(&mut self, keyspace: &mut Keyspace, index: Index) {
         for call in keyspace.activity.script_calls.take() {
             self.listeners.taps.show_call(call.db, &call.words);
         }
 
-        // If the changes of this entry are not recorded, or too many, its readers invalidate their caches in any case.
-        // They recognise the latter by a lone `Everything`, so no marker may follow it.
+        // If this entry's changed keys were not recorded, or were too many to list, readers invalidate their caches
+        // anyway and need no marker. They recognise the second case by a list with only `Everything`, so no marker may
+        // be appended to that.
         let mut changes = keyspace.activity.changes.take();
         let markers = mem::take(&mut self.markers);
         if let Some(changes) = &mut changes

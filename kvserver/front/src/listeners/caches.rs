@@ -27,7 +27,7 @@ use super::invalidations::{Invalidation, Invalidations};
 use super::tracking_table::{REMOVALS_MAX, TrackingTable};
 use crate::mistake::NodeMistake;
 
-/// The caches of one node's clients.
+/// The tracking state for the client-side caches of one process's clients.
 #[derive(Default)]
 pub struct Caches {
     /// Wakers are called under this lock.
@@ -39,13 +39,15 @@ pub struct Caches {
 #[derive(Default)]
 struct State {
     members: BTreeMap<TrackerId, Member>,
-    /// A tracker that has left stays in here until its keys change or make room.
+    /// The tracked keys. Entries of a tracker that has left are removed lazily, when their keys change or are evicted
+    /// from the table.
     keys: TrackingTable,
     prefixes: TrackingTable,
     limits: TableLimits,
 }
 
-/// The size from which keys are invalidated although they have not changed.
+/// The size limits of the tracking table. Above them, keys are evicted from it and invalidated, although they have not
+/// changed.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TableLimits {
     /// 0 for no limit.
@@ -59,11 +61,12 @@ struct Member {
     invalidations: Arc<Invalidations>,
     waker: Waker,
     skips_own_writes: bool,
-    /// Whether it is told of all keys with some prefixes, whose names this node does not know.
+    /// Whether the client tracks key prefixes (`BCAST` mode), so that this node does not know which keys it caches.
     has_prefixes: bool,
-    /// Whether it has sent a script whose reads may not have come yet.
+    /// Whether the client has sent a script whose read keys may not have arrived from the change feed yet.
     awaits_reads: bool,
-    /// Whether it has ever sent one. While a slot moves, reads may come later than they are awaited.
+    /// Whether the client has ever sent a tracked script. During a slot migration, the script's read keys may arrive
+    /// after `awaits_reads` was cleared.
     tracks_scripts: bool,
 }
 
@@ -78,7 +81,7 @@ pub(crate) struct CacheCounts {
 }
 
 impl Caches {
-    /// Whether the appliers must note the changed keys.
+    /// Whether any client needs invalidations, so that the appliers must record the changed keys.
     pub fn are_in_use(&self) -> bool {
         self.demands.load(Ordering::SeqCst) > 0
     }
@@ -88,7 +91,7 @@ impl Caches {
         Demand(Arc::clone(self))
     }
 
-    /// Adds a cache without keys. `waker` must not block.
+    /// Registers a tracking client that has no cached keys yet. `waker` must not block.
     pub(crate) fn join(
         self: &Arc<Self>,
         id: TrackerId,
@@ -110,7 +113,7 @@ impl Caches {
         Cache { id, invalidations, prefixes: BTreeSet::new(), demand: self.demand() }
     }
 
-    /// Takes the changes of one entry.
+    /// Sends the invalidations for the changes of one entry.
     pub fn on_changes(&self, changes: &[Change]) {
         if changes.is_empty() || !self.are_in_use() {
             return;
@@ -130,7 +133,8 @@ impl Caches {
         }
     }
 
-    /// Whether a client is told if one of the `keys` is written, by the tracker `writer` or by a client without a cache.
+    /// Whether a write to any of the `keys` would send an invalidation to some client. `writer` is the writing client's
+    /// tracker id, if it has one.
     pub(crate) fn would_tell<'a>(
         &self,
         mut keys: impl Iterator<Item = &'a [u8]>,
@@ -174,7 +178,9 @@ impl State {
                     self.keys.insert(key, *reader);
                 }
             }
-            // The writes in the slots' new group may come before a script's reads in their old one.
+            // After a slot migration, a write in the new group's feed may arrive before a script's read in the old
+            // group's feed. That invalidation would be missed, so clients with a script in flight drop their whole
+            // cache.
             Change::SlotsMoved => {
                 for member in self.members.values().filter(|member| member.awaits_reads) {
                     member.tell(Invalidation::All);
@@ -187,8 +193,11 @@ impl State {
         }
     }
 
-    /// Redis leaves the names out only at a flush, and some libraries drop nothing then. So a client is told to drop
-    /// all only if it may cache keys that are not in the table, or if a thread must list them first.
+    /// Invalidates every tracked key, by name wherever possible.
+    ///
+    /// Redis sends an invalidation without key names only for a flush, and some client libraries ignore it. So a client
+    /// gets that form only in addition: if it may cache keys that are not in the table, or if the table is so large
+    /// that a background thread must list the names.
     fn invalidate_all(&mut self) {
         if NodeMistake::InvalidatesWithoutNames.is_made() {
             return self.on_change(&Change::Everything);
@@ -216,7 +225,8 @@ impl State {
         }
     }
 
-    /// A `writer` that is not told keeps its place, since it may cache the value that it has written.
+    /// Invalidates `key` for its trackers. A `writer` that skips its own writes (`NOLOOP`) gets no invalidation and
+    /// stays in the table, since it may cache the value that it wrote.
     fn invalidate(&mut self, key: &Bytes, writer: Option<TrackerId>) {
         let mut shared = None;
         self.keys.retain(key, |id| {
@@ -231,9 +241,9 @@ impl State {
         });
     }
 
-    /// Sends one invalidation for each prefix that has written keys.
+    /// Sends the invalidations for `BCAST` mode: one for each tracked prefix that matches a written key.
     fn broadcast(&self, changes: &[Change]) {
-        // A key that several clients have written has no writer here.
+        // Each key maps to its writer, or to `None` if several clients wrote it.
         let mut by_prefix: BTreeMap<&Bytes, BTreeMap<&Bytes, Option<TrackerId>>> = BTreeMap::new();
         for change in changes {
             let Change::Written(key, writer) = change else { continue };
@@ -283,7 +293,7 @@ impl Member {
     }
 }
 
-/// Makes the node learn of all changed keys, until it is dropped.
+/// A guard that makes the node follow the changed keys for as long as it exists.
 pub(crate) struct Demand(Arc<Caches>);
 
 impl Drop for Demand {
@@ -292,7 +302,7 @@ impl Drop for Demand {
     }
 }
 
-/// The cache of one client. Dropping it ends the invalidations.
+/// The tracking registration of one client. Dropping it stops the client's invalidations.
 pub(crate) struct Cache {
     pub(crate) id: TrackerId,
     pub(crate) invalidations: Arc<Invalidations>,
@@ -301,7 +311,7 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// Notes that the client is about to read `keys`.
+    /// Starts tracking `keys`. It must be called before the read is sent, so that no later write is missed.
     pub(crate) fn add_keys(&self, keys: &[Bytes]) {
         let mut state = self.demand.0.state.lock();
         for key in keys {
@@ -324,7 +334,7 @@ impl Cache {
         self.update(|member| member.skips_own_writes = skips);
     }
 
-    /// Says whether a tracked script of the client is under way.
+    /// Records whether the client has a tracked script in flight.
     pub(crate) fn set_awaits_reads(&self, awaits: bool) {
         self.update(|member| {
             member.awaits_reads = awaits;

@@ -1,7 +1,7 @@
-//! Hands the messages that a node applies to the threads that serve its subscribers.
+//! Distributes pub/sub messages to the threads that serve this node's subscribers. Each such thread has one *feed*.
 //!
-//! An applier only passes a pointer to each such thread. Those threads match channels and patterns, so
-//! no subscriber can slow the log down.
+//! The sender only passes a pointer to each thread. Those threads do the matching of channels and patterns, so
+//! subscribers cannot slow down the applier.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ pub enum Broadcast {
 /// The feeds of one node.
 #[derive(Default)]
 pub struct Feeds {
-    /// Receivers are called under this lock, so all of them see one order, even with several groups.
+    /// Receivers are called under this lock, so they all see the messages in the same order, even with several groups.
     feeds: Mutex<BTreeMap<usize, Feed>>,
-    /// Saves the appliers the lock while there is no feed.
+    /// Lets the appliers skip the lock while there is no feed.
     are_open: AtomicBool,
 }
 
@@ -39,7 +39,8 @@ pub struct FeedUser {
 }
 
 impl Feeds {
-    /// Opens the feed `key` with `receive`, which must not block, unless that feed is open already.
+    /// Opens the feed `key` with the callback `receive`, which must not block. If that feed is already open, only adds
+    /// a user to it.
     pub fn open(
         self: &Arc<Self>,
         key: usize,

@@ -1,8 +1,11 @@
-//! Which news a gateway wants, so that an entry costs a node a reply only for the gateways that it concerns.
+//! The filter with which a gateway selects change feed events, so that a node replies only to the gateways that an
+//! entry concerns.
 //!
-//! An [`Interest`] is a Bloom filter of the awaited keys, the channels and the patterns. It travels with each question
-//! to a journal, so a member still remembers no reader. It may match too much, but never too little: a gateway takes an
-//! answer only if its interest has not grown since the question, and otherwise asks again from the same cursor.
+//! An [`Interest`] is a Bloom filter of the gateway's awaited keys, channels and patterns. It is sent with each poll of
+//! a change feed, so replicas still keep no state for their readers.
+//!
+//! False positives are harmless, but a false negative would lose an event. So a gateway accepts a reply only if its
+//! filter has not grown since it sent the poll. Otherwise it polls again from the same log index.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -14,15 +17,17 @@ use siphasher::sip::SipHasher13;
 
 const BUCKETS: u64 = 4096;
 
-/// A pattern stands for all channels that begin with its literal prefix, of at most this many bytes.
+/// A pattern is represented by its literal prefix, truncated to this many bytes. It matches every channel with that
+/// prefix.
 const PREFIX_BYTES_MAX: usize = 31;
 
-/// The keys and channels whose news a gateway wants.
+/// A Bloom filter of the keys and channels whose events a gateway needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interest {
     /// One bit for each of the [`BUCKETS`].
     bits: [[u64; 32]; 2],
-    /// One bit for each length of a prefix.
+    /// Bit `n` is set if the filter has a pattern prefix of `n` bytes. Only those prefixes of a channel name need to be
+    /// looked up.
     prefix_lens: u32,
 }
 
@@ -86,7 +91,7 @@ impl Interest {
     }
 }
 
-/// Keeps the interest of a gateway's listeners. At a node it does nothing.
+/// Maintains the `Interest` of a gateway's listeners. At a node it is never started, and does nothing.
 #[derive(Default)]
 pub struct InterestKeeper {
     on_growth: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -104,7 +109,7 @@ struct State {
 }
 
 impl InterestKeeper {
-    /// Begins to keep the interest. `on_growth` must not block.
+    /// Starts maintaining the filter. `on_growth` is called whenever the filter grows, and must not block.
     pub fn start(&self, on_growth: impl Fn() + Send + Sync + 'static) {
         self.on_growth.get_or_init(|| Box::new(on_growth));
     }
@@ -120,8 +125,8 @@ impl InterestKeeper {
         self.state.lock().version
     }
 
-    /// Adds the keys at these `positions`. They stay until the next [`renew`](Self::renew), since a worker comes back
-    /// after each job.
+    /// Adds the keys at these `positions`. They stay in the filter until the next [`renew`](Self::renew), because a
+    /// queue worker waits for the same keys again after each job.
     pub(super) fn add_keys(&self, positions: impl Iterator<Item = u64>) {
         if self.on_growth.get().is_some() {
             positions.for_each(|position| self.add(Mark::of_key(position), 0));
@@ -135,7 +140,8 @@ impl InterestKeeper {
         }
     }
 
-    /// Forgets all but the present subscriptions, and the keys at the `awaited` positions.
+    /// Rebuilds the filter from the current subscriptions and the `awaited` key positions. This is the only way in
+    /// which it shrinks.
     pub(super) fn renew(&self, awaited: &[u64]) {
         let State { interest, subscribed, .. } = &mut *self.state.lock();
         *interest = Interest::default();

@@ -1,4 +1,4 @@
-//! The invalidations that wait for one connection.
+//! The queue of cache invalidations that have not yet been sent on one connection.
 
 use std::mem;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use oarlock_keyspace::Bytes;
 use parking_lot::Mutex;
 
-/// A client that is this far behind is told to drop its whole cache.
+/// The size limit of the queued key names. Above it, the client is told to drop its whole cache instead.
 const BYTES_MAX: usize = 4 << 20;
 
 /// What a client must drop from its cache.
@@ -21,7 +21,7 @@ pub(crate) enum Invalidation {
 #[derive(Default)]
 pub(crate) struct Invalidations {
     queue: Mutex<Queue>,
-    /// Saves the event loop the lock.
+    /// Lets the event loop skip the lock while the queue is empty.
     has_any: AtomicBool,
 }
 
@@ -32,7 +32,7 @@ struct Queue {
 }
 
 impl Invalidations {
-    /// Returns whether the queue was empty, so that its connection must be woken.
+    /// Queues an invalidation. Returns true if the queue was empty, in which case the caller must wake the connection.
     pub(crate) fn push(&self, invalidation: Invalidation) -> bool {
         let mut queue = self.queue.lock();
         match &invalidation {
@@ -41,7 +41,7 @@ impl Invalidations {
                     size_of_val(&**keys) + keys.iter().map(|key| key.len()).sum::<usize>();
                 queue.items.push(invalidation);
             }
-            // The names that wait stay, for the clients that drop nothing else.
+            // `All` does not replace the queued names, because some clients act only on named invalidations.
             _ if queue.items.last() == Some(&Invalidation::All) => {}
             _ => queue.items.push(Invalidation::All),
         }

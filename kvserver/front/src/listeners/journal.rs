@@ -21,52 +21,59 @@ use serde::{Deserialize, Serialize};
 use super::interest::Mark;
 pub use super::selection::Selection;
 
-/// A question without news is answered after this time, so that the reader knows that its source lives.
+/// The longest time that a long poll waits for events. It then gets an empty reply, which shows the reader that the
+/// replica is alive.
 pub const HOLD: Duration = Duration::from_millis(500);
 
-/// The journal keeps news for this long, and no more than this many bytes besides the latest entry.
+/// How long the feed retains events. `BYTES_MAX` also limits their size, not counting the latest entry.
 pub const AGE_MAX: Duration = Duration::from_secs(60);
 const BYTES_MAX: usize = 16 << 20;
 
-/// A reader that still follows the journal asks again within this time, even if it has waited through an outage.
+/// An active reader is expected to poll again within this time, even after an outage.
 const READERS_RETURN_WITHIN: Duration = Duration::from_secs(10);
 
 /// A batch ends with the entry that takes it past this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// About how much memory a piece of news or a message takes, besides its contents.
+/// The approximate memory overhead of one `News` or one message.
 const OVERHEAD_BYTES: usize = 192;
 
-/// What one entry has done.
+/// The events of one log entry.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct News {
     pub index: Index,
-    /// The messages that it has published, in their order.
+    /// The pub/sub messages that the entry published, in order.
     pub messages: Vec<Arc<[Message]>>,
-    /// The positions of the written keys for which clients may wait.
+    /// The positions of the written keys on which clients may be blocked. A position identifies a key by number, but
+    /// several keys may share one.
     pub(crate) positions: Vec<u64>,
     pub has_flushed: bool,
-    /// What it means for caches; `None` if the member has not noted that. It travels with the [`NewsBatch`].
+    /// The changes that concern client-side caches, or `None` if the replica did not record them. They are encoded
+    /// separately, with the [`NewsBatch`].
     #[serde(skip)]
     pub(crate) changes: Option<Vec<Change>>,
-    /// How often the group's settings had been changed by then. It travels with the [`NewsBatch`].
+    /// The version (change count) of the group's settings after this entry. It is encoded separately, with the
+    /// [`NewsBatch`].
     #[serde(skip)]
     pub settings_changes: u64,
     #[serde(skip)]
     pub(crate) outline: OnceLock<Outline>,
 }
 
-/// What each gateway's question needs to know of one piece of news. It is computed once, for all of them.
+/// A summary of one entry's events, for matching them against the gateways' filters. It is computed once and shared by
+/// all polls.
 #[derive(Debug)]
 pub(crate) struct Outline {
-    /// Those of its keys and channels, each once.
+    /// The filter marks of the entry's keys and channels, without duplicates.
     marks: Box<[Mark]>,
     bytes: usize,
 }
 
 impl News {
-    /// Tells a gateway that messages up to the entry `index` were withheld from it. No entry has an empty list of
-    /// messages, and a gateway of release 0.4.0 waits for the batch's users in front of any list.
+    /// Creates the signal that tells a gateway that messages up to the entry `index` were withheld from it.
+    ///
+    /// The signal is an empty message list, which no real entry has. It also works for a gateway of release 0.4.0,
+    /// which waits for the batch's ACL version before it passes any message list, even an empty one.
     pub(super) fn withheld_messages(index: Index) -> Self {
         Self { index, messages: vec![Arc::default()], ..Self::default() }
     }
@@ -114,27 +121,32 @@ fn bytes_of(messages: &[Message]) -> usize {
     messages.iter().map(|it| OVERHEAD_BYTES + it.channel.len() + it.payload.len()).sum()
 }
 
-/// The length of the longest of `messages`, if only large machines take it. Such a message may fill a queue alone. It
-/// then does not count for that queue's limit, or the next message would make a gap for all subscribers.
+/// The length of the longest payload in `messages` if it exceeds `VALUE_BYTES_MAX`, and otherwise 0.
+///
+/// Only machines with much memory accept such a message, and it may fill a queue by itself. So it is exempt from the
+/// queue's limit. Otherwise the next message would overflow the queue, and all subscribers would miss messages.
 pub(crate) fn exempt_bytes_of(messages: &[Message]) -> usize {
     let lens = messages.iter().map(|it| it.payload.len());
     lens.filter(|len| *len > oarlock_keyspace::VALUE_BYTES_MAX).max().unwrap_or(0)
 }
 
-/// All news of the entries after the index `after`, up to and including `through`.
+/// The events of all entries after the index `after`, up to and including `through`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NewsBatch {
-    /// It is above the reader's index if the journal does not reach back that far.
+    /// The index after which the batch begins. It is above the requested index if the feed does not reach back that
+    /// far.
     pub after: Index,
     pub through: Index,
     pub news: Vec<Arc<News>>,
-    /// Whether the member has applied entries after `through`.
+    /// Whether the batch was truncated: the replica has applied entries after `through`.
     pub is_cut_short: bool,
-    /// The member has noted the changes of all entries after this one.
+    /// The changed keys are complete only for the entries after this index. A reader whose cursor is lower must
+    /// invalidate all caches.
     #[serde(skip)]
     pub changes_after: Index,
-    /// How often the group's settings had been changed at the last news; 0 if another node does not tell.
-    /// For a gateway it is the version of the users by which messages were withheld, and otherwise 0.
+    /// The version of the group's settings at the last entry in `news`, or 0 if the sender does not report it.
+    ///
+    /// In a reply to a gateway, it is the ACL version by which messages were withheld, or 0 if none were.
     #[serde(skip)]
     pub settings_changes: u64,
 }
@@ -143,8 +155,8 @@ impl Wire for NewsBatch {
     const IS_LONG: bool = true;
 }
 
-/// A batch from level 3 on: the changes of the settings, the index after which the changed keys are noted, and
-/// those keys for each news.
+/// The encoding of a batch from feature level 3 on. It appends the settings version, `changes_after`, and the changed
+/// keys of each entry.
 #[derive(Serialize, Deserialize)]
 struct WithChanges<B = NewsBatch, C = Vec<Change>>(B, u64, Index, Vec<C>);
 
@@ -153,13 +165,15 @@ impl Wire for WithChanges {
 }
 
 impl NewsBatch {
-    /// Whether a node has left out messages that the gateway's user may not hear.
+    /// Whether the node has withheld messages that the gateway's user may not receive.
     pub fn withholds_messages(&self) -> bool {
         self.news.last().is_some_and(|news| news.messages.iter().any(|it| it.is_empty()))
     }
 
-    /// The reply of a member whose state has `level`. From level 3 on the changes of settings and keys follow
-    /// the other fields. Below that level, the node that asks may be unable to read them.
+    /// Encodes the reply of a replica at feature level `level`.
+    ///
+    /// From level 3 on, the settings version and the changed keys follow the other fields. Below that level they are
+    /// omitted, because the polling node may be unable to decode them.
     pub fn encode(&self, level: Level) -> Result<Vec<u8>, CodecError> {
         if level < Level::THREE {
             return codec::encode(self);
@@ -173,7 +187,7 @@ impl NewsBatch {
         ))
     }
 
-    /// Reads the reply of a member of any level.
+    /// Decodes the reply of a replica at any feature level.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let whole = codec::decode::<WithChanges>(bytes);
         let Ok(WithChanges(mut batch, settings_changes, changes_after, changes)) = whole else {
@@ -187,17 +201,18 @@ impl NewsBatch {
     }
 }
 
-/// Takes a batch. It runs on the applier, and must not block.
+/// The callback that receives a poll's batch. It runs on the applier, and must not block.
 pub(crate) type Reader = Box<dyn FnOnce(NewsBatch) + Send>;
 
-/// The journal of one member.
+/// The change feed of one replica.
 #[derive(Default)]
 pub struct Journal {
     /// No other lock is taken under this one, and no reader is called.
     state: Mutex<State>,
-    /// Whether `changes_wanted_at` is set. It saves the applier the lock.
+    /// Whether `changes_wanted_at` is set. It lets the applier skip the lock.
     wants_changes: AtomicBool,
-    /// Whether the member leads. Only then does it show the calls of scripts, so that monitors see each once.
+    /// Whether this replica is the leader. Only the leader reports the commands of scripts to `MONITOR`, so that each
+    /// appears once.
     pub is_of_leader: AtomicBool,
 }
 
@@ -212,7 +227,7 @@ struct State {
     /// `news` is complete for the entries after this one, up to `applied`.
     after: Index,
     applied: Index,
-    /// The last entry without a command. No question from before it is held.
+    /// The index of the last entry without a command. A poll from a lower index gets its reply at once; see `pass`.
     passed: Index,
     news: VecDeque<(Instant, Arc<News>)>,
     bytes: usize,
@@ -221,17 +236,19 @@ struct State {
     held: Vec<Question>,
     /// See [`NewsBatch::changes_after`].
     changes_after: Index,
-    /// When a node whose clients cache values has last asked for news.
+    /// When a reader last asked for the changed keys, which only client-side caches need.
     changes_wanted_at: Option<Instant>,
-    /// Until then no news is forgotten for its age.
+    /// No events expire by age before this time.
     kept_until: Option<Instant>,
 }
 
 struct Question {
     after: Index,
-    /// The entries up to this one have no news of the `selection`, so the journal need not keep them for the reader.
+    /// The entries up to this index have no events in the `selection`, so the feed need not retain them for this poll.
     skips_to: Index,
-    /// The reader's cursor must follow before the journals lose those entries, since it may ask another.
+    /// The size of the skipped events. Above `BATCH_BYTES`, the poll gets a reply only to advance the reader's cursor.
+    ///
+    /// The reader may continue at another replica, which must still have the entries after that cursor.
     skipped_bytes: usize,
     selection: Option<Arc<Selection>>,
     since: Instant,
@@ -239,7 +256,7 @@ struct Question {
 }
 
 impl Question {
-    /// Whether `news` answers the question. Otherwise the question skips it.
+    /// Whether the poll should get its reply because of `news`. An entry outside the selection is recorded as skipped.
     fn is_answered_by(&mut self, news: &News) -> bool {
         if news.index <= self.skips_to {
             return false;
@@ -254,7 +271,7 @@ impl Question {
 }
 
 impl Journal {
-    /// Records an entry that the member has applied.
+    /// Appends the events of an applied entry, and replies to the polls that were waiting for them.
     pub(crate) fn append(&self, news: News) {
         let mut state = self.state.lock();
         state.applied = news.index;
@@ -279,8 +296,12 @@ impl Journal {
         self.answer(|question| question.is_answered_by(&news));
     }
 
-    /// Records that the member has applied an entry without a command, and takes all readers past it. Such an entry marks
-    /// an election or a change of members. Journals then begin anew behind snapshots, which may end at that very entry.
+    /// Records that the replica has applied an entry without a command, and replies to all polls so that their cursors
+    /// move past it.
+    ///
+    /// Such an entry marks an election or a membership change. After those, a replica's feed may restart from a
+    /// snapshot that ends at exactly this entry. A reader with a lower cursor would then see a gap, although it has
+    /// missed no event.
     pub fn pass(&self, index: Index) {
         let mut state = self.state.lock();
         state.applied = state.applied.max(index);
@@ -289,8 +310,8 @@ impl Journal {
         self.answer(|question| question.after < index);
     }
 
-    /// Lets the member note the changed keys, for some seconds. Returns whether it has them for the
-    /// entries `after` this one.
+    /// Makes the replica record changed keys for the next 10 s. Returns whether it has already recorded them for all
+    /// entries after the index `after`.
     pub fn ask_for_changes(&self, after: Option<Index>, now: Instant) -> bool {
         let mut state = self.state.lock();
         state.changes_wanted_at = Some(now);
@@ -302,7 +323,7 @@ impl Journal {
         self.wants_changes.load(Ordering::SeqCst)
     }
 
-    /// Begins anew behind a snapshot that ends at `index`.
+    /// Clears the feed and restarts it after `index`, where a restored snapshot ends.
     pub(crate) fn skip_to(&self, index: Index) {
         let mut state = self.state.lock();
         let held = mem::take(&mut state.held);
@@ -317,12 +338,14 @@ impl Journal {
         self.answer(|question| question.skips_to < index);
     }
 
-    /// The news after the entry `after`. Without one, the batch only tells where the journal ends.
+    /// Returns the events after the index `after`. Without an index, the batch only tells where the feed ends.
     pub fn read(&self, after: Option<Index>) -> NewsBatch {
         self.state.lock().batch(after)
     }
 
-    /// Like [`read`](Self::read), as soon as there is news of the `selection`, and after [`HOLD`] at the latest.
+    /// The long poll: like [`read`](Self::read), but waits for events in the `selection`, for at most [`HOLD`].
+    ///
+    /// A gateway's poll replaces the one that is already waiting for the same connection.
     pub fn follow(&self, after: Option<Index>, selection: Option<Arc<Selection>>, reader: Reader) {
         let mut state = self.state.lock();
         let Some(after) = after.filter(|after| state.after <= *after) else {
@@ -352,12 +375,13 @@ impl Journal {
         drop(replaced);
     }
 
-    /// Keeps old news until the readers have had time to come back. None can read while the member has no leader, or is paused.
+    /// Suspends the expiry of old events until the readers have had time to return. They cannot poll while the replica
+    /// has no leader or its process is paused.
     pub fn await_readers(&self, now: Instant) {
         self.state.lock().kept_until = Some(now + READERS_RETURN_WITHIN);
     }
 
-    /// Forgets old news, and answers the questions that have been held long enough.
+    /// Discards expired events, and replies to the long polls that have timed out.
     pub fn expire(&self, now: Instant) {
         let mut state = self.state.lock();
         if state.changes_wanted_at.take_if(|at| *at + READERS_RETURN_WITHIN <= now).is_some() {
@@ -372,7 +396,7 @@ impl Journal {
         self.answer(|question| question.since + HOLD <= now);
     }
 
-    /// Drops the held questions, because the member has stopped.
+    /// Drops the waiting polls, because the replica has stopped.
     pub fn close(&self) {
         let held = mem::take(&mut self.state.lock().held);
         drop(held);
@@ -392,8 +416,10 @@ impl Journal {
 }
 
 impl State {
-    /// Where the news after the entry `after` begins. Most readers lack only the newest, and a search of all news
-    /// waits for memory at each step.
+    /// The position in `news` of the first entry after the index `after`.
+    ///
+    /// Most readers lack only the newest entries, so those are checked first. A binary search of the whole feed would
+    /// miss the CPU cache at each step.
     fn position_after(&self, after: Index) -> usize {
         const NEWEST: usize = 4;
 

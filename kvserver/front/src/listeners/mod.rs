@@ -55,16 +55,17 @@ use self::interest::InterestKeeper;
 use self::journal::News;
 use self::waiters::{Hold, Supply, WaiterId, Waiters};
 
-/// The clients of one node that wait for changes. The state machines of all its groups share it.
+/// The blocked clients, subscribers and client-side caches of one node. The state machines of all its groups share this
+/// value.
 #[derive(Default)]
 pub struct Listeners {
     /// Wakers are called under this lock.
     waiters: Mutex<Waiters<Waker>>,
-    /// Saves the appliers the lock while no client waits.
+    /// Lets the appliers skip the lock while no client is blocked.
     has_waiters: AtomicBool,
-    /// How often the settings, which have the users, had been changed in this node's state of the first group.
+    /// The version (change count) of this node's copy of group 1's settings, which include the ACL.
     settings_changes: AtomicU64,
-    /// How many waits have begun.
+    /// The total number of blocking calls that have started.
     waits: AtomicU64,
     #[doc(hidden)]
     pub feeds: Arc<Feeds>,
@@ -101,7 +102,7 @@ impl Listeners {
         self.waiters.lock().positions()
     }
 
-    /// Lets a gateway's interest forget the keys and channels that no client needs any more.
+    /// Rebuilds a gateway's change feed filter, without the keys and channels that no client needs any more.
     #[doc(hidden)]
     pub fn renew_interest(&self) {
         let waiters = self.waiters.lock();
@@ -114,18 +115,18 @@ impl Listeners {
         positions.iter().map(|position| waiters.hold(*position, hold)).sum()
     }
 
-    /// How many waits have begun so far.
+    /// The total number of blocking calls that have started.
     #[doc(hidden)]
     pub fn waits(&self) -> u64 {
         self.waits.load(Ordering::Relaxed)
     }
 
-    /// The number of keys that calls wait for in a way that meets `condition`.
+    /// The number of keys that have a blocked call which meets `condition`.
     pub(crate) fn count_keys(&self, condition: fn(&AwaitedKey) -> bool) -> usize {
         self.waiters.lock().count_keys(condition)
     }
 
-    /// Hands on the messages of an entry.
+    /// Delivers the pub/sub messages of an entry to the threads that serve subscribers.
     #[doc(hidden)]
     pub fn on_messages(&self, messages: &[Arc<[Message]>]) {
         for messages in messages.iter().filter(|_| self.feeds.are_open()) {
@@ -133,14 +134,14 @@ impl Listeners {
         }
     }
 
-    /// Notes that the front end now goes by these `settings`.
+    /// Records that the front end uses these `settings` from now on.
     pub(crate) fn on_settings(&self, settings: &Settings) {
         self.settings_changes.store(settings.changes(), Ordering::SeqCst);
         self.caches.limit_keys(settings.tracked_keys_max());
     }
 
-    /// Compares the users by which the subscribers are judged with those after `settings_changes`. `None` if there
-    /// is no subscriber.
+    /// Compares the ACL version against which the subscribers are checked with the version `settings_changes`. `None`
+    /// if there is no subscriber.
     #[doc(hidden)]
     pub fn compare_users_with(&self, settings_changes: u64) -> Option<cmp::Ordering> {
         let own = self.settings_changes.load(Ordering::SeqCst);
@@ -153,14 +154,15 @@ impl Listeners {
         self.feeds.send(&Broadcast::Gap(why));
     }
 
-    /// Tells the subscribers that they may miss messages, and `why`. The caches may miss changes too.
+    /// Handles a gap in the change feed: invalidates all client-side caches, and disconnects the subscribers for the
+    /// reason `why`.
     #[doc(hidden)]
     pub fn on_gap(&self, why: &'static str) {
         self.caches.invalidate_all();
         self.send_subscribers_away(why);
     }
 
-    /// Tells waiters and subscribers that this node may lack news of a group, and `why`.
+    /// Like `on_gap`, and also makes all blocked clients check their keys again.
     #[doc(hidden)]
     pub fn on_missed_news(&self, why: &'static str) {
         self.wake_all();
@@ -188,7 +190,8 @@ impl Listeners {
         keyspace.activity = activity;
     }
 
-    /// Wakes the waiters of the keys that an entry has written which this node has not applied itself.
+    /// Wakes the clients that are blocked on the keys of `news`, an entry that was read from a change feed instead of
+    /// being applied here.
     #[doc(hidden)]
     pub fn on_distant_writes(&self, news: &News) {
         if news.has_flushed {
@@ -201,15 +204,16 @@ impl Listeners {
         }
     }
 
-    /// Lets every waiter ask the leader, because this node's state may not show all writes. If there is
-    /// no leader, the waiters so get the error that any command would.
+    /// Makes every blocked client check its keys at the leader, because this node may have missed writes.
+    ///
+    /// If there is no leader, they get the same error as any other command.
     #[doc(hidden)]
     pub fn wake_all(&self) {
         self.waiters.lock().call_all(Waker::wake_by_ref);
     }
 }
 
-/// A call that waits at this node. Dropping it ends the wait. It is public for the simulation.
+/// A blocking call at this node. Dropping it removes the call from its queues. It is public for the simulation.
 #[derive(Debug)]
 pub struct Waiter {
     listeners: Arc<Listeners>,
@@ -234,7 +238,7 @@ impl Waiter {
         (Self { listeners, id, has_taken: false }, attempt)
     }
 
-    /// The attempt that follows one with this `finding`; `None` if the waiter sleeps or is done.
+    /// The attempt to make after one with this `finding`. `None` if the waiter goes to sleep or is finished.
     pub fn next_attempt(&self, finding: Finding) -> Option<Attempt> {
         match finding {
             Finding::Nothing => self.listeners.waiters.lock().on_nothing(self.id),
@@ -249,7 +253,7 @@ impl Waiter {
         self.listeners.waiters.lock().take_call(self.id)
     }
 
-    /// Notes that the call has got its data.
+    /// Records that the call has received its data.
     pub fn set_taken(&mut self) {
         self.has_taken = true;
     }

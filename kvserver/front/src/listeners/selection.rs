@@ -23,13 +23,14 @@ use siphasher::sip::SipHasher13;
 use super::interest::Interest;
 use super::journal::{News, NewsBatch};
 
-/// The tracker of all markers. No client has it.
+/// The tracker id that identifies permission markers. No client has this id.
 const MARKER_TRACKER: TrackerId = TrackerId::MAX;
 
-/// Marks the entry that has changed the permissions of the user `name`.
+/// The change feed marker for an entry that has changed the permissions of the user `name`.
 ///
-/// Nodes of release 0.4.0 cannot decode an additional kind of [`Change`], but ignore the read of an unknown tracker. They
-/// may pass it on to a gateway, so it has only a hash of the name.
+/// It is encoded as a read by a reserved tracker, because nodes of release 0.4.0 cannot decode an additional kind of
+/// [`Change`], but ignore reads by unknown trackers. They may forward it to a gateway, so it contains only a hash of
+/// the name.
 pub(super) fn permissions_marker(name: &str) -> Change {
     let hash = SipHasher13::new_with_keys(2, 0).hash(name.as_bytes());
     Change::Read(hash.to_le_bytes()[..].into(), MARKER_TRACKER)
@@ -39,7 +40,7 @@ pub(super) fn permissions_marker(name: &str) -> Change {
 pub(crate) trait FeedPermissions {
     fn user_name(&self) -> &str;
 
-    /// How often the settings, which include the users, had been changed when these permissions were current.
+    /// The version (change count) of the settings from which these permissions were taken.
     fn settings_changes(&self) -> u64;
 
     fn may_hear(&self, message: &Message) -> bool;
@@ -50,21 +51,22 @@ pub(crate) trait FeedPermissions {
     fn may_read(&self, key: &[u8]) -> bool;
 }
 
-/// The news that one gateway asks for.
+/// The events that one gateway asks for.
 #[derive(Debug)]
 pub struct Selection {
-    /// Names the gateway's connection. A journal holds one question of each.
+    /// Identifies the gateway's connection. A feed keeps at most one waiting poll for each.
     pub reader: u64,
     pub interest: Interest,
     pub wants_changes: bool,
 }
 
 impl Selection {
-    /// The selected part of `batch`, as far as the `permissions` allow. They must be no older than the batch.
+    /// Filters `batch` by this selection and by the `permissions`, which must be at least as new as the batch.
     pub(crate) fn apply(&self, batch: &NewsBatch, permissions: &impl FeedPermissions) -> NewsBatch {
         let own_marker = permissions_marker(permissions.user_name());
         let shows_changes = self.wants_changes && permissions.may_track();
-        // A client may have begun to cache since the question, or before its user lost the permission to track.
+        // If the changed keys are omitted, the reply must say so. A client may have started caching after the poll was
+        // sent, or before its user lost the permission to track keys.
         let mut changes_after = if shows_changes { batch.changes_after } else { batch.through };
         let is_marker_pending = permissions.settings_changes() > batch.settings_changes;
         let mut withholds_messages = false;
@@ -112,7 +114,7 @@ impl Selection {
             }
         }
 
-        // If nothing is withheld, the gateway has no reason to wait for any version of the users.
+        // If nothing is withheld, the version stays 0, so the gateway does not wait for its ACL to catch up.
         let mut settings_changes = 0;
         if withholds_messages {
             selected.push(Arc::new(News::withheld_messages(batch.through)));

@@ -1,7 +1,9 @@
-//! The lines of `MONITOR` for the commands of this node's clients, and for the calls of scripts in the groups that it leads.
+//! Collects the output for `MONITOR`: the commands of this node's clients, and the commands that scripts call in the
+//! groups that it leads.
 //!
-//! A monitor has a *tap* at every node, which collects lines until the monitor fetches them. It fetches those of
-//! other nodes by surveys, so a node needs to know nothing of the monitor, and forgets a tap that is not read.
+//! Each `MONITOR` client has a buffer (*tap*) at every node, which collects lines until they are fetched. The client's
+//! own node fetches them from the others by fan-out queries. So the other nodes need to know nothing about the client,
+//! and simply discard a buffer that is no longer read.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -14,16 +16,16 @@ use parking_lot::Mutex;
 
 /// The tap of another node's monitor is removed when it has not been read for this long.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// The most bytes in one tap.
+/// The size limit of one tap.
 const TAP_BYTES_MAX: usize = 4 << 20;
-/// A line shows about this many bytes of a command.
+/// A command is truncated when its line reaches about this length.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// The taps of one node, by the ids of their monitors.
 #[derive(Default)]
 pub(crate) struct Taps {
     by_monitor: Mutex<BTreeMap<u64, Tap>>,
-    /// Saves each command the lock.
+    /// Lets each command skip the lock while there is no tap.
     are_open: AtomicBool,
 }
 
@@ -41,7 +43,8 @@ impl Taps {
         self.are_open.load(Ordering::Acquire)
     }
 
-    /// Takes the lines for `monitor`, whose tap is opened if need be. Returns `None` if lines were lost.
+    /// Removes and returns the lines for `monitor`, and creates its tap if necessary. Returns `None` if the tap has
+    /// overflowed.
     pub(crate) fn read(
         &self,
         monitor: u64,
@@ -61,12 +64,13 @@ impl Taps {
         self.by_monitor.lock().remove(&monitor);
     }
 
-    /// Shows a command that a script has called. The calls of one entry are too few to fill a tap.
+    /// Adds the line for a command that a script has called. No shared limit applies, because the calls of one entry
+    /// are too few to fill a tap.
     pub(crate) fn show_call(&self, db: u8, words: &[Bytes]) {
         self.show(&line_of("", words, db, "lua"), usize::MAX, Instant::now());
     }
 
-    /// Adds `line` to all taps, which may hold `bytes_max` together.
+    /// Adds `line` to every tap. The taps share the limit `bytes_max` equally.
     pub(crate) fn show(&self, line: &Bytes, bytes_max: usize, now: Instant) {
         let mut taps = self.by_monitor.lock();
         taps.retain(|_, tap| tap.waker.is_some() || now < tap.read_at + LIFETIME);
@@ -86,7 +90,7 @@ impl Taps {
     }
 }
 
-/// The encoded line for the command `name`, which the client at `addr` gives now.
+/// Formats the `MONITOR` line for the command `name` from the client at `addr`, with the current time.
 pub(crate) fn line_of(name: &str, words: &[Bytes], db: u8, addr: &str) -> Bytes {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let mut line =
@@ -104,7 +108,8 @@ pub(crate) fn line_of(name: &str, words: &[Bytes], db: u8, addr: &str) -> Bytes 
     line.into()
 }
 
-/// Whether a word can be a password, even in a malformed command. Monitors see no command of admins.
+/// Whether a word could be a password, even in a malformed command. Administrative commands need no check, because
+/// `MONITOR` does not show them.
 fn may_be_secret(command: &str, nth: usize, word: &[u8]) -> bool {
     match (command, nth) {
         ("hello", 1) => !matches!(word, b"2" | b"3"),

@@ -1,4 +1,4 @@
-//! A table from names, which are keys or prefixes of keys, to the trackers that cache them.
+//! Maps *names*, which are keys or key prefixes, to the tracking clients that cache them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -7,11 +7,11 @@ use std::{iter, mem};
 use oarlock_keyspace::{Bytes, TrackerId};
 use oarlock_sync::threads::Thread;
 
-/// About how much memory a name takes besides its bytes, and each of its trackers.
+/// The approximate memory overhead of a name, and of each of its trackers.
 const NAME_BYTES: usize = 192;
 const ITEM_BYTES: usize = 16;
 
-/// An applier or an event loop has the time to remove this many names at once.
+/// The most names that an applier or an event loop removes at once. Larger tables are left to a background thread.
 pub(super) const REMOVALS_MAX: usize = 4096;
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl TrackingTable {
         }
     }
 
-    /// Removes all names. A thread of its own frees a large table.
+    /// Removes all names. A large table is freed on a background thread.
     pub(super) fn clear(&mut self) {
         let table = mem::take(self);
         if table.len() > REMOVALS_MAX {
@@ -77,7 +77,8 @@ impl TrackingTable {
         by_tracker
     }
 
-    /// The name to remove from a full table. The names take turns, so that none is always the first to go.
+    /// The next name to evict from a full table. Victims are chosen round-robin, so that the same name is not always
+    /// evicted first.
     pub(super) fn next_victim(&mut self) -> Option<Bytes> {
         let earlier = self.by_name.range::<Bytes, _>(..&self.last_victim).next_back();
         self.last_victim = earlier.or(self.by_name.last_key_value())?.0.clone();
@@ -88,7 +89,7 @@ impl TrackingTable {
         self.by_name.get(name).into_iter().flatten()
     }
 
-    /// The names with which `key` begins, the longest first.
+    /// The names that are prefixes of `key`, the longest first.
     pub(super) fn prefixes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Bytes> {
         let mut longest = Some(key);
         iter::from_fn(move || {

@@ -19,17 +19,19 @@ use std::sync::Arc;
 
 use oarlock_keyspace::commands::{Attempt, AwaitedKey, WaitingCall};
 
-/// A value that a waiter keeps until it has made its attempt. Its drop must not block.
+/// A reference that a waiter keeps until it has made its attempt, so that a barrier can wait for that attempt. Dropping
+/// it must not block.
 pub(crate) type Hold = Arc<dyn Debug + Send + Sync>;
 
-/// Names a waiter. An older waiter has a lower number.
+/// Identifies a waiter. An older waiter has a lower id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct WaiterId(u64);
 
-/// The waiters of one node. Each has a *bell* of type `B`, which the owner rings to wake it.
+/// The waiters of one node. Each has a wake-up handle (*bell*) of type `B`, which is passed to the caller's `ring`
+/// function to wake it.
 #[derive(Debug)]
 pub(super) struct Waiters<B> {
-    /// By the position of their key.
+    /// The queues by the position of their key. Several keys may have the same position.
     lines: BTreeMap<u64, Vec<Line>>,
     by_id: HashMap<WaiterId, Waiter<B>>,
     last_id: u64,
@@ -38,17 +40,18 @@ pub(super) struct Waiters<B> {
 #[derive(Debug)]
 struct Line {
     key: AwaitedKey,
-    /// Each with the id of a stream's entry after which it reads, if it has named one.
+    /// The waiters, oldest first. A stream reader also has the entry id after which it reads, if it has given one.
     waiters: BTreeMap<WaiterId, Option<u128>>,
-    /// How many elements the key had after its last write. It only chooses a first attempt.
+    /// The number of elements that the key had after its last write. It is only a hint for choosing a new waiter's
+    /// first attempt.
     supply: usize,
 }
 
-/// What a written key has for the waiters of one line.
+/// The data that a written key has for the waiters of one line.
 #[derive(Clone, Copy)]
 pub(super) struct Supply {
     pub(super) elements: usize,
-    /// The highest id that a stream may have.
+    /// For a stream, an upper bound on its entry ids.
     pub(super) last_id: Option<u128>,
 }
 
@@ -59,9 +62,9 @@ struct Waiter<B> {
     positions: Vec<u64>,
     takes: usize,
     is_asleep: bool,
-    /// The attempt that the waiter is called for, and has not begun.
+    /// The attempt that the waiter has been called to make, but has not started yet.
     call: Option<Attempt>,
-    /// Whether the present attempt follows a call.
+    /// Whether the current attempt results from a call. The waiter may then pop even if it is not first in line.
     has_turn: bool,
     holds: Vec<Hold>,
 }
@@ -72,10 +75,12 @@ impl<B> Default for Waiters<B> {
     }
 }
 
-/// What a waiter does. Each method panics if the waiter has left.
+/// The transitions of a single waiter. Each method panics if the waiter has left.
 impl<B> Waiters<B> {
-    /// Adds a waiter that is awake, and returns its first attempt. `expects_data` says that the
-    /// client's last call did not have to wait, so that a probe would probably be a waste of time.
+    /// Adds a waiter, initially awake, and returns its first attempt.
+    ///
+    /// `expects_data` means that the client's previous call did not have to wait. The key then probably has data, and a
+    /// probe would only add latency.
     pub(super) fn join(
         &mut self,
         call: &WaitingCall,
@@ -114,17 +119,18 @@ impl<B> Waiters<B> {
         (id, if skips_probe { Attempt::Take } else { Attempt::Probe })
     }
 
-    /// The waiter's attempt has found nothing. Returns its next attempt, or `None` if it sleeps.
+    /// Handles an attempt that found nothing. Returns the waiter's next attempt, or `None` if it goes to sleep.
     pub(super) fn on_nothing(&mut self, id: WaiterId) -> Option<Attempt> {
         let waiter = self.waiter(id);
-        // The attempt has probably seen the write that the waiter was called for meanwhile.
+        // If the waiter was called during the attempt, that attempt has probably seen the write already. So retry with
+        // a probe, which is only a read.
         waiter.call = waiter.call.map(|_| Attempt::Probe);
         waiter.is_asleep = true;
         self.take_call(id)
     }
 
-    /// The waiter's probe has found data. Returns its next attempt, or `None` if it sleeps because
-    /// older waiters come first.
+    /// Handles a probe that found data. Returns the waiter's next attempt, or `None` if it goes to sleep because older
+    /// waiters have priority.
     pub(super) fn on_ready(&mut self, id: WaiterId) -> Option<Attempt> {
         let is_first = self.lines_of(id).any(|line| line.waiters.keys().next() == Some(&id));
         let waiter = self.waiter(id);
@@ -147,10 +153,11 @@ impl<B> Waiters<B> {
         Some(attempt)
     }
 
-    /// Removes a waiter, which `has_taken` data or else gives up.
+    /// Removes a waiter. `has_taken` says whether it got data or gave up.
     pub(super) fn leave(&mut self, id: WaiterId, has_taken: bool, mut ring: impl FnMut(&B)) {
         let waiter = self.by_id.remove(&id).expect("a waiter leaves once");
-        // The waiter's own write calls the next ones, if it is sure to be a pop of their key.
+        // A successful pop is a write to the key, which calls the next waiters by itself. That can be relied on only if
+        // the waiter had a single key, and that key is not a stream.
         let has_written_key = has_taken && waiter.positions.len() == 1;
 
         for position in waiter.positions {
@@ -184,7 +191,7 @@ impl<B> Waiters<B> {
     }
 }
 
-/// What the node does.
+/// The operations of the node on all waiters.
 impl<B> Waiters<B> {
     /// Whether there is no waiter.
     pub(super) fn is_empty(&self) -> bool {
@@ -200,10 +207,10 @@ impl<B> Waiters<B> {
         self.lines.contains_key(&position)
     }
 
-    /// Gives `hold` to each waiter of the key at `position` that is awake or called. Returns how many others would
-    /// take a further element.
+    /// Gives `hold` to each waiter for the key at `position` that is awake or called. Returns the number of sleeping
+    /// waiters that would pop an additional element.
     pub(super) fn hold(&mut self, position: u64, hold: &Hold) -> usize {
-        /// A waiter with so many holds is stuck, and is not waited for.
+        /// A waiter with this many holds is considered stuck. It gets no more, so later barriers do not wait for it.
         const HOLDS_MAX: usize = 64;
 
         let mut sleepers = 0;
@@ -223,7 +230,8 @@ impl<B> Waiters<B> {
         self.lines.values().filter(|lines| lines.iter().any(|line| condition(&line.key))).count()
     }
 
-    /// The key at `position` has been written. Calls as many of its waiters as it has `supply` for.
+    /// Handles a write to the key at `position`: calls as many of its waiters as there are elements for. `supply`
+    /// counts those elements.
     pub(super) fn on_write(
         &mut self,
         position: u64,
@@ -238,8 +246,8 @@ impl<B> Waiters<B> {
         }
     }
 
-    /// The key at `position` has been written, and this node cannot see its supply. Calls the first
-    /// waiter for a probe. If that one takes data, the next is called.
+    /// Handles a write to the key at `position` when this node cannot count the key's elements. Calls only the first
+    /// waiter, for a probe. If that one pops data, the next is called.
     pub(super) fn on_distant_write(&mut self, position: u64, mut ring: impl FnMut(&B)) {
         for line in self.lines.get_mut(&position).into_iter().flatten() {
             line.supply = 0;
@@ -254,7 +262,8 @@ impl<B> Waiters<B> {
 
     /// Calls every waiter for a probe, because the node may have missed writes.
     pub(super) fn call_all(&mut self, mut ring: impl FnMut(&B)) {
-        // With an outdated supply, each new waiter of an empty key would begin with a write.
+        // Reset the hints. With a stale one, each new waiter for an empty key would start with a needless write instead
+        // of a probe.
         self.lines.values_mut().flatten().for_each(|line| line.supply = 0);
 
         let mut waiters: Vec<_> = self.by_id.iter_mut().collect();
@@ -266,7 +275,7 @@ impl<B> Waiters<B> {
 }
 
 impl Line {
-    /// Calls the oldest waiters, as many as it takes to use up the supply.
+    /// Calls the oldest waiters, until they would consume all available elements.
     fn call<B>(
         &self,
         Supply { mut elements, last_id }: Supply,

@@ -1,4 +1,4 @@
-//! A gateway's connection to one address, and what the last beat on it has shown.
+//! A gateway's connection to one node, and the result of the last heartbeat (*beat*) on that connection.
 
 use std::io;
 use std::sync::Arc;
@@ -11,11 +11,13 @@ use parking_lot::Mutex;
 
 use super::messages::{BEAT, Report};
 
-/// One reply may take this fraction of the gateway's memory, which is the whole share of its clients. The reply is held
-/// three times: as received, as decoded, and as the output for its client.
+/// The gateway's memory limit, divided by this number, is the size limit of one reply. That equals the whole memory
+/// budget for its clients.
+///
+/// A reply is in memory three times: as received, as decoded, and as the output for its client.
 const REPLY_MEMORY_DIVISOR: u64 = 4;
 
-/// As whom and how a gateway connects to the nodes.
+/// The credentials and TLS settings with which a gateway connects to the nodes.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct NodeAccess {
@@ -25,19 +27,19 @@ pub struct NodeAccess {
     pub tls: Option<Arc<dyn TlsConnector>>,
 }
 
-/// The outcome of the last beat.
+/// Whether a node serves this gateway, according to the last heartbeat.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Standing {
-    /// The node is down, is starting, or is of a release without gateways.
+    /// The node is down, is starting, or runs a release that does not support gateways.
     #[default]
     NoReport,
     Serves(Arc<Report>),
-    /// It will not serve this gateway, for this reason.
+    /// The node has denied the heartbeat, for this reason.
     Refuses(String),
 }
 
 pub(super) struct Contact {
-    /// In the order in which they are dialled.
+    /// The node's addresses, in the order in which they are tried.
     pub(super) addresses: Vec<String>,
     pub(super) end: Arc<TcpEnd>,
     state: Arc<Mutex<State>>,
@@ -48,12 +50,12 @@ struct State {
     standing: Standing,
     has_been_asked: bool,
     has_open_beat: bool,
-    /// Whether a report has told of a kill that the keeper has not taken.
+    /// Whether the node has reported a `CLIENT KILL` of this gateway that the `Keeper` has not handled yet.
     is_killed: bool,
 }
 
 impl Contact {
-    /// Begins to dial the `addresses`, at which it accepts only the node `wanted`, if that is given.
+    /// Starts connecting to the `addresses`. If `wanted` is given, the handshake accepts only that node.
     pub(super) fn dial(
         addresses: Vec<String>,
         wanted: Option<Identity>,
@@ -80,7 +82,7 @@ impl Contact {
         if let Standing::Serves(report) = self.standing() { Some(report) } else { None }
     }
 
-    /// Whether a report has told of a kill since the last call.
+    /// Whether the node has reported a `CLIENT KILL` of this gateway since the last call. Clears that flag.
     pub(super) fn take_kill(&self) -> bool {
         std::mem::take(&mut self.state.lock().is_killed)
     }
@@ -89,7 +91,8 @@ impl Contact {
         self.state.lock().has_open_beat
     }
 
-    /// Whether the transport finds the node silent. The keeper must ask at every beat.
+    /// Whether the transport's failure detector considers the node unresponsive. The detector has no timer, so this
+    /// must be called in every heartbeat round.
     pub(super) fn is_silent(&self) -> bool {
         self.end.check_silence(self.has_open_beat()) && !NodeMistake::WaitsForSilentNode.is_made()
     }
@@ -98,7 +101,8 @@ impl Contact {
         self.state.lock().has_been_asked
     }
 
-    /// Sends a beat with `args`, unless one is open. Its outcome hurries the `heartbeat`.
+    /// Sends a heartbeat with `args`, unless one is outstanding. Its completion wakes the `heartbeat` thread, which
+    /// then processes the result at once.
     pub(super) fn ask(&self, args: &[u8], heartbeat: &Arc<Heartbeat>) {
         let mut state = self.state.lock();
         if state.has_open_beat {

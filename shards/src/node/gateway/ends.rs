@@ -1,4 +1,11 @@
-//! Carries the calls of a gateway's client of a group to a node. That client takes each node for a replica.
+//! Routes the calls of a gateway's `GroupClient`s over its connections to the nodes.
+//!
+//! A `GroupClient` treats every node as a replica of its group. That works because a node forwards the calls that it
+//! cannot serve itself.
+//!
+//! A long poll of a change feed (*question*) carries the gateway's `Interest`, the filter of the keys and channels that
+//! its clients need. If the interest grows while the poll is outstanding, the reply may lack events. That reply is
+//! discarded, and the poll is sent again from the same log index.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -15,16 +22,17 @@ use super::nodes::Nodes;
 use crate::config::GroupId;
 use crate::node::back_pressure::ASK_INTERVAL;
 
-/// The ways to all groups.
+/// The state that the ends of all groups share.
 pub(super) struct GroupEnds {
     nodes: Arc<Nodes>,
     listeners: Arc<Listeners>,
-    /// For each group whose writes wait: the node that has said so, and when that was last asked.
+    /// The groups whose writes must wait for key eviction. Each has the node that last reported this, and the time of
+    /// the last poll for it.
     pressures: Mutex<BTreeMap<GroupId, (PeerId, Instant)>>,
     questions: Mutex<Questions>,
 }
 
-/// The open questions for news.
+/// The outstanding change feed polls.
 #[derive(Default)]
 struct Questions {
     last_id: u64,
@@ -35,14 +43,15 @@ struct OpenQuestion {
     node: PeerId,
     group: GroupId,
     args: Vec<u8>,
-    /// The version of the interest with which it was asked last.
+    /// The version of the `Interest` with which the poll was last sent.
     version: Option<u64>,
-    /// Whether a long answer is on its way. Asking again meanwhile would queue a copy behind it.
+    /// Whether a long reply is being fetched on the bulk lane. Polling again meanwhile would queue a second copy behind
+    /// it.
     is_answer_long: bool,
     done: Completion,
 }
 
-/// The end to one group at one node. It holds no connection, so it may be dropped under any lock.
+/// An `End` for one group at one node. It owns no connection, so it is safe to drop while holding any lock.
 struct GroupEnd {
     ends: Weak<GroupEnds>,
     node: PeerId,
@@ -59,13 +68,16 @@ impl GroupEnds {
         })
     }
 
-    /// How the client of `group` finds its ends.
+    /// Returns the function with which the client of `group` gets an `End` for a node.
     pub(super) fn of_group(self: &Arc<Self>, group: GroupId) -> EndTo {
         let ends = Arc::downgrade(self);
         Box::new(move |node| Some(Arc::new(GroupEnd { ends: Weak::clone(&ends), node, group })))
     }
 
-    /// Until when writes to `group` wait for its eviction, before they ask again.
+    /// If writes to `group` must wait for key eviction, returns when they should check again.
+    ///
+    /// The back-pressure flag arrives only with replies, and waiting writes cause none. So this also polls the node
+    /// periodically.
     pub(super) fn back_pressure_until(self: &Arc<Self>, group: GroupId) -> Option<Instant> {
         let now = Instant::now();
         let mut pressures = self.pressures.lock();
@@ -79,7 +91,7 @@ impl GroupEnds {
         Some(now + ASK_INTERVAL)
     }
 
-    /// Asks the open questions again whose interest has grown since.
+    /// Resends the outstanding polls that were sent with an older version of the `Interest`.
     pub(super) fn renew_questions(self: &Arc<Self>) {
         if NodeMistake::TakesNewsOfOldInterest.is_made() {
             return;
@@ -109,7 +121,8 @@ impl GroupEnds {
             done.complete(reply);
         });
         if let Some(end) = self.nodes.end_to(node) {
-            // The client has a deadline of its own, and a node that hangs loses its connection.
+            // The call may outlast the normal timeout: the `GroupClient` has its own deadline, and the gateway closes
+            // the connection to a node that hangs.
             end.start(Method { name: GROUP_CALL, lane: method.lane }, args, done.patient());
         }
     }
@@ -131,7 +144,7 @@ impl GroupEnds {
         self.ask(id);
     }
 
-    /// Sends the question `id`, unless it was sent with the present interest or awaits a long answer.
+    /// Sends the poll `id`, unless it was already sent with the current `Interest` or is waiting for a long reply.
     fn ask(self: &Arc<Self>, id: u64) {
         let mut questions = self.questions.lock();
         let (interest, version) = self.listeners.interest.get();
@@ -172,14 +185,16 @@ impl GroupEnds {
         }
     }
 
-    /// Returns false, and changes nothing, if the question has been answered or sent with a newer interest.
+    /// Sets `is_answer_long`. Returns false, and changes nothing, if the poll has completed or was resent with a newer
+    /// `Interest`.
     fn set_answer_long(&self, (id, version): (u64, u64), is_long: bool) -> bool {
         let mut questions = self.questions.lock();
         let open = questions.open.get_mut(&id).filter(|it| it.version == Some(version));
         open.map(|it| it.is_answer_long = is_long).is_some()
     }
 
-    /// An answer for an older `version` of the interest may lack news.
+    /// Completes the poll `id`. A reply for an older `version` of the `Interest` may lack events, so in that case the
+    /// poll is resent instead.
     fn on_news(self: &Arc<Self>, id: u64, version: u64, reply: Option<Vec<u8>>) {
         if version != self.listeners.interest.version()
             && !NodeMistake::TakesNewsOfOldInterest.is_made()

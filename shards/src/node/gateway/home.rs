@@ -1,7 +1,8 @@
-//! The calls that a gateway makes to its home. Each may be repeated, and goes to the next home if this one fails.
+//! Sends a gateway's cluster-wide commands to one node, and retries them after a failure. All of these calls are safe
+//! to repeat.
 //!
-//! The *home* is the node that executes the gateway's commands about the cluster. It is the leader of group 1, or
-//! another node while that leader does not serve the gateway.
+//! That node is the gateway's coordinator (*home*). It is the leader of group 1, or another node while that leader does
+//! not serve the gateway. Each retry chooses the coordinator again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,12 +13,12 @@ use parking_lot::Mutex;
 
 use super::nodes::Nodes;
 
-/// Takes the reply, and must not block.
+/// The callback for the reply. It must not block.
 pub(super) type OnReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
 pub(super) struct HomeCalls {
     nodes: Arc<Nodes>,
-    /// A call that has failed is repeated for this long after its beginning.
+    /// A failed call is retried until this long after its first attempt.
     timeout: Duration,
     /// The calls that wait for their next attempt; `None` once the gateway has stopped.
     failed: Mutex<Option<Vec<HomeCall>>>,
@@ -43,7 +44,7 @@ impl HomeCalls {
         self.failed.lock().as_ref().is_some_and(|it| !it.is_empty())
     }
 
-    /// Repeats the calls that have failed, or gives them up.
+    /// Retries the failed calls. Those whose deadline has passed get an error instead.
     pub(super) fn repeat(self: &Arc<Self>) {
         let now = Instant::now();
         let failed = self.failed.lock().as_mut().map(std::mem::take).unwrap_or_default();
@@ -59,7 +60,7 @@ impl HomeCalls {
         }
     }
 
-    /// Fails the waiting calls, and all further ones.
+    /// Fails the calls that wait for a retry. Calls that fail from now on are not retried.
     pub(super) fn close(&self) {
         let failed = self.failed.lock().take().unwrap_or_default();
         for call in failed {

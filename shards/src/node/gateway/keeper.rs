@@ -1,8 +1,9 @@
-//! A gateway's section of the heartbeat. It asks the nodes, and passes their reports on to the router, the clients of the
-//! groups and the front end.
+//! A gateway's periodic task. It runs on the heartbeat thread, polls the nodes, and passes their reports on to the
+//! router, the `GroupClient`s and the front end.
 //!
-//! The nodes are asked twice a second, and ten times while a request or a node is late. So a gateway at rest costs little,
-//! and one whose leader hangs hears of the next one soon after the election.
+//! The nodes are normally polled twice per second, and ten times per second while a request or a node is slow to
+//! respond. So an idle gateway causes little load, but a gateway whose leader hangs learns of the new leader soon after
+//! the election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -32,7 +33,8 @@ const REST_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Keeper {
     pub(super) name: String,
-    /// By this a client may log in under the name of the gateway's user: the clients' password, or else that user's.
+    /// The password with which a client may log in under the name of the gateway's user. It is the password configured
+    /// for clients, or else that user's own.
     pub(super) password: Option<PasswordHash>,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) nodes: Arc<Nodes>,
@@ -44,28 +46,28 @@ pub(super) struct Keeper {
     pub(super) waits: Waits,
 }
 
-/// What the reports have told, for the front end.
+/// The cluster state that the gateway has learned from the nodes' reports. The front end reads it.
 #[derive(Default)]
 pub(super) struct Known {
     /// `None` before the first report.
     settings: Mutex<Option<Settings>>,
     /// How often `settings` was replaced.
     settings_version: AtomicU64,
-    /// That of the node which is furthest.
+    /// The report with the highest commit index.
     report: Mutex<Option<Arc<Report>>>,
     is_refused: AtomicBool,
 }
 
-/// What waits for the nodes, or for the keeper.
+/// The work in progress that the `Keeper` must complete, or that makes it poll more often.
 #[derive(Default)]
 pub(super) struct Waits {
-    /// When each open request began, by its number.
+    /// The last request number that was assigned, and the start time of each outstanding request by its number.
     requests: Mutex<(u64, BTreeMap<u64, Instant>)>,
-    /// The current reports that have arrived, each with the callback that follows its adoption.
+    /// Reports that `catch_up` has fetched, each with the callback to run after the heartbeat thread has applied it.
     current_reports: Mutex<Vec<(Arc<Report>, CaughtUp)>>,
-    /// The number of kills whose clients may still write.
+    /// The number of calls to `kill_clients` whose clients may still be able to write.
     kills: Arc<AtomicUsize>,
-    /// Whether the next regular beat asks all nodes in any case.
+    /// Forces the next regular heartbeat round to poll all nodes.
     is_worried: AtomicBool,
 }
 
@@ -86,7 +88,8 @@ impl Known {
         self.report.lock().as_ref().map(|it| it.key_counts.clone()).unwrap_or_default()
     }
 
-    /// The status of the cluster, as that of a node which is no member. It has no addresses for clients to go to.
+    /// The cluster's status, presented as if the gateway were a follower that is not a member. The members' client
+    /// addresses are removed, so that clients stay with the gateway.
     pub(super) fn status(&self, leader: Option<PeerId>) -> NodeStatus {
         let report = self.report.lock().clone();
         let mut status = report.map_or_else(NodeStatus::empty, |it| it.status.clone());
@@ -114,7 +117,8 @@ impl Waits {
 }
 
 impl Keeper {
-    /// Calls `done` once the gateway has every change of settings, users and groups that was answered before this call.
+    /// Calls `done` once the gateway knows every change of settings, users and groups that was acknowledged before this
+    /// call.
     pub(super) fn catch_up(self: &Arc<Self>, done: CaughtUp) {
         let keeper = Arc::downgrade(self);
         let on_reply = move |reply: Result<Vec<u8>, ExecuteError>| {
@@ -148,7 +152,7 @@ impl Keeper {
         }
     }
 
-    /// Takes from `report` what is newer than the gateway knows.
+    /// Applies those parts of `report` that are newer than the gateway's own copy.
     fn adopt(&self, report: &Arc<Report>) {
         self.clients.context().hear_level(report.level);
         self.adopt_controller(report);
@@ -169,7 +173,8 @@ impl Keeper {
     fn adopt_controller(&self, report: &Report) {
         let before = self.clients.view.get();
         let (controller, state) = &report.controller;
-        // Each entry that changes what a router needs raises one of these.
+        // Reports arrive from several nodes in any order. Every log entry that affects routing increases this tuple, so
+        // it tells which of two controller states is newer.
         let age = |it: &ClusterController, version| {
             (it.placement.settled.num(), it.placement.next.is_some(), version)
         };
@@ -190,8 +195,12 @@ impl Keeper {
         self.clients.view.set_controller(controller);
     }
 
-    /// Handles a `group` that has opened and left since the last `view`. Its nodes keep its journal for some seconds. So
-    /// it gets a client, which is drained like that of any group that has left, and disconnects the subscribers if that fails.
+    /// Handles a `group` that was added and removed again since the last `view`, so that the gateway has never read its
+    /// change feed.
+    ///
+    /// Blocked clients retry, and client-side caches are invalidated. For subscribers, the nodes keep the group's feed
+    /// for some seconds. So the group gets a client, which reads the rest of the feed as for any removed group, and
+    /// disconnects the subscribers if that fails.
     fn catch_up_with_missed(&self, view: &View, group: GroupId) {
         let listeners = self.clients.context().listeners();
         listeners.wake_all();
@@ -205,7 +214,8 @@ impl Keeper {
         }
     }
 
-    /// Gives each group a client, and tells it where to send its calls.
+    /// Starts a `GroupClient` for each group that lacks one, and tells every client where to send its calls. Also
+    /// updates the router's view of slot owners and leaderless groups.
     fn tend_groups(&self, reports: &[Arc<Report>]) {
         let now = Instant::now();
         let view = self.clients.view.get();
@@ -251,7 +261,8 @@ impl Keeper {
         }
     }
 
-    /// A gateway whose user is gone closes its connections, as Redis does those of a deleted user.
+    /// Disconnects all clients when the nodes begin to refuse this gateway. Redis does the same with the connections of
+    /// a deleted user.
     fn mind_refusal(&self) {
         let refusal = self.nodes.outage().filter(|it| matches!(it, Outage::Refused(_)));
         let was_refused = self.known.is_refused.swap(refusal.is_some(), Ordering::AcqRel);
@@ -304,13 +315,15 @@ impl Section for Keeper {
             done(Ok(()));
         }
 
-        // The interest forgets what no client needs any more, as the relay does after the same time.
+        // Remove the keys and channels that no client needs from the feed filter. The feed reader stops reading an
+        // unused feed after the same interval.
         if beat.is_every(FEED_AGE_MAX) {
             self.clients.context().listeners().renew_interest();
         }
         self.ends.renew_questions();
         if is_regular && self.home.has_failed_calls() {
-            // The home may lack an announcement, and a gateway without subscribers renews none by itself.
+            // A call may have failed because the coordinator lacks this gateway's subscriber counts. A gateway without
+            // subscribers does not announce them periodically, so trigger an announcement.
             self.front().iter().for_each(|front| front.probe_nodes());
             self.home.repeat();
         }
@@ -318,8 +331,10 @@ impl Section for Keeper {
     }
 }
 
-/// Where the client of `group` sends its calls, by the `reports` of the nodes that serve. Each of those passes a call on,
-/// so a node that names a leader stands in for that leader if the gateway does not reach it.
+/// Computes where the client of `group` should send its calls, from the `reports` of the nodes that serve this gateway.
+///
+/// The leader with the highest term wins. If the gateway cannot reach that leader, it uses a node that reported the
+/// leader instead, since every node forwards calls.
 fn hint_of(group: GroupId, reports: &[Arc<Report>]) -> LeaderHint {
     let nodes: BTreeSet<_> = reports.iter().map(|report| report.status.id).collect();
     let of_group = || {

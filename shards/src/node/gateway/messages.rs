@@ -1,7 +1,7 @@
-//! The calls of a gateway to a node.
+//! The RPC protocol between a gateway and a node.
 //!
-//! A node serves the gateways of its own release and of the one before. So a change of these bytes needs a new
-//! [`VERSION`], and a node must go on answering the last one.
+//! A node serves gateways of its own release and of the previous one. So any change to these encodings needs a new
+//! [`VERSION`], and nodes must continue to support the previous version.
 
 use oarlock_kvserver::resp::gateway::GatewayProfile;
 use oarlock_kvserver::sharding::Interest;
@@ -18,36 +18,43 @@ use crate::slots::SlotSet;
 /// The version of the calls in this file.
 pub(super) const VERSION: u8 = 1;
 
-/// Takes the [`VERSION`] in one byte and then a [`Beat`], and replies with a [`Report`].
+/// The gateway's heartbeat. The arguments are the [`VERSION`] in one byte, followed by a [`Beat`]. The reply is a
+/// [`Report`].
 pub(super) const BEAT: Method = Method::urgent("Gateway.Beat");
 
-/// Takes the arguments of a call that a group's client makes, and then a [trailer](append_trailer). The reply is that
-/// call's, and then one byte that says whether writes must wait for the group's eviction.
+/// Wraps a call of a `GroupClient`. The arguments are those of that call, followed by a [trailer](append_trailer).
+///
+/// The reply is that call's reply, followed by one byte that says whether writes to the group must wait for key
+/// eviction.
 pub(super) const GROUP_CALL: &str = "Gateway.Call";
 
-/// Takes a [`NewsQuestion`], and replies as `Kv.News` does.
+/// Polls a group's change feed. The argument is a [`NewsQuestion`], and the reply has the same format as that of
+/// `Kv.News`.
 pub(super) const NEWS: Method = Method::urgent("Gateway.News");
 
-/// The same question again, after a node has denied it because the reply would delay short calls. A node denies no
-/// question of a gateway of 0.4.0, which lacks this method.
+/// Repeats a change feed poll on the bulk lane, after a node has denied it because the long reply would delay short
+/// calls.
+///
+/// Gateways of release 0.4.0 lack this method, so a node never denies their polls.
 pub(super) const LONG_NEWS: Method = Method::bulk("Gateway.LongNews");
 
-/// Tells a node of the gateway's subscribers, as `Clients.Announce` does.
+/// Reports the gateway's subscriber counts to a node, like `Clients.Announce` between nodes.
 pub(super) const ANNOUNCE: Method = Method::urgent("Gateway.Announce");
 
-/// Lets the gateway's home execute a command about the whole cluster.
+/// Executes a cluster-wide command at the gateway's coordinator (*home*).
 pub(super) const COMMAND: Method = Method::urgent("Gateway.Command");
 
-/// A gateway's regular question.
+/// The heartbeat that a gateway sends to every node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Beat {
     pub(super) profile: GatewayProfile,
 
-    /// The number of changes of the settings that the gateway has.
+    /// The version (change count) of the gateway's copy of the settings. `None` if it has no copy yet.
     pub(super) settings_changes: Option<u64>,
-    /// Whether the gateway is killing its clients, as a report has told it to.
+    /// Whether the gateway is still disconnecting its clients, for example after a report of `CLIENT KILL`.
     pub(super) is_killing: bool,
-    /// Whether the report must have every change that was answered before this call. Such a beat is no regular one.
+    /// Whether the report must include every change that was acknowledged before this call. Such a call does not count
+    /// as a regular heartbeat.
     pub(super) must_be_current: bool,
 }
 
@@ -68,19 +75,20 @@ impl Beat {
 pub(super) struct Report {
     pub(super) cluster: ClusterKey,
     pub(super) level: Level,
-    /// The part of them that the gateway may know, if they are newer than its own.
+    /// The settings that the gateway's user may see. Present only if they are newer than the gateway's copy.
     pub(super) settings: Option<Settings>,
     pub(super) controller: (ClusterController, ControllerState),
     pub(super) groups: Vec<GroupReport>,
     pub(super) status: NodeStatus,
     pub(super) key_counts: KeyCounts,
-    /// Whether `CLIENT KILL` has named the gateway since its last beat.
+    /// Whether a `CLIENT KILL` has matched the gateway since its last heartbeat.
     pub(super) is_killed: bool,
 }
 
 impl Wire for Report {}
 
-/// Tells one cluster from all others. One that was wiped and started with the same members has the same `id`.
+/// Identifies a cluster. The `id` alone is not enough, because a cluster that was wiped and restarted with the same
+/// members gets the same `id`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClusterKey {
     pub(super) id: u64,
@@ -97,7 +105,7 @@ pub(super) struct GroupReport {
     pub(super) owned: SlotSet,
 }
 
-/// The question for a group's news, with the gateway's interest.
+/// A poll of a group's change feed, with the filter for the keys and channels that the gateway needs.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct NewsQuestion {
     pub(super) group: GroupId,
@@ -110,7 +118,7 @@ impl Wire for NewsQuestion {
     const MAX_BYTES: usize = 4 << 10;
 }
 
-/// Which call of a group's client a [`GROUP_CALL`] carries.
+/// The kind of `GroupClient` call that a [`GROUP_CALL`] wraps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallKind {
     Request = 0,

@@ -1,4 +1,5 @@
-//! A *gateway*: the front end, the router and a client of each group, in a process without a replica.
+//! A *gateway* is a process that serves Redis clients without holding a replica. It consists of the front end, the
+//! router and one client for each Raft group.
 //!
 //! A gateway relates to a group as a node without a replica of that group does. It has its own session with each group,
 //! so it can retry a request at the next leader, and the request still takes effect once. It reads the change feeds

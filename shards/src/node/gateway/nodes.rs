@@ -1,10 +1,13 @@
-//! The nodes as a gateway knows them: where they are, and which of them serve it.
+//! A gateway's node discovery and connection management: where the nodes are, and which of them currently serve the
+//! gateway.
 //!
-//! The gateway asks each address of `--join` which node is there, and learns the other nodes from the reports. It then keeps
-//! a connection to every node, and prefers the address that it was given to the one that the node announces.
+//! The gateway sends a heartbeat to each seed address (`--join`) to find out which node is there, and learns the other
+//! members from the replies. It then keeps a connection to every node. It prefers a node's seed address to the address
+//! that the node advertises.
 //!
-//! A node that the transport finds [silent](TcpEnd::check_silence) loses its connection. That ends all calls to it, which their callers then
-//! repeat elsewhere, and a node that wakes from a pause finds the connection closed.
+//! If the transport finds a node [silent](TcpEnd::check_silence), the gateway closes its connection. That fails all
+//! outstanding calls to the node, so their callers retry elsewhere. If the node was only paused, it finds the
+//! connection closed when it resumes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +22,11 @@ use parking_lot::{Mutex, RwLock};
 use super::contact::{Contact, NodeAccess, Standing};
 use super::messages::{ClusterKey, Report};
 
-/// After this many regular beats without a report a node counts as unreached, and may have been replaced.
+/// After this many regular heartbeat rounds without a report, a node counts as unreachable. Its seed address is then
+/// probed again, because the node may have been replaced.
 const UNREACHED_AFTER_BEATS: u64 = 30;
 
-/// After this many regular beats, all gateways have found a node that has come back.
+/// A node that has been back for this many regular heartbeat rounds is assumed to have been found by all gateways.
 const SETTLED_AFTER_BEATS: u64 = 15;
 
 const OTHER_CLUSTER: &str = "the node there is of another cluster than the one that this gateway has served; \
@@ -41,13 +45,13 @@ pub(super) enum Outage {
     RefusedByFew(String),
 }
 
-/// How a beat asks the nodes.
+/// The parameters of one heartbeat round.
 #[derive(Clone, Copy)]
 pub(super) struct Round<'a> {
     pub(super) heartbeat: &'a Arc<Heartbeat>,
     pub(super) args: &'a [u8],
     pub(super) is_regular: bool,
-    /// Whether the nodes that serve are asked too.
+    /// Whether to poll every node. Otherwise the nodes that already serve the gateway are skipped.
     pub(super) asks_all: bool,
 }
 
@@ -55,23 +59,24 @@ pub(super) struct Nodes {
     access: NodeAccess,
     /// Only the heartbeat's thread takes this lock.
     search: Mutex<Search>,
-    /// What the other threads see. No end is dropped under this lock.
+    /// The result of the last round, published for other threads. No `TcpEnd` may be dropped under this lock, because
+    /// dropping one runs completions and joins threads.
     serving: RwLock<Serving>,
 }
 
 struct Search {
     seeds: Vec<Seed>,
     members: BTreeMap<PeerId, Member>,
-    /// That of the first report.
+    /// The cluster of the first report. Nodes of any other cluster are not used.
     cluster: Option<ClusterKey>,
 }
 
 /// One address of `--join`.
 struct Seed {
     address: String,
-    /// The node that has answered there last.
+    /// The node that last replied at this address.
     node: Option<PeerId>,
-    /// Present while the gateway asks which node is there.
+    /// The connection that finds out which node is at this address. It exists only until a node has replied.
     probe: Option<Contact>,
 }
 
@@ -79,29 +84,30 @@ struct Seed {
 struct Member {
     announced: Option<String>,
     contact: Option<Contact>,
-    /// The number of regular beats since it has served.
+    /// The number of regular heartbeat rounds since the node last served this gateway.
     unserved_for: u64,
-    /// The number of regular beats for which it has served without a break.
+    /// The number of consecutive regular heartbeat rounds in which the node has served this gateway.
     served_for: u64,
 }
 
 #[derive(Default)]
 struct Serving {
     ends: BTreeMap<PeerId, Arc<TcpEnd>>,
-    /// The nodes that have served for long enough to know the subscribers of all gateways, or else for the longest time.
+    /// The candidates for the coordinator: the nodes that have served long enough to know the subscribers of all
+    /// gateways. If there are none, those that have served longest.
     settled: Vec<PeerId>,
     leader: Option<PeerId>,
     outage: Option<Outage>,
     unreached: Vec<u64>,
 }
 
-/// What one beat has found.
+/// The results of one heartbeat round.
 #[derive(Default)]
 pub(super) struct Findings {
     /// The latest report of each node that serves.
     pub(super) reports: Vec<Arc<Report>>,
     pub(super) is_killed: bool,
-    /// Whether a node is slow to answer its beat.
+    /// Whether a connected node has not yet replied to an earlier heartbeat.
     pub(super) is_any_late: bool,
 }
 
@@ -121,7 +127,8 @@ impl Nodes {
         }
     }
 
-    /// The end to `node`, if that serves the gateway. The caller must hold no lock when it drops the end.
+    /// The connection to `node`, if that node serves the gateway. The caller must not hold a lock when it drops the
+    /// result.
     pub(super) fn end_to(&self, node: PeerId) -> Option<Arc<TcpEnd>> {
         self.serving.read().ends.get(&node).cloned()
     }
@@ -134,8 +141,8 @@ impl Nodes {
         self.serving.read().ends.get(&node).is_some_and(|end| end.is_transferring())
     }
 
-    /// The end to the node that executes the gateway's commands about the cluster. Any other than the leader of group 1 may
-    /// be cut off from that leader.
+    /// The connection to the coordinator, which executes the gateway's cluster-wide commands. The leader of group 1 is
+    /// preferred, because any other node may be cut off from it.
     pub(super) fn home(&self) -> Option<Arc<TcpEnd>> {
         let Serving { ends, settled, leader, .. } = &*self.serving.read();
         let home = leader.filter(|it| settled.contains(it)).or(settled.first().copied())?;
@@ -160,12 +167,13 @@ impl Nodes {
         self.serving.read().ends.len()
     }
 
-    /// The members that have not served for some seconds.
+    /// The members that have not served this gateway for about 3 s.
     pub(super) fn unreached(&self) -> Vec<u64> {
         self.serving.read().unreached.clone()
     }
 
-    /// Dials, asks and judges the nodes.
+    /// Runs one heartbeat round: opens missing connections, closes unresponsive ones, sends the heartbeats that are
+    /// due, and publishes which nodes serve the gateway.
     pub(super) fn tend(&self, round: Round<'_>) -> Findings {
         let mut search = self.search.lock();
         search.tend_seeds(round, &self.access);
@@ -220,7 +228,7 @@ impl Search {
         self.report_of(contact).is_some()
     }
 
-    /// Asks at each address of `--join` whose node is unknown, or has not served for a while.
+    /// Probes each seed address whose node is unknown, or has not served this gateway for about 3 s.
     fn tend_seeds(&mut self, round: Round<'_>, access: &NodeAccess) {
         for seed in &mut self.seeds {
             if let Some(report) = seed.probe.as_ref().and_then(Contact::report)
@@ -245,7 +253,8 @@ impl Search {
         }
     }
 
-    /// Adds the members of the most advanced report, and forgets the other nodes once they have stopped serving.
+    /// Adopts the member list of the report with the highest commit index. A node that is not in that list is forgotten
+    /// once it has stopped serving the gateway.
     fn follow_members(&mut self) {
         let contacts = self.members.values().filter_map(|member| member.contact.as_ref());
         let reports: Vec<_> = contacts.filter_map(|it| self.report_of(it)).collect();
@@ -295,7 +304,8 @@ impl Search {
         findings.is_any_late |=
             round.is_regular && contact.has_open_beat() && contact.end.is_connected();
 
-        // A kill that the gateway has yet to begin must not look finished.
+        // After a report of `CLIENT KILL`, send no heartbeat in this round. Its arguments were encoded with
+        // `is_killing` from before the kill, so the node could conclude that the kill is already complete.
         let is_due =
             round.asks_all || (round.is_regular && report.is_none()) || !contact.has_been_asked();
         if is_due && !findings.is_killed {
@@ -304,7 +314,10 @@ impl Search {
         findings.reports.extend(report);
     }
 
-    /// One node may refuse for a reason of its own. So once the gateway knows the members, it takes only the word of most.
+    /// Explains why no node serves this gateway.
+    ///
+    /// A single node may refuse for a local reason. So once the members are known, the result is `Refused`, which
+    /// disconnects all clients, only if a majority of them refuses.
     fn outage(&self) -> Outage {
         let refusal = |contact: &Contact| match contact.standing() {
             Standing::Refuses(why) => Some(why),
@@ -334,7 +347,8 @@ fn dial(addresses: Vec<String>, wanted: Option<Identity>, access: &NodeAccess) -
     contact.map_err(|error| log::warn!(target: "NETW", "no connection to {first}: {error}")).ok()
 }
 
-/// The client address of `member`. One that listens on all addresses tells no host, but has that of its peer address.
+/// The client address of `member`. A member that listens on all interfaces advertises only a port, so the host is taken
+/// from its peer address.
 fn address_of(member: &MemberStatus) -> Option<String> {
     let address = member.client_addr.as_ref()?;
     if !address.starts_with(':') {

@@ -1,4 +1,4 @@
-//! Keeps the reply to a gateway's request within the memory of that gateway, and of this node.
+//! Limits the size of a reply to a gateway, so that it fits in the memory of both the gateway and this node.
 
 use std::sync::Arc;
 
@@ -12,18 +12,22 @@ use oarlock_rpc::codec;
 use super::requests::AnswerForm;
 use crate::node::messages::ShardOutput;
 
-/// What decides whether the answers to one request are sent.
+/// The limits that apply to the reply to one request.
 pub(super) struct ReplyLimit {
     pub(super) front: Arc<FrontEnd>,
     pub(super) gateway_id: Option<u64>,
-    /// The longest reply that the gateway can take.
+    /// The longest reply that the gateway can accept.
     pub(super) bytes_max: usize,
     pub(super) is_repeatable: bool,
     pub(super) form: AnswerForm,
 }
 
 impl ReplyLimit {
-    /// The encoded reply with `answers`, or the one that the gateway gets in its place.
+    /// Encodes the reply with `answers`.
+    ///
+    /// If it is too long for the gateway, the excess results of a read are replaced by errors, and a write gets
+    /// `Forgotten`. If this node lacks the memory to queue it, a read gets `Superseded`, so that the gateway retries. A
+    /// write's reply is queued in any case.
     pub(super) fn encode(&self, answers: Answers) -> Option<Vec<u8>> {
         let reply = KvReply::Answers(answers);
         let mut encoded = codec::encode(&reply).ok()?;
@@ -63,8 +67,11 @@ impl ReplyLimit {
     }
 }
 
-/// Replaces each answer that does not fit into what the earlier ones leave of `bytes_max`, as a store does. The gateway
-/// repeats a read with the typed error in a request of its own, so only an answer that can never fit gets the final message.
+/// Replaces each result by an error if it does not fit in what the earlier results have left of `bytes_max`, as the
+/// state machine does.
+///
+/// After `AnswerTooLarge`, the gateway retries the read in a separate request. So only a result that exceeds
+/// `bytes_max` by itself gets the final error message for the client.
 fn refuse_excess(answers: &[Answer], bytes_max: usize) -> Answers {
     let mut bytes_left = bytes_max;
     let keep_or_refuse = |answer: &Answer| {

@@ -1,7 +1,8 @@
-//! Checks one request of a gateway, and makes the reply fit for it.
+//! Validates one request from a gateway, and prepares the reply that the gateway may see.
 //!
-//! A gateway may send only what a router makes of clients' commands. The groups trust a router with the slots of its
-//! operations, with the steps of moves, and with the settings, which have the hashes of all passwords.
+//! A gateway may send only requests that a router could have built from client commands. This must be checked here,
+//! because the groups trust whatever a router sends: the slot that it names for each operation, the steps of slot
+//! migrations, and access to the settings, which contain all password hashes.
 
 use std::sync::Arc;
 
@@ -19,15 +20,15 @@ use crate::config::{FIRST, GroupId};
 use crate::node::group_clients::GroupClients;
 use crate::node::messages::{ShardCommand, ShardOutput};
 
-/// A request that no gateway makes.
+/// The request is not one that a genuine gateway would send.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Forbidden;
 
-/// What the answers to a request need before a gateway gets them.
+/// A request that has passed validation, with the information needed to prepare its reply.
 pub(super) struct Admitted {
     pub(super) checked: Checked,
     pub(super) form: AnswerForm,
-    /// The number of operations, if they are of a batch, whose sender knows what to do with postponed ones.
+    /// The number of operations, if the request is a batch. Only the sender of a batch can handle postponed operations.
     batched_ops: Option<usize>,
 }
 
@@ -36,11 +37,11 @@ pub(super) enum AnswerForm {
     Plain,
     /// One encoded [`ShardOutput`].
     OfShard,
-    /// The same, and it may have the settings.
+    /// One encoded `ShardOutput` of a broadcast command, which may contain the settings.
     OfBroadcast,
 }
 
-/// Checks `request` to `group`, and names `user` as the caller of its operations.
+/// Validates `request` for `group`, and records `user` as the caller of its operations.
 pub(super) fn admit(
     request: &mut ServiceRequest,
     group: GroupId,
@@ -48,7 +49,7 @@ pub(super) fn admit(
     limits: SizeLimits,
     level: Level,
 ) -> Result<Admitted, Forbidden> {
-    // An older member would read flags as a number of operations.
+    // A replica of an older release would misread the flags as an operation count.
     if let Some(batch) = request.batch.as_mut().filter(|_| level < ClientFlags::LEVEL) {
         batch.clear_flags();
     }
@@ -76,7 +77,8 @@ pub(super) fn admit(
                 check(ops_of(&mut command, group).filter(|_| is_script_allowed).ok_or(Forbidden)?)?;
             if !user.is_unrestricted() {
                 request.action = command.to_action().map_err(|_| Forbidden)?;
-                // The session keeps the settings, and would give them to any later call with the same id.
+                // The session table caches this result, which contains the settings, and would return it to any later
+                // call with the same request id. So use a random id that the gateway does not know.
                 if is_of_settings {
                     request.client = ClientId::random(request.client.born);
                 }
@@ -124,7 +126,8 @@ fn is_of_client(op: &Op) -> bool {
 }
 
 impl Admitted {
-    /// The reply during a `CLIENT PAUSE`. The gateway sends the request again, without the clients that have left if it can.
+    /// The reply during a `CLIENT PAUSE`, which makes the gateway retry. If the request is a batch, the gateway can
+    /// leave out the commands of clients that have disconnected meanwhile.
     pub(super) fn paused_reply(&self) -> KvReply {
         let deferred = |count| Answers::from(vec![Answer::Error(OpError::Deferred); count]);
         let postponing = self.batched_ops.map(deferred).and_then(|answers| match self.form {
@@ -139,8 +142,9 @@ impl Admitted {
             .map_or(KvReply::Superseded, |it| KvReply::Answers(RequestOutcome::Paused(it).into()))
     }
 
-    /// Calls `done` with the `answers` as the gateway gets them. If they have
-    /// changed the settings, the node's `clients` first bring those to the other groups.
+    /// Calls `done` with the `answers` for the gateway, with the receiver counts of `PUBLISH` filled in.
+    ///
+    /// If the request has changed the settings, the node's `clients` first propagate them to the other groups.
     pub(super) fn finish(
         self,
         answers: Answers,
@@ -164,7 +168,7 @@ impl Admitted {
         let output = match codec::decode(encoded) {
             Ok(ShardOutput::Answers(answers)) => ShardOutput::Answers(counted(&answers)),
             Ok(output) => output,
-            // The output may have the settings, so it is not passed on unread.
+            // The output may contain the settings, so it must not be forwarded if it cannot be decoded.
             Err(_) => return done(vec![Answer::Nil].into()),
         };
         clients.finish_change_of_settings(output, move |output| {

@@ -1,4 +1,4 @@
-//! Answers the calls of one connection of a gateway. Nothing here blocks.
+//! The RPC service that a node runs for each connection from a gateway. No handler blocks.
 
 use std::sync::Arc;
 
@@ -20,26 +20,28 @@ use crate::node::local_groups::LocalGroups;
 use crate::remote::new_identity;
 use crate::replicas::observed::Figures;
 
-/// Only from this level on can a store check the users of a request.
+/// The feature level that gateways need. Below it, the state machine cannot check the permissions of a request's
+/// callers.
 const LEVEL_MIN: Level = Level::THREE;
 
-/// One connection may have this many calls open. A gateway's batches need far fewer.
+/// The limit on outstanding calls for one connection. Additional calls get no reply. A gateway's batches need far
+/// fewer.
 const OPEN_CALLS_MAX: usize = 4096;
 
 /// The service `Gateway`, for one connection.
 pub(in crate::node) struct GatewayService {
     node: Arc<ServingNode>,
-    /// Each open call holds a reference.
+    /// Each outstanding call holds a clone, so the reference count tracks their number.
     open_calls: Arc<()>,
-    /// Names this connection in the journals.
+    /// Identifies this connection as a reader of the change feeds.
     reader: u64,
-    /// The gateway's two connections share this. A gateway of 0.4.0 has none.
+    /// The id that the gateway's two connections share. Gateways of release 0.4.0 send none.
     gateway_id: Option<u64>,
-    /// The longest reply that the gateway can take. A gateway of 0.4.0 does not say.
+    /// The longest reply that the gateway can accept. Gateways of release 0.4.0 do not report it.
     reply_bytes_max: Option<usize>,
 }
 
-/// What a beat needs, also after it has waited.
+/// The state needed to answer a heartbeat. It is shared, because the reply may be sent later from a callback.
 struct ServingNode {
     link: Arc<GatewayLink>,
     groups: Arc<LocalGroups>,
@@ -67,7 +69,7 @@ impl GatewayService {
         }
     }
 
-    /// A slot that counts as an open call until it passes its outcome on to `reply`.
+    /// Wraps `reply`, so that the call counts as outstanding until it completes.
     fn counted(&self, reply: ReplySlot) -> ReplySlot {
         let open_call = Arc::clone(&self.open_calls);
         ReplySlot::with_denial(move |verdict| {
@@ -116,7 +118,7 @@ impl GatewayService {
             reply.complete(bytes.map(|it| with_flag(it, holds_writes)));
         });
 
-        // The gateway learns of a refusal by its next beat.
+        // An authentication failure is not reported here. The gateway learns of it from its next heartbeat.
         let admitted = link.user().ok().zip(groups.clients.present_or_departed(group));
         match (admitted, kind) {
             (Some((user, client)), CallKind::Request) => {
@@ -177,7 +179,8 @@ impl GatewayService {
         });
     }
 
-    /// Whether the store of `group` would check the callers of the request, and refuse what this node has refused.
+    /// Whether the state machine of `group` is known to check the request's callers, and to have an ACL recent enough
+    /// to refuse every operation that this node has refused.
     fn can_check(&self, group: GroupId, admitted: &Admitted) -> bool {
         let groups = &self.node.groups;
         let has_users = |needed| {
@@ -235,7 +238,8 @@ impl Service for GatewayService {
 }
 
 impl ServingNode {
-    /// A node that cannot judge the gateway yet gives no reply.
+    /// Replies to a heartbeat. A node that cannot yet tell whether it may serve the gateway sends neither a report nor
+    /// a denial.
     fn answer(&self, beat: Beat, reply: ReplySlot) {
         let user = match self.link.user() {
             Ok(user) => user,
@@ -298,7 +302,7 @@ fn answer(slot: ReplySlot, reply: &KvReply) {
 }
 
 fn with_flag(mut reply: Vec<u8>, flag: bool) -> Vec<u8> {
-    // A reply may be long, and must not double its memory for one byte.
+    // Without an exact reservation, `push` could double the capacity of a long reply.
     reply.reserve_exact(1);
     reply.push(flag.into());
     reply

@@ -1,4 +1,4 @@
-//! A gateway's router and keeper as the [`Store`] of its front end.
+//! Starts and stops a gateway, and implements its front end's [`Store`] with the router and the `Keeper`.
 
 use std::io;
 use std::ops::Range;
@@ -41,13 +41,13 @@ pub struct GatewayOptions {
     pub name: String,
     /// The client addresses of some nodes.
     pub join: Vec<String>,
-    /// As whom and how it connects to them.
+    /// The credentials and TLS settings for the connections to the nodes.
     pub access: NodeAccess,
     /// How long a command waits for a leader.
     pub request_timeout: Duration,
 }
 
-/// How a gateway stands with its cluster.
+/// The state of a gateway's connections to its cluster.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct GatewayFigures {
@@ -59,7 +59,7 @@ pub struct GatewayFigures {
     pub trouble: Option<String>,
 }
 
-/// The front end of a gateway, with the threads behind it. Dropping it stops those.
+/// A gateway's front end and its background threads. Dropping it stops the threads.
 pub struct RunningGateway {
     front: Arc<FrontEnd>,
     keeper: Arc<Keeper>,
@@ -76,7 +76,7 @@ struct GatewayStore {
 }
 
 impl RunningGateway {
-    /// Starts the threads, and begins to dial the nodes.
+    /// Starts the threads, and begins connecting to the nodes.
     pub fn start(options: GatewayOptions, front: RespOptions) -> io::Result<Self> {
         let GatewayOptions { name, join, access, request_timeout } = options;
         let of_user = access.credentials.as_ref().map(Credentials::password);
@@ -140,7 +140,7 @@ impl RunningGateway {
         &self.front
     }
 
-    /// A function that tells how the gateway stands with its cluster.
+    /// Returns a function that reports the current state of the gateway's connections to its cluster.
     pub fn watcher(&self) -> impl Fn() -> GatewayFigures + Send + Sync + use<> {
         let nodes = Arc::clone(&self.keeper.nodes);
         let view = Arc::clone(&self.keeper.clients.view);
@@ -176,7 +176,10 @@ impl GatewayStore {
         self.keeper.clients.context()
     }
 
-    /// The nodes check each operation, so a gateway that knows any users may go on with them.
+    /// Refreshes the gateway's copy of the ACL.
+    ///
+    /// If the refresh fails, a gateway that already has a copy, and is not refused by the nodes, continues with it.
+    /// That is safe because the nodes check every operation again.
     fn read_users(&self, done: BatchDone) {
         let has_users = self.keeper.known.settings_version() > 0 && !self.keeper.known.is_refused();
         self.keeper.catch_up(Box::new(move |result| {
@@ -221,7 +224,7 @@ impl Store for GatewayStore {
         let number = keeper.waits.begin_request();
         let done = move |mut result| {
             keeper.waits.end_request(number);
-            // The client of a group cannot know why it has no node to ask.
+            // A `GroupClient` does not know why no node is available, so fill in the reason here.
             let results = match &mut result {
                 BatchResult::Whole(result) => std::slice::from_mut(result),
                 BatchResult::ByClient(results) => results,
@@ -307,7 +310,7 @@ impl Store for GatewayStore {
         Some(Arc::clone(self.context().listeners()))
     }
 
-    /// The report goes first, since it tells which groups there are.
+    /// Fetches a current report first, because the report says which groups exist.
     fn catch_up(&self, done: CaughtUp) {
         let clients = Arc::clone(&self.keeper.clients);
         self.keeper.catch_up(Box::new(move |result| match result {

@@ -1,7 +1,7 @@
-//! One connection of a gateway, at a node.
+//! A node's state for one connection from a gateway.
 //!
-//! Unlike a client's login, that of a gateway does not outlast its password: each call is judged anew. No method
-//! blocks, since all clients of the gateway share the connection.
+//! A Redis client stays logged in after its password changes, but a gateway does not: its credentials are checked again
+//! for each call. No method blocks, because all clients of the gateway share the connection.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,8 @@ use crate::resp::server_state::users::{Login, Proof};
 use crate::resp::visitor::{Claim, NotAllowed};
 use crate::status::NodeStatus;
 
-/// So many commands of one gateway may wait for its home's thread. The gateway sends further ones again.
+/// The queue length for the cluster-wide commands of one gateway. If the queue is full, a command gets no reply, and
+/// the gateway retries it.
 const COMMANDS_MAX: usize = 64;
 
 /// A command, with the login that executes it, the gateway that has sent it, and the slot for its reply.
@@ -34,21 +35,24 @@ pub struct GatewayLink {
     name: String,
     proof: Proof,
     address: SocketAddr,
-    /// Absent before the first beat, and after a silence.
+    /// The gateway's entry in this node's registry. It is absent before the first heartbeat, and after the gateway has
+    /// been removed for missing heartbeats.
     presence: Mutex<Weak<Presence>>,
-    /// Leads to the thread that executes the gateway's commands, once it has sent one.
+    /// The queue of the thread that executes the gateway's cluster-wide commands. The first such command starts that
+    /// thread.
     errands: Mutex<Option<Sender<Errand>>>,
 }
 
 impl GatewayLink {
-    /// The connection from `address`, whose hello has made this `claim`.
+    /// Creates the state for a connection from `address`. `claim` has the credentials from its handshake.
     pub fn new(front: Arc<FrontEnd>, claim: Claim<'_>, address: SocketAddr) -> Arc<Self> {
         let (name, proof) = claim.name_and_proof();
         let (presence, errands) = Default::default();
         Arc::new(Self { front, name: name.to_owned(), proof, address, presence, errands })
     }
 
-    /// The gateway's user. If this node's users may be old, it begins to read them.
+    /// Authenticates the gateway, and returns its user. If this node's copy of the ACL may be stale, starts a refresh
+    /// and fails with `UsersUnknown`.
     pub fn user(&self) -> Result<GatewayUser, NotAllowed> {
         if !self.front.users.are_current() {
             self.front.users.refresh();
@@ -61,7 +65,8 @@ impl GatewayLink {
         })
     }
 
-    /// Calls `then`, which must not block, once this node has tried to make its users current.
+    /// Calls `then` once this node has tried to refresh its copy of the ACL, or at once if the copy is current or there
+    /// is no leader. `then` must not block.
     pub fn after_users(&self, then: impl FnOnce() + Send + 'static) {
         if self.front.users.are_current() || !self.front.store.has_leader() {
             return then();
@@ -69,12 +74,13 @@ impl GatewayLink {
         self.front.users.read_with(move |_| then());
     }
 
-    /// The settings as the gateway may know them, unless it has those with `known` changes or later ones.
+    /// The settings that the gateway's user may see. `None` if the gateway's version, `known`, is already up to date,
+    /// or if its login fails.
     pub fn settings_after(&self, known: Option<u64>) -> Option<Settings> {
         if Some(self.front.store.settings_changes()) <= known {
             return None;
         }
-        // The user is read last, so that it is no older than the settings say.
+        // Read the user after the settings, so that its permissions are at least as new as the settings' version.
         let settings = self.front.store.settings();
         Some(settings.for_gateway_of(&self.login().ok()?.user))
     }
@@ -89,8 +95,10 @@ impl GatewayLink {
         self.front.status_with_all_addresses()
     }
 
-    /// Takes a beat. Returns whether `CLIENT KILL` has named the gateway. That command is answered after the next
-    /// beat in which the gateway no longer `is_killing` its clients.
+    /// Handles a heartbeat from the gateway. Returns whether a `CLIENT KILL` has matched the gateway.
+    ///
+    /// That command gets its reply only after a later heartbeat without `is_killing`, which shows that the gateway has
+    /// disconnected its clients.
     pub fn on_beat(&self, user: &GatewayUser, profile: GatewayProfile, is_killing: bool) -> bool {
         let mut presence = self.presence.lock();
         if presence.strong_count() == 0 {
@@ -100,7 +108,8 @@ impl GatewayLink {
         presence.upgrade().is_some_and(|it| it.on_beat(profile, name, is_killing))
     }
 
-    /// Takes an announcement of the gateway's subscribers. It needs no current users, so that the counts outlast an election.
+    /// Handles a report of the gateway's subscriber counts. It does not require a current ACL, so that the counts
+    /// survive a leader election.
     pub fn take_announcement(&self, args: &[u8], reply: ReplySlot) {
         let presence = self.presence.lock().upgrade();
         let Some((presence, announcement)) = presence.zip(codec::decode(args).ok()) else { return };
@@ -111,7 +120,8 @@ impl GatewayLink {
         reply.complete(codec::encode(&is_taken).ok());
     }
 
-    /// Executes a command for which this node is the gateway's home. The reply is in the Redis protocol.
+    /// Executes a cluster-wide command for which this node is the gateway's coordinator (*home*). The reply is in the
+    /// Redis protocol.
     pub fn execute(&self, user: GatewayUser, args: &[u8], reply: ReplySlot) {
         let Ok(command) = codec::decode::<HomeCommand>(args) else { return };
         if command.words.is_empty()
@@ -130,7 +140,7 @@ impl GatewayLink {
             *errands = Thread::optional("resp-home").spawn_detached(run).ok().map(|()| sender);
         }
         if let Some(errands) = &*errands {
-            // Without a reply the gateway asks again.
+            // If the queue is full, the call gets no reply, and the gateway retries it.
             _ = errands.try_send((command, user.login, presence, reply));
         }
     }
@@ -155,8 +165,9 @@ impl Drop for GatewayLink {
     }
 }
 
-/// Executes the command with the same checks as any client's. A node
-/// that lacks the gateway's subscribers would count wrongly, so `PUBSUB` gets no reply until they are announced.
+/// Executes a gateway's command with the same checks as for any client.
+///
+/// `PUBSUB` gets no reply until the gateway has announced all its subscribers, because the counts would be wrong.
 fn run_errand(front: &Arc<FrontEnd>, (command, mut login, presence, reply): Errand) {
     let counts_subscribers = command.words[0].eq_ignore_ascii_case(b"pubsub");
     let may_answer =

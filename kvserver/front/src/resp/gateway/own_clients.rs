@@ -1,4 +1,4 @@
-//! What a gateway's heartbeat does for the gateway's own clients.
+//! The front end operations that a gateway's heartbeat thread performs for the gateway's own clients.
 
 use std::sync::Arc;
 use std::task::Wake;
@@ -14,12 +14,13 @@ use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::kills;
 
 impl FrontEnd {
-    /// Tells the nodes of the `beat` of the subscribers, by `method`.
+    /// Reports this gateway's subscriber counts to the nodes in `beat`, using the RPC `method`.
     #[doc(hidden)]
     pub fn announce_at_nodes(&self, beat: &Beat<'_>, method: Method) {
         let announcer = &self.subscriptions.announcer;
         announcer.heartbeat.get_or_init(|| Arc::clone(beat.heartbeat));
-        // To its clients a gateway is one server, so no program adds up the counts of several.
+        // A gateway looks like one standalone server, so clients will not sum the counts of several nodes. Subscribers
+        // must therefore be counted across all nodes.
         announcer.set_widest(Counting::AllNodes);
         announce(&self.subscriptions, PeerId(0), beat, method);
         if beat.is_every(RENEWAL_INTERVAL) {
@@ -27,13 +28,13 @@ impl FrontEnd {
         }
     }
 
-    /// Makes an announcement to each node due, which shows whether that node has forgotten the earlier ones.
+    /// Schedules an announcement to every node. Its reply shows whether that node has lost the earlier announcements.
     #[doc(hidden)]
     pub fn probe_nodes(&self) {
         self.subscriptions.announcer.probe_all();
     }
 
-    /// Lets the clients take up the store's new settings and rights.
+    /// Wakes all clients, so that they apply the store's new settings and permissions.
     #[doc(hidden)]
     pub fn on_new_settings(&self) {
         let settings = self.store.settings();
@@ -41,7 +42,8 @@ impl FrontEnd {
         self.clients.all().into_iter().for_each(Wake::wake);
     }
 
-    /// Kills all clients, and logs `why`. Calls `done`, which must not block, once they can write no more.
+    /// Disconnects all clients, and logs `why`. Calls `done` once none of them can write any more. `done` must not
+    /// block.
     #[doc(hidden)]
     pub fn kill_all_clients(&self, why: &str, done: impl FnOnce() + Send + 'static) {
         for client in self.clients.all() {

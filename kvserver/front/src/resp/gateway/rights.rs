@@ -1,4 +1,5 @@
-//! What the user of a gateway may send and hear. A node believes nothing that a gateway says of its rights.
+//! Checks a gateway's requests and change feed against the permissions of its user. A node does not trust anything that
+//! a gateway claims about its permissions.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,19 +29,22 @@ pub struct GatewayUser {
     pub(super) address: SocketAddr,
 }
 
-/// What a node has found in the operations of one request.
+/// The result of checking the operations of one request.
 #[derive(Default)]
 pub struct Checked {
-    /// The note for the request.
+    /// The caller metadata to attach to the request.
     pub callers: Callers,
-    /// Set if the user may not send one of the operations. The note then lets the store refuse that operation, but only
-    /// a store whose settings have had this many changes. No other may get the request.
+    /// Set if an operation was denied: the version of the settings by which this node denied it.
+    ///
+    /// The state machine produces the error, based on `callers`. With an older ACL it might execute the operation
+    /// instead, so the request may go only to a group that has at least this version.
     pub needed_changes: Option<u64>,
-    /// Whether `CLIENT PAUSE` holds the request.
+    /// Whether `CLIENT PAUSE` blocks the request.
     pub is_paused: bool,
     /// The position of each operation that publishes a message, and the number of its receivers.
     receivers: Vec<(usize, u32)>,
-    /// The lines for monitors, and for the log of changes. They are shown once the request is executed.
+    /// The lines for `MONITOR`, and in `deeds` those for the audit log. Both are emitted after the request has been
+    /// executed.
     lines: Vec<Bytes>,
     deeds: Vec<String>,
 }
@@ -51,23 +55,26 @@ impl GatewayUser {
         self.login.user.is_unrestricted()
     }
 
-    /// Whether the user may call a script by its hash, and so may have it brought to another group.
+    /// Whether the user may call a script by its hash. That also permits copying a script to another group.
     pub fn may_call_scripts(&self) -> bool {
         ["evalsha", "evalsha_ro"].into_iter().any(|name| may_give(&self.login, name))
     }
 
-    /// Whether `CLIENT PAUSE` holds any commands.
+    /// Whether a `CLIENT PAUSE` is in effect.
     pub fn is_paused(&self) -> bool {
         self.front.is_paused()
     }
 
-    /// Checks `ops`, and limits their scripts to the user's rights. Of the gateway's own note `sent`, only the trackers count.
+    /// Checks the permissions for `ops`, and restricts their scripts to the user's permissions.
+    ///
+    /// `sent` is the caller metadata from the gateway. It is not trusted, so only its client tracking ids are used.
     pub fn check(&self, ops: &mut [&mut Op], sent: Option<&Callers>) -> Checked {
         let mut checked = Checked::default();
         let mut trackers = sent.into_iter().flat_map(Callers::trackers);
         let mut work = COUNTING_WORK_MAX;
         let admitted = self.login.caller_of_gateway(true);
-        // Only the store knows from which key a delivery came.
+        // An ack or nack of a popped element (`Op::Settle`) is authorised in the state machine, because only that knows
+        // which key the element came from.
         let checks_settlements =
             !self.is_unrestricted() && self.front.store.known_level() >= Level::FOUR;
 
@@ -98,7 +105,8 @@ impl GatewayUser {
             checked.deeds.extend(ShownCommand::of_admin(op).map(|it| format!("has sent `{it}`")));
         }
 
-        // A worker must be able to say that it has its job.
+        // `CLIENT PAUSE` does not block the settlement of leases: a worker must be able to acknowledge a job that it
+        // has received.
         let mut commands = ops.iter().filter(|op| !matches!(op, Op::Settle { .. })).peekable();
         if commands.peek().is_some() {
             let writes = commands.any(|op| !op.is_read());
@@ -108,7 +116,8 @@ impl GatewayUser {
         checked
     }
 
-    /// Shows a request that the store has executed to the monitors, and logs its changes of users and settings.
+    /// Reports an executed request to `MONITOR` clients, and records its changes of users and settings in the audit
+    /// log.
     pub fn on_executed(&self, checked: &Checked) {
         for line in &checked.lines {
             self.front.taps.show(line, queue_bytes_max(&self.front.memory), Instant::now());
@@ -118,10 +127,10 @@ impl GatewayUser {
         }
     }
 
-    /// The part of `batch` that the gateway wants, and that its user may hear. `None` if the batch is younger than this
-    /// node's users.
+    /// Filters `batch` by the gateway's `selection` and its user's permissions. `None` if the login has become invalid,
+    /// or this node's ACL is older than the batch.
     pub fn select(&self, batch: &NewsBatch, selection: &Selection) -> Option<NewsBatch> {
-        // The question may have waited while the user lost a right.
+        // The user may have lost a permission while the long poll was waiting, so check the login again.
         let mut login = self.login.clone();
         if !self.front.users.is_still_valid(&mut login) || login.changes() < batch.settings_changes
         {
@@ -132,7 +141,10 @@ impl GatewayUser {
         Some(selection.apply(batch, &login))
     }
 
-    /// The store has no row for `WATCH`, and would let a transaction find out whether any key has changed.
+    /// Checks the user's permission for `op`.
+    ///
+    /// `WATCH` is checked separately, because the store's command table has no row for it. Without this check, a
+    /// transaction could find out whether any key has changed.
     fn authorize(&self, op: &mut Op) -> Result<(), Denial> {
         if self.is_unrestricted() || !is_watch(op) {
             return self.login.user.authorize(op);
@@ -142,7 +154,7 @@ impl GatewayUser {
         self.login.user.check(COMMANDS.find(b"watch").expect("the table has WATCH"), &words)
     }
 
-    /// Notes the `denial` of `op`, and returns a caller for which the store refuses it too.
+    /// Records the `denial` of `op`, and returns caller metadata that makes the state machine refuse the operation too.
     fn refuse(&self, op: &Op, denial: &Denial) -> Option<Caller> {
         let name = self.login.user.name();
         let client = format!("addr={} user={}", self.address, name.escape_debug());
@@ -165,7 +177,7 @@ impl GatewayUser {
         Some(pubsub::receivers(&self.front, command, channel, work)).filter(|count| *count > 0)
     }
 
-    /// The line for monitors. As in Redis, they see no command of admins.
+    /// The `MONITOR` line for `op`. As in Redis, administrative commands are not shown.
     fn line(&self, op: &Op) -> Option<Bytes> {
         let (db, words) = match op {
             Op::Command { db, words, .. } | Op::Restricted { db, words, .. } => {
@@ -186,7 +198,8 @@ impl Checked {
         !self.receivers.is_empty()
     }
 
-    /// Puts the numbers of receivers into the `answers` to `PUBLISH`. Neither the store nor a gateway knows them.
+    /// Writes the receiver counts into the `answers` to `PUBLISH`. Neither the state machine nor a gateway knows those
+    /// counts.
     pub fn count_receivers(&self, answers: &mut [Answer]) {
         for (position, count) in &self.receivers {
             if let Some(Answer::Reply(reply) | Answer::Taken(reply)) = answers.get_mut(*position)
@@ -198,7 +211,7 @@ impl Checked {
     }
 }
 
-/// Whether the user may give the command `name`, with some keys or channels.
+/// Whether the user may run the command `name` at all, regardless of keys and channels.
 fn may_give(login: &Login, name: &str) -> bool {
     COMMANDS.find(name.as_bytes()).is_some_and(|row| login.user.check(row, &[]).is_ok())
 }
@@ -208,7 +221,8 @@ fn may_give(login: &Login, name: &str) -> bool {
 /// This is the only definition of that permission. A gateway must disconnect a subscriber for which it is false, or
 /// the subscriber would miss messages without notice.
 pub(in crate::resp) fn may_subscribe(login: &Login, topic: Topic, name: &[u8]) -> bool {
-    // A message does not say whether it is wanted by name or by pattern, so either command will do.
+    // The feed does not say whether a message is wanted for a channel or a pattern subscription, so permission for
+    // either command is enough.
     let commands: &[&str] = match topic {
         Topic::Channel | Topic::Pattern => &["subscribe", "psubscribe"],
         Topic::ShardChannel => &["ssubscribe"],

@@ -23,7 +23,8 @@ use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
 use crate::resp::server_state::users::Login;
 use crate::resp::server_state::{FrontEnd, RespOptions, error_reply};
 
-/// The commands for the home. Each may be repeated, because a gateway sends it again when its home fails.
+/// The commands that a gateway forwards to its coordinator (*home*). Each must be safe to repeat, because the gateway
+/// retries it if the coordinator fails.
 pub(super) const HOME_COMMANDS: [&str; 15] = [
     "acl|dryrun",
     "acl|getuser",
@@ -42,7 +43,7 @@ pub(super) const HOME_COMMANDS: [&str; 15] = [
     "save",
 ];
 
-/// One such command, with the protocol of its reply.
+/// A forwarded command, with the protocol version for its reply.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HomeCommand {
     pub(super) words: Vec<Bytes>,
@@ -56,7 +57,7 @@ impl Wire for HomeCommand {
 /// Takes the encoded reply to a [`HomeCommand`], and must not block.
 type OnHomeReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
-/// `F` sends a command to the home.
+/// The role of a gateway's front end. `F` forwards a command to the coordinator.
 struct GatewayRole<F>(F);
 
 impl FrontEnd {
@@ -82,7 +83,8 @@ impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
         Ok(())
     }
 
-    /// A queued command is not forwarded, and a gateway's own pause would hold none of the cluster's other clients.
+    /// Rejects pause commands inside `MULTI`. A queued command is not forwarded, and pausing only this gateway would
+    /// not block the cluster's other clients.
     fn may_queue(&self, name: &str) -> bool {
         !matches!(name, "client|pause" | "client|unpause")
     }
@@ -110,7 +112,8 @@ impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
         Some(receiver)
     }
 
-    /// The gateway must apply the very rule by which the nodes filter its messages.
+    /// Uses exactly the rule by which the nodes filter this gateway's messages. Otherwise a subscriber could stay
+    /// connected and miss messages without notice.
     fn may_keep_subscription(&self, login: &Login, topic: Topic, name: &[u8]) -> bool {
         may_subscribe(login, topic, name)
     }
@@ -123,7 +126,7 @@ impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
         false
     }
 
-    /// The gateway's store answers such a read itself, from the nodes' reports.
+    /// The gateway's store answers a read of the ACL itself, from the nodes' reports, so that read is not batched.
     fn batches_reads_of_users(&self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! The account of the memory that all clients of a front end make the node hold.
+//! Accounts for the memory that a front end holds on behalf of its clients, and compares it with their budget.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -15,18 +15,18 @@ impl SharedBytes {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Replaces a part of the sum, which was `old` bytes, by `new` bytes.
+    /// Updates the total when one contribution changes from `old` to `new` bytes.
     pub(in crate::resp) fn replace(&self, old: usize, new: usize) {
         self.0.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
     }
 }
 
-/// The amounts for which one connection is in the account.
+/// The amounts that are currently charged for one connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::resp) struct Counted {
     /// The memory that is held for this connection alone.
     pub(in crate::resp) own_bytes: usize,
-    /// The payloads that it shares with other subscribers. The account has each of them once.
+    /// The message payloads that it shares with other subscribers. The account's total counts each payload only once.
     pub(in crate::resp) shared_bytes: usize,
 }
 
@@ -37,17 +37,17 @@ impl Counted {
     }
 }
 
-/// The clients' share of the node's memory, and what is in use of it.
+/// The memory budget for clients (their *share* of the memory limit), and how much of it is in use.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct MemoryAccount {
     bytes_max: AtomicUsize,
-    /// The connections with their input, commands, transactions, watched keys and replies.
+    /// The memory of connections: input buffers, commands, transactions, watched keys and replies.
     pub(in crate::resp) connections: SharedBytes,
-    /// The commands that wait for a request to the store, or are in one.
+    /// The commands that are waiting to be batched, or are part of a request in flight.
     pub(in crate::resp) requests: SharedBytes,
-    /// The unsent replies to gateways, and their incomplete calls.
+    /// The unsent replies to gateways, and the partly received calls from them.
     pub(in crate::resp) gateways: SharedBytes,
-    /// The room that is set aside for connections that have a permit.
+    /// The memory that is reserved for connections that have a permit.
     pub(in crate::resp) reserved: SharedBytes,
 }
 
@@ -56,7 +56,7 @@ impl MemoryAccount {
         Self { bytes_max: AtomicUsize::new(bytes_max), ..Self::default() }
     }
 
-    /// The size of the share.
+    /// The size of the budget.
     pub(in crate::resp) fn bytes_max(&self) -> usize {
         self.bytes_max.load(Ordering::Relaxed)
     }
@@ -65,13 +65,15 @@ impl MemoryAccount {
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// The bytes that are in use. One reply to a gateway may exceed the gateways' half of the share, and the
-    /// excess does not count, because it must not get other clients evicted.
+    /// The bytes in use.
+    ///
+    /// A single reply to a gateway may exceed the gateways' half of the budget. That excess is not counted, so that it
+    /// does not cause the eviction of other clients.
     pub(in crate::resp) fn held_bytes(&self) -> usize {
         self.connections.get() + self.requests.get() + self.gateways.get().min(self.bytes_max() / 2)
     }
 
-    /// The bytes that are not in use. The answers to requests in flight may take them.
+    /// The unused part of the budget, which is available for the results of requests in flight.
     pub(in crate::resp) fn free_bytes(&self) -> usize {
         self.bytes_max().saturating_sub(self.held_bytes())
     }
@@ -86,16 +88,20 @@ impl MemoryAccount {
         self.held_bytes() + self.reserved.get() + bytes <= self.bytes_max()
     }
 
-    /// Whether a reply of `bytes` may be queued for a gateway. Gateways get at most half of the share. While they
-    /// hold little, a reply of any size is admitted, so that a long one does not starve behind shorter ones.
+    /// Whether a reply of `bytes` may be queued for a gateway.
+    ///
+    /// Gateways get at most half of the budget. But while they use no more than an eighth, a reply of any size is
+    /// admitted, so that shorter replies cannot starve a long one.
     pub(in crate::resp) fn has_room_for_gateways(&self, bytes: usize) -> bool {
         let held = self.gateways.get();
         held <= self.bytes_max() / 8
             || (held + bytes <= self.bytes_max() / 2 && self.has_room_for(bytes))
     }
 
-    /// Whether a request of `bytes` may be queued for the store. No eviction frees a request, so
-    /// requests get at most three quarters of the share, unless one alone is larger.
+    /// Whether a request of `bytes` may be queued for the store.
+    ///
+    /// Evicting a client does not free its requests, so requests are limited to three quarters of the budget. A larger
+    /// request is admitted if it is the only one.
     pub(in crate::resp) fn has_room_for_request(&self, bytes: usize) -> bool {
         let requests = self.requests.get();
         requests == 0 || requests + bytes <= self.bytes_max() / 4 * 3

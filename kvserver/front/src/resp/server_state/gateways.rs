@@ -1,4 +1,5 @@
-//! The gateways that are connected to this node. Each is one client in the client list, and the node counts its subscribers.
+//! The registry of the gateways that are connected to this node. Each appears as one client in `CLIENT LIST`, and the
+//! node keeps counts of its subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,11 +19,11 @@ use super::subscriptions::{Subscriptions, Topic, subscription_bytes};
 use super::tallies::{Announcement, LIFETIME, Subject};
 use crate::resp::event_queue::Hold;
 
-/// A node keeps this many characters of a gateway's texts, and this many of its numbers.
+/// The limits on a gateway's profile: the characters of each text field, and the length of its list of nodes.
 const TEXT_CHARS_MAX: usize = 64;
 const NODES_MAX: usize = 64;
 
-/// What a gateway says of itself.
+/// The description of itself that a gateway sends with each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayProfile {
     /// The name that its operator has given it.
@@ -38,7 +39,7 @@ pub struct GatewayProfile {
 /// A gateway that is connected to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectedGateway {
-    /// What it says of itself.
+    /// The gateway's description of itself.
     pub profile: GatewayProfile,
     /// Where its connection comes from.
     pub address: String,
@@ -47,7 +48,8 @@ pub struct ConnectedGateway {
 impl Wire for ConnectedGateway {}
 
 impl GatewayProfile {
-    /// A gateway is not trusted, and its texts go to terminals and into `CLIENT LIST`.
+    /// Truncates the fields, and replaces all but printable ASCII characters. A gateway is not trusted, and these texts
+    /// appear on terminals and in `CLIENT LIST`.
     fn tidied(mut self) -> Self {
         let tidy = |text: &str| -> String {
             let visible = text.chars().map(|it| if it.is_ascii_graphic() { it } else { '_' });
@@ -61,19 +63,22 @@ impl GatewayProfile {
 /// All gateways of one node.
 #[derive(Default)]
 pub(in crate::resp) struct Gateways {
-    /// By the ids of their clients. No presence is dropped under this lock.
+    /// The gateways by client id. No `Presence` is dropped under this lock.
     present: Mutex<BTreeMap<u64, Arc<Presence>>>,
     /// The memory of the subscriptions of all of them.
     subscribed_bytes: Arc<SharedBytes>,
     /// How many requests with a write they have sent.
     pub(in crate::resp) writes: AtomicU64,
-    /// The longest reply that was discarded for lack of memory and would still not fit, or 0.
+    /// The size of the longest reply that did not fit in the memory budget. It is reset to 0 once such a reply would
+    /// fit, which ends the backlog.
     pub(in crate::resp) refused_reply_bytes: AtomicUsize,
-    /// The ids of the gateways that wait for the end of that backlog. All gateways of 0.4.0 share `None`.
+    /// The ids of the gateways that are throttled until that backlog ends. All gateways of release 0.4.0 share the id
+    /// `None`.
     pub(in crate::resp) throttled: Mutex<BTreeSet<Option<u64>>>,
 }
 
-/// One gateway that this node has heard lately. Dropping it ends its subscriptions.
+/// The registry entry of a gateway that has sent a heartbeat recently. Dropping it removes the gateway's subscriptions
+/// from the counts.
 pub(in crate::resp) struct Presence {
     pub(in crate::resp) client: Arc<Client>,
     address: SocketAddr,
@@ -85,14 +90,15 @@ pub(in crate::resp) struct Presence {
 struct State {
     profile: GatewayProfile,
     heard_at: Instant,
-    /// That of its last announcement.
+    /// The sequence number of the gateway's last announcement.
     serial: Option<u64>,
     /// Whether it has announced all its subscribers since its first announcement.
     has_announced_all: bool,
-    /// The number of changes of the users by which a subscription was left out. Newer users may allow it.
+    /// The ACL version by which a subscription was denied and left uncounted. A newer ACL may allow it, so the gateway
+    /// must then announce all its subscriptions again.
     refused_at: Option<u64>,
     counts: BTreeMap<(Topic, Bytes), u32>,
-    /// The kills that the gateway was told of, and has not finished.
+    /// The `CLIENT KILL` commands that were reported to the gateway, and wait until it has disconnected its clients.
     told_kills: Vec<Hold>,
 }
 
@@ -151,7 +157,8 @@ impl Presence {
         self.state.lock().has_announced_all
     }
 
-    /// Takes a beat of the gateway, which acts as `user`. Returns whether `CLIENT KILL` has named it since the last one.
+    /// Handles a heartbeat from the gateway, which is logged in as `user`. Returns whether a `CLIENT KILL` has matched
+    /// the gateway since its previous heartbeat.
     pub(in crate::resp) fn on_beat(
         &self,
         profile: GatewayProfile,
@@ -181,9 +188,11 @@ impl Presence {
         is_killed
     }
 
-    /// Takes an announcement. Only subscriptions that the gateway `may_have` after so many `changes` of the users count, within
-    /// `bytes_max` for all gateways.
-    /// Returns false if the gateway must begin anew.
+    /// Applies an announcement of the gateway's subscriber counts. Returns false if the gateway must start over and
+    /// announce all of them.
+    ///
+    /// A subscription is counted only if `may_have` permits it, and if the subscriptions of all gateways stay within
+    /// `bytes_max`. `changes` is the version of the ACL that `may_have` uses.
     pub(in crate::resp) fn take(
         &self,
         Announcement { serial, is_first, counts, .. }: Announcement,
@@ -200,7 +209,8 @@ impl Presence {
             return false;
         }
         state.serial = Some(serial);
-        // If the last announcement happens to be full, the next renewal shows that nothing follows.
+        // An announcement that is not full is the last of a series. If the last one happens to be full, the next
+        // periodic renewal sets this flag.
         state.has_announced_all =
             !is_first && (state.has_announced_all || counts.len() < SUBJECTS_MAX);
 
