@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Writes wait while the debt exceeds both this fraction of the limit and these bytes.
+/// Writes wait while the debt exceeds both `maxmemory` divided by this number, and `DEBT_BYTES_MIN`.
 const DEBT_DIVISOR: u64 = 16;
 const DEBT_BYTES_MIN: u64 = 1 << 20;
 
-/// Growth counts this many times, so that the data approaches a lowered limit even under the heaviest write load.
+/// Each byte of growth adds this many bytes of debt. Eviction must then outpace the writes, so the data approaches a
+/// lowered limit even under the heaviest load.
 const GROWTH_FACTOR: u64 = 2;
 
 /// Writes resume when eviction has freed nothing for this long. Without a leader they then get the usual error instead
@@ -27,17 +28,18 @@ pub(crate) struct BackPressure(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The size after the last entry, if that was above the limit.
+    /// The size of the data after the last entry, if it was above the limit.
     data_bytes: Option<u64>,
     debt_bytes: u64,
-    /// Present while the debt is high.
+    /// While the debt is high: the time at which writes resume if eviction makes no progress.
     holds_until: Option<Instant>,
-    /// By the ids of their clients.
+    /// The wakers of the waiting writers, by client id.
     writers: BTreeMap<u64, Waker>,
 }
 
 impl BackPressure {
-    /// Takes the size of the data and its limit after an entry, if the data needs eviction.
+    /// Updates the debt after an entry. `size_above_limit` is the data size and its limit, or `None` if no eviction is
+    /// needed.
     pub(super) fn update(&self, size_above_limit: Option<(u64, u64)>) {
         let mut state = self.0.lock();
         let writers = match size_above_limit {
@@ -48,7 +50,8 @@ impl BackPressure {
         writers.into_values().for_each(Waker::wake);
     }
 
-    /// Until when writes wait. The `writer`, a client's id and waker, is woken if the wait ends earlier.
+    /// If writes must wait, returns until when. The `writer`, a client's id and waker, is woken if the wait ends
+    /// earlier.
     pub(crate) fn holds_until(&self, writer: Option<(u64, Waker)>) -> Option<Instant> {
         let mut state = self.0.lock();
         let until = state.holds_until.filter(|until| Instant::now() < *until)?;
@@ -58,7 +61,7 @@ impl BackPressure {
 }
 
 impl State {
-    /// Brings the debt up to date, and returns the writers that may go on.
+    /// Updates the debt, and returns the writers that may continue.
     fn account(&mut self, data_bytes: u64, limit: u64) -> BTreeMap<u64, Waker> {
         let bytes_before = self.data_bytes.replace(data_bytes).unwrap_or(data_bytes);
         let added = data_bytes.saturating_sub(bytes_before);

@@ -1,4 +1,4 @@
-//! The store as the snapshot thread sees it.
+//! The frozen state that the snapshot thread writes to disk.
 
 use std::cell::OnceCell;
 use std::io::{self, Write};
@@ -17,11 +17,11 @@ use super::snapshot::Head;
 pub struct FrozenKv {
     pub(super) head: Head,
     pub(super) tables: OlderTables,
-    /// The parts of the last snapshot that the new one keeps.
+    /// The snapshot files (*parts*) that the new snapshot reuses from the previous one.
     pub(super) kept_parts: Vec<Part>,
     /// About how many bytes will be written.
     pub(super) len_hint: u64,
-    /// About how many bytes a snapshot of one part would have.
+    /// The approximate size of the state if it were written as a single file.
     pub(super) whole_bytes: u64,
     pub(super) reclaim: Reclaim,
 }

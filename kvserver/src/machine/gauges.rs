@@ -11,8 +11,8 @@ use super::back_pressure::BackPressure;
 
 /// Numbers about the state, which other threads can read without asking the state machine.
 ///
-/// The machine updates them after each entry, except during the replay of the log after a restart. They
-/// were true at this peer a moment ago, and may be behind the leader's. So they are for display only.
+/// The machine updates them after each entry, except while it replays the log after a restart. They describe this
+/// replica a moment ago, and may lag behind the leader, so use them only for display.
 #[derive(Debug, Default)]
 pub struct Gauges {
     /// How many keys there are.
@@ -34,7 +34,7 @@ impl Gauges {
     }
 }
 
-/// The level of this peer's state. It never falls, and the leader's level is at least as high.
+/// The feature level of this replica's state. It never decreases, and the leader's level is at least as high.
 #[derive(Debug, Default)]
 pub(crate) struct PublishedLevel(AtomicU32);
 
@@ -48,15 +48,15 @@ impl PublishedLevel {
     }
 }
 
-/// The facts about this replica's state from which a leader decides on maintenance entries.
+/// The facts about this replica's state that a leader uses to decide when to append maintenance entries.
 #[derive(Debug, Default)]
 pub(crate) struct PublishedMaintenance {
     state_bytes: AtomicU64,
     /// The size of the dead records in this replica's snapshot.
     pub(crate) waste_bytes: AtomicU64,
-    /// One more than the limit, or 0 without one.
+    /// The disk limit plus one, or 0 if there is no limit.
     disk_limit: AtomicU64,
-    /// Whether the level lets the data exceed that limit by half.
+    /// Whether the feature level lets the data exceed the disk limit by half.
     pub(crate) has_wide_reserve: AtomicBool,
     has_pieces: AtomicBool,
     needs_eviction: AtomicBool,
@@ -73,12 +73,13 @@ impl PublishedMaintenance {
         self.disk_limit.load(Ordering::Relaxed).checked_sub(1)
     }
 
-    /// Whether a request of so many `bytes` would take the room that the disks keep for deleting.
+    /// Whether a request of this size would take the state above the disk limit. The space beyond that limit is needed
+    /// to delete data.
     pub(crate) fn lacks_room_for(&self, bytes: u64) -> bool {
         self.disk_limit().is_some_and(|limit| self.state_bytes() + bytes > limit)
     }
 
-    /// Whether the state has the pieces of a long request.
+    /// Whether the state holds pieces of a large request that was split across several log entries.
     pub(crate) fn has_pieces(&self) -> bool {
         self.has_pieces.load(Ordering::Relaxed)
     }
@@ -111,9 +112,10 @@ impl PublishedMaintenance {
 #[derive(Debug)]
 pub(crate) struct PublishedSettings {
     all: Mutex<Settings>,
-    /// The front end reads this one for each request, so it takes no lock. `u64::MAX` means never.
+    /// A copy of the slow log threshold, which the front end reads for each request without the lock. `u64::MAX` means
+    /// that the slow log is off.
     slow_log_micros: AtomicU64,
-    /// It reads this one for each command.
+    /// The version (change count) of the settings, which the front end reads for each command without the lock.
     changes: AtomicU64,
 }
 

@@ -1,4 +1,4 @@
-//! The answers to a request, as its client's session keeps them.
+//! The results of a request, in the form in which the session table caches them.
 
 use oarlock_keyspace::{Answer, Answers};
 use oarlock_rpc::codec;
@@ -7,7 +7,7 @@ use oarlock_sessions::table::CachedAnswer;
 #[derive(Clone, Debug)]
 pub(super) struct KeptAnswers(pub(super) Answers);
 
-/// The memory that `answers` count for.
+/// The size that `answers` count for in the session table's limits.
 pub(super) fn cost_bytes(answers: &Answers) -> usize {
     answers.0.iter().map(Answer::cost_bytes).sum()
 }

@@ -12,10 +12,12 @@ use oarlock_sessions::table::ClientId;
 
 use super::kept_answers::cost_bytes;
 
-/// One of several groups keeps this fraction of the longest reply, and so does a node with the least memory.
+/// The cache may hold the reply size limit divided by this number, in a sharded store or on a node with minimal memory.
+///
+/// In an unsharded store, any part of the reply limit above its minimum is added in full.
 const REPLY_DIVISOR: usize = 6;
 
-/// The answers of so many requests are kept at most, so that searching them is quick.
+/// The limit on cached requests, which keeps the linear search fast.
 const REQUESTS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -33,7 +35,7 @@ struct Kept {
 }
 
 impl LongAnswers {
-    /// Keeps the answers to the request `number` of `client`, if need be in place of the oldest ones.
+    /// Caches the results of the request `number` of `client`, and evicts the oldest results if necessary.
     pub(super) fn keep(
         &mut self,
         client: ClientId,
@@ -56,7 +58,7 @@ impl LongAnswers {
         }
     }
 
-    /// Frees the answers that `client` has said it needs no more: those below this number.
+    /// Frees the results that `client` has acknowledged: those of its requests below `acked_below`.
     pub(super) fn acknowledge(&mut self, client: ClientId, acked_below: u64) {
         self.kept.retain(|kept| kept.client != client || kept.number >= acked_below);
     }

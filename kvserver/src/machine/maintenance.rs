@@ -37,7 +37,8 @@ impl KvMachine {
                 if !self.keyspace.add_piece(upload, nth, bytes, Some(&Arc::new(entry.clone()))) {
                     result = Err(Refused::TooEarly);
                 } else if is_last {
-                    // The values are copied, so that none keeps the whole request in memory.
+                    // Passing no entry makes the store copy the values. Otherwise a single value could keep the whole
+                    // reassembled request in memory.
                     let request = self.keyspace.take_pieces();
                     return self.apply_request_in(index, &request, None);
                 }

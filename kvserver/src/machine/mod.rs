@@ -68,8 +68,8 @@ use view::KvView;
 /// than handing it to the snapshot thread.
 const SMALL_STATE_BYTES: u64 = 64 << 10;
 
-/// An entry with a stamp removes this many expired keys, and one more for each of its operations. That
-/// is about a millisecond of work.
+/// Each timestamped entry removes up to this many expired keys, plus one for each of its operations. That is about a
+/// millisecond of work.
 const SWEPT_KEYS_PER_ENTRY: usize = 512;
 
 /// The result of applying a request: its answers, or why it was not executed.
@@ -99,12 +99,12 @@ pub struct KvMachine {
     limits: Limits,
     /// Present if the store is one of several groups that share the slots.
     shard_state: Option<Box<dyn sharded::ShardState>>,
-    /// The *snapshot extension*: the state of a machine that is built around this one. Every snapshot
-    /// carries it.
+    /// The *snapshot extension*: the encoded state of a machine that wraps this one. It is stored in every snapshot.
     extension: Vec<u8>,
     /// See [`set_keep`](Self::set_keep).
     compaction: Option<Policy>,
-    /// Whether the next snapshot that is published is the one that was frozen last.
+    /// Whether the next published snapshot contains the state that was frozen last, so that the tree can be rebased on
+    /// it.
     has_frozen: bool,
     /// The free bytes of the disk, and this peer's share of them.
     free_disk_bytes: Option<(u64, u64)>,
@@ -118,7 +118,7 @@ pub struct KvMachine {
     pub(crate) published_maintenance: Arc<PublishedMaintenance>,
     timing_observer: Option<TimingObserver>,
     audience: Audience,
-    /// With the number of this group.
+    /// The log hook for archiving, and this group's number.
     pub(crate) tap: Option<(Arc<dyn LogTap>, u64)>,
 }
 
@@ -155,8 +155,8 @@ impl KvMachine {
         }
     }
 
-    /// The level by which the next entry is executed. An empty store is at [`Level::ONE`] until it
-    /// applies a [`Request::raise_level`].
+    /// The feature level at which the next entry is executed. An empty store is at [`Level::ONE`] until it applies a
+    /// [`Request::raise_level`].
     pub fn level(&self) -> Level {
         self.keyspace.level()
     }
@@ -178,8 +178,9 @@ impl KvMachine {
             Some(TimingObserver { last_reported: self.timing(), report: Box::new(tell) });
     }
 
-    /// Replaces the policy that decides how many parts of the last snapshot the next one keeps. It is
-    /// for tests, whose states are too small for the usual policy to keep any part.
+    /// Replaces the compaction policy, which decides how many files of the previous snapshot the next one reuses.
+    ///
+    /// It is for tests, whose states are so small that the default policy would reuse none.
     #[doc(hidden)]
     pub fn set_keep(&mut self, keep: Policy) {
         self.compaction = Some(keep);
@@ -190,8 +191,10 @@ impl KvMachine {
         Arc::clone(&self.audience.listeners)
     }
 
-    /// From now on the messages and changed keys reach the listeners through a journal. A further group shares the
-    /// listeners `of_first_group`.
+    /// Creates this replica's change feed, through which pub/sub messages and changed keys reach the listeners from now
+    /// on.
+    ///
+    /// Every group other than group 1 passes that group's listeners as `of_first_group`, and shares them.
     pub(crate) fn begin_journal(&mut self, of_first_group: Option<Arc<Listeners>>) -> Arc<Journal> {
         if let Some(listeners) = of_first_group {
             self.audience.listeners = listeners;
@@ -205,8 +208,7 @@ impl KvMachine {
         Arc::clone(&self.gauges)
     }
 
-    /// Executes the request in the entry at `index`. A request that was executed before gets the answers
-    /// that its session remembers.
+    /// Executes the request in the entry at `index`. A duplicate request gets the results that its session has cached.
     ///
     /// # Panics
     ///
@@ -228,7 +230,8 @@ impl KvMachine {
         self.apply_request_in(index, entry, Some(&Arc::new(entry.clone())))
     }
 
-    /// Applies the request that is encoded as `bytes`. These may lie in an `entry`.
+    /// Applies the request that is encoded as `bytes`. If they are part of `entry`, long keys and values can reference
+    /// it instead of being copied.
     fn apply_request_in(
         &mut self,
         index: u64,
@@ -243,7 +246,8 @@ impl KvMachine {
         self.apply_request(index, &request, entry)
     }
 
-    /// Applies a request whose operations can be changed, as the check of their callers may do.
+    /// Applies an owned request. Rechecking the callers' permissions may modify the operations, which is impossible in
+    /// a borrowed one.
     fn apply_owned(&mut self, index: u64, request: Request) -> Result<ApplyResult, CodecError> {
         let mut request = ServiceRequest::of_entry(request);
         request.check_callers(&self.keyspace);
@@ -293,7 +297,7 @@ impl KvMachine {
             Admission::Remembered(KeptAnswers(answers)) => Ok(answers),
             Admission::Refused(reason) => self.long_answers.get(client, number).ok_or(reason),
             Admission::Execute => {
-                // A long command may need that memory.
+                // A slow command may need the memory that the cached results occupy.
                 if request.takes_turn() {
                     self.long_answers = LongAnswers::default();
                 }
@@ -314,14 +318,17 @@ impl KvMachine {
         })
     }
 
-    /// The stamp of an earlier leader cannot move the clock. A time to live that began at the old
-    /// time would end too early, so its request is refused, and comes again with a new stamp.
+    /// Advances the replicated clock to `stamp`.
+    ///
+    /// A timestamp from an earlier term cannot advance the clock. Executing its request anyway would start TTLs at the
+    /// old time, so keys would expire too early. The request is therefore refused, and is retried with a new timestamp.
     fn move_clock(&mut self, stamp: &Stamp) -> Result<(), Refused> {
         self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
         Ok(())
     }
 
-    /// Moves the clock to `stamp`, removes some expired keys and fields, and returns some overdue deliveries.
+    /// Advances the clock to `stamp`, and does a bounded amount of cleanup: removes expired keys and fields, and
+    /// returns elements with expired leases to their keys.
     fn advance_clock(&mut self, index: u64, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
         self.move_clock(stamp)?;
         if NodeMistake::DependsOnTheMachine.is_made() {
@@ -351,13 +358,14 @@ impl KvMachine {
         self.read_work(&Work::of_list(ops), None)
     }
 
-    /// Like [`read`](Self::read), at a leader. Times to live are counted from the leader's `stamp`, not
-    /// from the last stamp in the log.
+    /// Like [`read`](Self::read), at a leader. TTLs are evaluated at the leader's timestamp `stamp`, instead of the
+    /// last timestamp in the log.
     pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
         self.read_work(&Work::of_list(ops), Some(stamp))
     }
 
-    /// Like [`read_at`](Self::read_at), for a request with its notes.
+    /// Like [`read_at`](Self::read_at), for a request with its metadata. Rechecks the callers' permissions if the ACL
+    /// has changed.
     pub(crate) fn read_request(&self, request: &ServiceRequest, stamp: Option<&Stamp>) -> Answers {
         let mut request = Cow::Borrowed(request);
         if request.has_outdated_callers(&self.keyspace) {
@@ -366,8 +374,8 @@ impl KvMachine {
         self.read_work(&request.work_at(self.level()), stamp)
     }
 
-    /// Like [`read_request`](Self::read_request), with little work and a short answer; `None` if the
-    /// request needs more, or might wait for the disk.
+    /// Like [`read_request`](Self::read_request), but only for a cheap read with a short result. Returns `None` if the
+    /// request needs more work, or might block on disk I/O.
     pub(crate) fn peek(&self, request: &ServiceRequest, stamp: Option<&Stamp>) -> Option<Answers> {
         let batch = request.batch_at(self.level())?;
         let is_in_memory = self.state_bytes()? <= memory::limit().bytes / 2;
@@ -381,7 +389,7 @@ impl KvMachine {
         (!answers.iter().any(Answer::is_postponed)).then_some(answers)
     }
 
-    /// The data for a read. Times to live are counted from the leader's `stamp`, if there is one.
+    /// A read-only view of the data. TTLs are evaluated at the leader's timestamp `stamp`, if there is one.
     fn reading(&self, stamp: Option<&Stamp>) -> Database<'_> {
         let logged_clock = self.keyspace.clock;
         let clock = stamp.and_then(|stamp| logged_clock.after(stamp)).unwrap_or(logged_clock);
@@ -426,20 +434,20 @@ impl KvMachine {
         Ok(())
     }
 
-    /// Freezes the state, so that another thread can write it while this machine goes on changing.
+    /// Freezes the state, so that another thread can write it while this machine continues to apply entries.
     ///
-    /// It copies only the watches, and a pointer for each session. `current` is the last snapshot, if
-    /// the new one may keep parts of it.
+    /// It copies only the watches, and a pointer for each session. `current` is the previous snapshot, if the new one
+    /// may reuse its files.
     pub fn freeze_state(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
         self.freeze_by(parts_kept, current, room)
     }
 
-    /// About how many bytes a snapshot of one part would have.
+    /// The approximate size of the state if it were written as a single snapshot file.
     fn counted_bytes(&self) -> u64 {
         self.sessions.len_bytes() as u64 + self.keyspace.tree.counted().record_bytes()
     }
 
-    /// Freezes the state for a peer, whose snapshot thread merges parts.
+    /// Freezes the state for a Raft peer, whose snapshot thread can compact files in the background.
     fn freeze_for_peer(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
         let snapshot_bytes = current.map_or(0, |snapshot| snapshot.len() as u64);
         let reclaim = self.reclaimer.plan(self.counted_bytes(), snapshot_bytes);
@@ -447,13 +455,15 @@ impl KvMachine {
             return self.freeze_state(current, room);
         }
         if let Some((free_bytes, own_bytes)) = self.free_disk_bytes {
-            // The one rewrite into blocks may make a part of any length, if that fits.
+            // The one-time conversion to the block format may write a file of any size, provided that the state fits in
+            // half of this peer's share of the free space.
             let is_rewritten =
                 !self.keyspace.tree.begins_with_blocks() && self.counted_bytes() < own_bytes / 2;
             let room = DiskRoom::new(free_bytes, own_bytes, snapshot_bytes);
             self.keyspace.tree.set_disk_room(if is_rewritten { DiskRoom::UNLIMITED } else { room });
         }
-        // An older release reads the level of the first section, and can then name the release it lacks.
+        // Reuse no file that predates the block format. An older release reads the feature level from the first
+        // section, and needs it to name the required release in its error.
         if !self.keyspace.tree.begins_with_blocks() {
             return self.freeze_by(|_, _, _| 0, current, room);
         }
@@ -467,7 +477,7 @@ impl KvMachine {
     }
 
     fn freeze_by(&mut self, policy: Policy, current: Option<&Snapshot>, room: Room) -> FrozenKv {
-        // With little room on the disk, the snapshot keeps every part, so that it adds only the changes.
+        // If disk space is short, reuse every file, so that the snapshot adds only the changes.
         let policy = match room {
             Room::Enough => self.compaction.unwrap_or(policy),
             Room::Short => all_parts_kept,
@@ -505,7 +515,7 @@ impl KvMachine {
         self.published_maintenance.waste_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Tells the listeners of the changes, updates the gauges, and reports a change of the timing.
+    /// Notifies the listeners, reports a change of the timing, and updates the values that other threads read.
     fn publish(&mut self) {
         self.audience.report(&mut self.keyspace);
         if let Some(observer) = &mut self.timing_observer {
@@ -597,7 +607,7 @@ impl StateMachine for KvMachine {
             tap.hurry();
         }
 
-        // If an earlier frozen state is still unpublished, writing it has failed.
+        // If an earlier frozen state is still unpublished, writing it has failed, so forget it.
         self.has_frozen = false;
         self.keyspace.tree.set_counting(true);
 
@@ -609,7 +619,8 @@ impl StateMachine for KvMachine {
             return Some(Box::new(self.freeze_for_peer(current, room)));
         }
 
-        // The caller now drops the log up to here. A small value must not keep a large entry in memory.
+        // The caller now compacts the log up to here. Stop referencing log entries, or a small value could keep a large
+        // entry in memory.
         self.keyspace.tree.detach_from_log();
         None
     }

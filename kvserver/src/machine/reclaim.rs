@@ -1,25 +1,29 @@
 //! Decides how the disk space of deleted records is reclaimed.
 //!
-//! Merges reclaim it in the background, but a merge needs one snapshot to begin and another to take effect. After a
-//! large deletion no further snapshot may come, so the next one *rewrites* the state. If writers would have to wait
-//! for that, the rewrite yields: these writers bring the snapshots that merges need.
+//! Normally, background compactions (*merges*) reclaim it. But a compaction starts with one snapshot and takes effect
+//! with a later one, and after a large deletion no later snapshot may be triggered. So the next snapshot *rewrites* the
+//! state instead.
+//!
+//! If writers would have to wait for the rewrite, it is abandoned (it *yields*). Those writers then trigger the
+//! snapshots that compactions need.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use oarlock_keyspace::tree::compaction::wastes_room;
 
-/// A snapshot is bloated if it is more than this many times as long as the state.
+/// A snapshot is bloated if it is more than this many times the size of the live state.
 const COPIES_MAX: u64 = 3;
 
-/// What one snapshot does about deleted records.
+/// How one snapshot reclaims the space of deleted records.
 #[derive(Clone, Debug)]
 pub(super) enum Reclaim {
-    /// It begins a merge, if one is due.
+    /// It starts a compaction if one is due.
     ByMerges,
-    /// It writes the state anew, or sets this flag and yields.
+    /// It rewrites the state. If the rewrite is abandoned, it sets this flag.
     ByRewrite(Arc<AtomicBool>),
-    /// It only saves the deletions. A merge that began now would not see them, and copy the deleted records.
+    /// It only saves the deletions. A compaction that started now would not see them, and would copy the deleted
+    /// records.
     Later,
 }
 
@@ -29,22 +33,23 @@ pub(super) struct Reclaimer {
     frozen_bytes: u64,
     /// The same for the last snapshot that was published.
     saved_bytes: u64,
-    /// Whether a rewrite has yielded since then.
+    /// Whether a rewrite was abandoned since the last published snapshot.
     has_yielded: Arc<AtomicBool>,
-    /// While merges do the work of a rewrite: the length of the snapshot that they began with. Another rewrite would
-    /// end them.
+    /// Set while compactions replace an abandoned rewrite: the snapshot's size when they started. No rewrite is planned
+    /// meanwhile, because it would abort them.
     merging_from_bytes: Option<u64>,
-    /// By how much each of the last two snapshots was longer than its state.
+    /// For each of the last two snapshots, the amount by which it exceeded the size of its live state.
     waste_bytes: [u64; 2],
 }
 
 impl Reclaimer {
-    /// Begins with a snapshot whose state has `saved_bytes`.
+    /// Starts from a snapshot whose live state has `saved_bytes`.
     pub(super) fn new(saved_bytes: u64) -> Self {
         Self { saved_bytes, ..Self::default() }
     }
 
-    /// Plans the snapshot of a state of `state_bytes`, which follows one of `snapshot_bytes`.
+    /// Plans the next snapshot. `state_bytes` is the size of the live state, and `snapshot_bytes` that of the previous
+    /// snapshot.
     pub(super) fn plan(&mut self, state_bytes: u64, snapshot_bytes: u64) -> Reclaim {
         self.frozen_bytes = state_bytes;
         let has_halved = state_bytes < self.saved_bytes / 2;
@@ -58,12 +63,14 @@ impl Reclaimer {
         }
     }
 
-    /// The room that dead records take although a merge has had its chance. One begins only with the next snapshot.
+    /// The space that dead records have occupied in both of the last two snapshots.
+    ///
+    /// The latest snapshot alone would overstate the waste, because a compaction starts only with the following one.
     pub(super) fn lasting_waste_bytes(&self) -> u64 {
         self.waste_bytes[0].min(self.waste_bytes[1])
     }
 
-    /// Notes that the snapshot which was planned last has become current, and has `snapshot_bytes`.
+    /// Records that the snapshot which was planned last has been published with a size of `snapshot_bytes`.
     pub(super) fn on_published(&mut self, snapshot_bytes: u64) {
         self.saved_bytes = self.frozen_bytes;
         self.waste_bytes = [self.waste_bytes[1], snapshot_bytes.saturating_sub(self.saved_bytes)];

@@ -20,10 +20,12 @@ use oarlock_rpc::codec::CodecError;
 use super::{KeyCounts, KvMachine, snapshot};
 use crate::service::request::{RequestOutcome, ShardCall, Work};
 
-/// Checks that this build, and each other one of this level, can read a command for a shard state.
+/// Checks that a shard command can be decoded by this build, and by every other build that supports the given feature
+/// level.
 pub type CommandCheck = fn(&[u8], Level) -> Result<(), CodecError>;
 
-/// The clients' operations in a command for a shard state. `None` if the command may touch other keys than theirs.
+/// Extracts the client operations from a shard command. Returns `None` if the command may also touch keys that those
+/// operations do not name.
 pub type CommandOps = fn(&[u8]) -> Option<Vec<Op>>;
 
 /// The part of a group's replicated state that knows which slots the group owns.
@@ -50,10 +52,10 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
         |_| None
     }
 
-    /// Is told the records that were written, or removed after they had expired.
+    /// Receives the keys of the records that were written, or removed because they had expired.
     fn note(&mut self, keys: &[Key]);
 
-    /// What the keyspace must know of the groups now.
+    /// The current sharding information that the keyspace needs.
     fn sharding(&self) -> Sharding;
 
     /// The number of the group.
@@ -61,7 +63,7 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
         1
     }
 
-    /// The slots that the group has released to another, and has not begun to delete.
+    /// The slots that the group has handed over to another group, and has not started deleting.
     fn released_slots(&self) -> Vec<Range<u16>> {
         Vec::new()
     }
@@ -96,8 +98,8 @@ impl KvMachine {
 
 #[doc(hidden)]
 impl KvMachine {
-    /// Executes `ops` for the entry at `index`, without a session. The caller must see to it that a
-    /// request is executed only once.
+    /// Executes `ops` for the entry at `index`, without a session. The caller must ensure that a request is executed
+    /// only once.
     pub fn execute_at(&mut self, index: u64, ops: &[Op]) -> Answers {
         self.execute_in(index, None, ops)
     }
@@ -114,22 +116,23 @@ impl KvMachine {
         answers
     }
 
-    /// Says for each operation of the present entry whether the group executes it.
+    /// Drops the tracker ids of the current entry's operations that this group does not execute, so that the remaining
+    /// ids line up with the executed operations.
     pub fn select_operations(&mut self, mut are_executed: impl Iterator<Item = bool>) {
         self.keyspace.activity.changes.trackers.retain(|_| are_executed.next() == Some(true));
     }
 
-    /// The data, from which a move takes its records.
+    /// The keyspace, from which a slot migration reads its records.
     pub fn keyspace(&self) -> &Keyspace {
         &self.keyspace
     }
 
-    /// The numbers of keys, and what has expired and returned since this machine was made.
+    /// The key counts, and the totals of expirations and returned leased elements since this machine was created.
     pub fn key_counts(&self) -> KeyCounts {
         self.key_counts.lock().clone()
     }
 
-    /// Writes or deletes the records of a move, for the entry at `index`.
+    /// Writes or deletes the records of a slot migration, for the entry at `index`.
     pub fn install_at(&mut self, index: u64, records: Vec<MovingRecord>) {
         for record in records {
             self.keyspace.install(index, record);
@@ -137,7 +140,7 @@ impl KvMachine {
         self.publish();
     }
 
-    /// Skips the numbers up to `last`, which another group has given to collections and deliveries.
+    /// Skips the ids up to `last`, which another group has assigned to collections and leases.
     pub fn skip_collection_numbers(&mut self, last: u64) {
         self.keyspace.skip_collection_numbers(last);
     }
@@ -183,7 +186,7 @@ impl KvMachine {
         snapshot::encode(&self.sessions, &self.keyspace, extension)
     }
 
-    /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first` at least.
+    /// Makes the transactions that watch keys of `slots` fail. Later watches get numbers of at least `first`.
     pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
         self.keyspace.reset_watches(slots, first);
     }
@@ -195,15 +198,15 @@ impl KvMachine {
         self.shard_state.as_ref().map_or(|_, _| Ok(()), |shard_state| shard_state.command_check())
     }
 
-    /// Executes the `work` of the entry at `index`, through the shard state if it is addressed to that.
-    /// Fails if it is a command that only a later build can read.
+    /// Executes the `work` of the entry at `index`. Shard commands go to the shard state. Fails for a command that only
+    /// a later build can decode.
     pub(super) fn apply_work<B: AsRef<[u8]>>(
         &mut self,
         index: u64,
         work: &Work<'_, B>,
         entry: LogEntry<'_>,
     ) -> Result<Answers, CodecError> {
-        // The shard state leaves the machine for the call, so that it can borrow the machine.
+        // Take the shard state out of the machine for the call, so that it can borrow the machine mutably.
         if let Work::Shard(call) = *work
             && let Some(mut shard_state) = self.shard_state.take()
         {
@@ -222,10 +225,11 @@ impl KvMachine {
         Ok(execute_on_store(Database::writing(&mut self.keyspace, index, entry), work))
     }
 
-    /// Fails if the shard state has skipped a `call` that the peers of a later build execute.
+    /// Fails if the shard state has skipped a `call` that replicas of a later build execute, because the replicas would
+    /// diverge.
     ///
-    /// Above level 2 every leader appends only the commands that it can read, so an unreadable one is
-    /// of a later build. Up to level 2 a leader may append any bytes of a clerk, which all peers skip.
+    /// Above feature level 2, a leader appends only commands that it can decode, so an undecodable command comes from a
+    /// later build. Up to level 2, a leader may append arbitrary bytes from a clerk, and all replicas skip those.
     fn check_skipped(&self, index: u64, call: ShardCall<'_>) -> Result<(), CodecError> {
         let Err(error) = self.command_check()(call.command, self.level()) else { return Ok(()) };
         if self.level() > Level::TWO {
@@ -236,8 +240,8 @@ impl KvMachine {
         Ok(())
     }
 
-    /// Like [`apply_work`](Self::apply_work), for `work` that only reads. Times to live are counted from
-    /// the leader's `stamp`, if there is one.
+    /// Like [`apply_work`](Self::apply_work), for read-only `work`. TTLs are evaluated at the leader's timestamp
+    /// `stamp`, if there is one.
     pub(super) fn read_work<B: AsRef<[u8]>>(
         &self,
         work: &Work<'_, B>,
@@ -266,7 +270,7 @@ impl KvMachine {
     }
 }
 
-/// Tells `keyspace` what it must know of the groups.
+/// Copies the sharding information from `shard_state` to `keyspace`.
 pub(super) fn inform(keyspace: &mut Keyspace, shard_state: &dyn ShardState) {
     keyspace.set_sharding(shard_state.sharding());
     keyspace.set_group(shard_state.group());

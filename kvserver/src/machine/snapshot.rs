@@ -14,10 +14,10 @@
 //!      the blocks of records, their directory and the trailer
 //! ```
 //!
-//! There are two ways to read a snapshot. [`decode`] trusts nothing: it allocates no memory for a mere
-//! count, and checks every length, the order of keys and clients, and that no byte is left over.
-//! [`open`] is for a snapshot of this peer or of its leader, whose checksums storage has verified. It
-//! reads the last head and no record, so it is as quick for a large state as for a small one.
+//! There are two ways to read a snapshot. [`decode`] is for untrusted bytes: it never allocates memory based on a count
+//! alone, and it checks every length, the order of keys and clients, and that no bytes are left over. [`open`] is for a
+//! snapshot of this peer or its leader, whose checksums storage has verified. It reads the last head but no records, so
+//! it is as fast for a large state as for a small one.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -33,24 +33,25 @@ use oarlock_sessions::table::{Limits, SessionTable, Sessions};
 use super::kept_answers::KeptAnswers;
 use super::version_4;
 
-/// The version of level 1, which does not say its level.
+/// The format version of feature level 1, which does not store the level.
 const VERSION_WITHOUT_LEVEL: u8 = 5;
 
-/// The version of all higher levels. A build reads the level of such a state even if it cannot read
-/// the rest, and so it can name the release that does.
+/// The format version of all higher feature levels. A build can read the level and its release name even if it cannot
+/// read the rest, so its error can name the required release.
 const VERSION: u8 = 6;
 
 /// The longest name of a release.
 const RELEASE_BYTES_MAX: usize = 64;
 
-/// Up to level 2, the index of a section that is being written may take this fraction of the process's memory.
+/// Up to feature level 2, the index of a section that is being written may use the process's memory limit divided by
+/// this number.
 const MEMORY_PER_INDEX_BYTE: u64 = 256;
 
 /// The content of a snapshot.
 pub(super) struct State {
     pub(super) sessions: SessionTable<KeptAnswers>,
     pub(super) keyspace: Keyspace,
-    /// The state of a machine that is built around the store, such as a group of a sharded store.
+    /// The encoded state of a machine that wraps the store, such as a group of a sharded store.
     pub(super) extension: Vec<u8>,
 }
 
@@ -135,11 +136,11 @@ pub(super) fn open(content: &Snapshot, limits: Limits) -> Result<State, String> 
     read_state(sections_of(content, limits)?, limits)
 }
 
-/// The state in a snapshot that may hold any bytes. An error says what is wrong with them.
+/// Decodes and fully validates a snapshot that may contain arbitrary bytes. An error describes the defect.
 pub(super) fn decode(content: &Snapshot, limits: Limits) -> Result<State, String> {
     let sections = sections_of(content, limits)?;
     for (nth, section) in sections.iter().flatten().enumerate() {
-        // Only the last head counts, but a malformed earlier one is damage all the same.
+        // Only the last head is used, but a malformed earlier head still indicates corruption.
         read_state(vec![vec![section.clone()]], limits)?;
         section.check(nth == 0)?;
     }
@@ -186,8 +187,7 @@ fn read_state(sections: Vec<Vec<Section>>, limits: Limits) -> Result<State, Stri
     let keyspace = Keyspace::open(level, sections, &mut head)?;
     let extension = head.bytes("the extension", usize::MAX)?.to_vec();
 
-    // Encoding the head again finds numbers that are out of range or out of order, and bytes that
-    // are left over.
+    // Validate by re-encoding the head. That detects numbers that are out of range or out of order, and trailing bytes.
     let again = Head::new(&sessions, &keyspace, &extension);
     if !last.head().starts_with(&again.before_sessions) || again.behind_sessions != behind_sessions
     {

@@ -158,7 +158,7 @@ fn damaged_snapshot_leaves_the_state_as_it_was() {
     assert_eq!(value(&machine), b"a");
 }
 
-/// A snapshot on a disk that has spoilt one byte of it.
+/// A snapshot in which the disk has corrupted one byte.
 struct Spoilt(Vec<u8>, usize);
 
 impl SnapshotBytes for Spoilt {

@@ -25,7 +25,7 @@ pub(super) const VERSION: u8 = 4;
 /// A section ends in this many numbers.
 const TRAILER_NUMBERS: usize = 5;
 
-/// What stands in place of the value's length in a tombstone.
+/// The value that replaces the value length in a tombstone.
 const TOMBSTONE: [u8; 4] = [0xff; 4];
 
 /// Keys of database 0 with their values; `None` in a tombstone.

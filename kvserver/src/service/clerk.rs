@@ -20,7 +20,8 @@ use crate::service::timing::RETRY_PAUSE;
 /// majority may never answer.
 const TRY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A read that every server was too slow for may have a long reply. So its wait doubles, up to this many times the first.
+/// If a read times out at every server, its reply may simply be long. So the timeout doubles with each round, up to
+/// this multiple of its initial value.
 const SLOW_READ_FACTOR_MAX: u32 = 8;
 
 /// How long the clerk retries one request of a Redis command.
@@ -76,8 +77,8 @@ impl Clerk {
         self
     }
 
-    /// Replaces the servers, as after a change of members. The clerk keeps its session, and stays
-    /// with the server that answered last if that is among `ends`.
+    /// Replaces the servers, for example after a membership change. The clerk keeps its session, and stays with the
+    /// server that answered last if that is among `ends`.
     pub fn set_servers(&mut self, ends: Vec<Arc<dyn End>>) {
         assert!(!ends.is_empty(), "a clerk needs a server");
         let last = &self.ends[self.leader];
@@ -85,7 +86,7 @@ impl Clerk {
         self.ends = ends;
     }
 
-    /// The denial that has ended the last call, if one has: a wrong password, for example.
+    /// The denial that ended the last call, if any: a wrong password, for example.
     pub fn denial(&self) -> Option<&Denial> {
         self.denial.as_ref()
     }
@@ -286,7 +287,7 @@ impl Clerk {
         self.next_seq += 1;
     }
 
-    /// Switches to a new client id that is `born` at this log index.
+    /// Switches to a new client id whose session begins after the log index `born`.
     fn renew_session(&mut self, born: Index) {
         self.client = ClientId::random(born);
         self.next_seq = 1;
@@ -295,8 +296,8 @@ impl Clerk {
     /// Sends `call` to one server after another, until one gives a final reply or `deadline`
     /// passes.
     ///
-    /// A denial of the call is final. A denial of the connection is final after a round in which each
-    /// server has denied it or was dead, since the others may have another password or certificate.
+    /// A denial of the call is final. A denial of the connection is final only after a round in which every server has
+    /// denied it or was down, because another server may have a different password or certificate.
     fn try_servers(
         &mut self,
         call: &KvCall,
@@ -362,11 +363,12 @@ impl Clerk {
     }
 }
 
-/// What the clerk has met since it began to ask each server once.
+/// The outcomes so far in the current round, in which each server is tried once.
 #[derive(Default)]
 struct Round {
     denial: Option<Denial>,
-    /// Whether a server has replied, or is slow to. A dead one fails a call at once.
+    /// Whether any server has replied or timed out, and so may accept this clerk. A server that is down fails a call at
+    /// once.
     may_be_admitted: bool,
     has_reply: bool,
 }

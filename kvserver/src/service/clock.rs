@@ -1,8 +1,8 @@
-//! One node's knowledge of the time.
+//! One node's estimate of the cluster's time.
 //!
-//! Keys expire by a *replicated clock* in the state machine, which only log entries advance. While
-//! a node leads, its [`NodeClock`] makes the stamps for those entries, and says when a tick is due.
-//! This file reads no system clock: the caller passes the time in.
+//! Keys expire by a *replicated clock* in the state machine, which only log entries advance. While a node leads, its
+//! [`NodeClock`] creates the timestamps (*stamps*) for those entries. It also says when a *tick* is due: an entry that
+//! only advances the clock. This file reads no system clock; the caller passes the time in.
 
 mod walls;
 
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::walls::{Estimate, Evidence, Sample, Walls};
 use crate::service::timing::FAILOVER_MAX;
 
-/// The shortest and the longest time from one stamp to the next tick, while any key has a deadline.
+/// The bounds on the interval from a timestamp to the next tick, while any key has an expiry time.
 const TICK_MICROS_MIN: i64 = 5_000;
 const TICK_MICROS_MAX: i64 = 500_000;
 
@@ -64,7 +64,7 @@ pub struct NodeClock {
     /// current age is that value plus the current monotonic time.
     last: Reading,
     walls: Walls,
-    /// Whether the log gets stamps and ticks even if no key has a deadline.
+    /// Whether the log gets timestamps and ticks even if no key has an expiry time. Archiving needs that.
     pub(crate) dates_log: bool,
 }
 
@@ -76,26 +76,31 @@ impl NodeClock {
         self.keep_if_later(reading, now);
     }
 
-    /// Whether the entry with `ops` needs a stamp. It does if an operation uses the time, or if any
-    /// key has a deadline. So a store without expiry pays nothing for the clock.
+    /// Whether the entry with `ops` needs a timestamp. It does if an operation uses the time, or if any key has an
+    /// expiry time. So a store without TTLs pays nothing for the clock.
     pub fn must_stamp(&self, ops: &[Op]) -> bool {
         self.dates_log || self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }
 
-    /// Whether a [`stamp`](Self::stamp) is safe from this node's wall clock. It is not if it would be the
-    /// state's first, which sets Unix time, and no other member has been [heard](Self::hear) lately. The
-    /// leader should then ask the others before it stamps a request.
+    /// Whether a [`stamp`](Self::stamp) can be created without trusting this node's wall clock alone.
+    ///
+    /// The first timestamp in the log sets the replicated Unix time. So this returns false if the state has no
+    /// timestamp yet, and there are other members of which none has [reported](Self::hear) recently. The leader should
+    /// then query them before it timestamps a request.
     pub fn may_stamp(&self, now: Now) -> bool {
         self.timing.clock.term != 0 || self.estimate_wall(now).evidence != Evidence::OwnClock
     }
 
-    /// Whether the members that have not been heard lately could not change the wall time of a stamp.
+    /// Whether the wall time estimate is conclusive: a majority of the clocks agrees, or all members have reported
+    /// recently.
     pub(crate) fn is_sure_of_wall(&self, now: Now) -> bool {
         self.estimate_wall(now).evidence == Evidence::Conclusive
     }
 
-    /// Whether the state has no stamp of the term in which this node `leads_in`, and its Unix time lies further behind
-    /// this node's, or the majority's, than an election takes.
+    /// Whether the replicated time seems to date from before an outage.
+    ///
+    /// That is the case if its Unix time lags this node's or the majority's wall clock by more than a failover takes,
+    /// unless this node leads and the state already has a timestamp from its term, `leads_in`.
     pub(crate) fn is_from_before_outage(&self, leads_in: Option<Term>, now: Now) -> bool {
         let clock = self.timing.clock;
         let lag_ends_at = micros(Duration::from_micros(clock.unix_micros()) + FAILOVER_MAX);
@@ -109,7 +114,8 @@ impl NodeClock {
         let stamp = self.stamp_keeping_unix_time(term, now, estimate.reached);
         let clock = self.timing.clock.after(&stamp).unwrap_or(self.timing.clock);
         let unix = clock.micros.saturating_add(clock.unix_offset);
-        // After slow reports the estimate lags, and a restore would take this entry for an earlier one.
+        // Slow reports make the estimate lag behind real time. A point-in-time restore would then take this entry for
+        // an earlier one, so use this node's own clock if the round trips explain the difference.
         let own = micros(now.wall);
         if self.dates_log && self.timing.clock.term != 0 && estimate.may_lag(own, unix) {
             return Stamp { wall: own, ..stamp };
@@ -117,7 +123,8 @@ impl NodeClock {
         Stamp { wall_error: estimate.error_for(unix), ..stamp }
     }
 
-    /// A stamp whose `wall` counts only if the state has no Unix time yet.
+    /// A timestamp that never corrects the replicated Unix time. Its `wall` is used only if the state has no Unix time
+    /// yet.
     fn stamp_keeping_unix_time(&self, term: Term, now: Now, wall: i64) -> Stamp {
         let last = self.report(now).last;
         Stamp { term, monotonic: micros(now.monotonic), last, wall, wall_error: i64::MAX }
@@ -154,19 +161,19 @@ impl NodeClock {
         ClockReport { last: Reading { age, ..self.last }, wall: micros(now.wall) }
     }
 
-    /// Records a report that the member `peer` has made shortly before `now`. Its wall clock counts for
-    /// 15 s, so the members should report every few seconds.
+    /// Records a report that the member `peer` made shortly before `now`. Its wall clock reading is used for 15 s, so
+    /// the members should report every few seconds.
     pub fn hear(&mut self, peer: PeerId, report: ClockReport, now: Now) {
         self.hear_reading(report, now);
         self.hear_wall(peer, report, now.monotonic, now);
     }
 
-    /// Takes the replicated clock from the `report` of a member of the same group.
+    /// Records the replicated clock reading in the `report` of a member of the same group.
     pub(crate) fn hear_reading(&mut self, report: ClockReport, now: Now) {
         self.keep_if_later(report.last, now);
     }
 
-    /// Takes the wall clock from a `report` that `node` has made between `asked_at` and `now`.
+    /// Records the wall clock reading in a `report` that `node` made between `asked_at` and `now`.
     pub(crate) fn hear_wall(
         &mut self,
         node: PeerId,

@@ -1,4 +1,4 @@
-//! The question by which a [relay](super::relay) reads the journal of a member, and how the member answers it.
+//! The call (*question*) with which a [relay](super::relay) polls a replica's change feed, and the code that serves it.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,13 +15,16 @@ use crate::service::node::{Node, Route};
 /// The method that takes a `Question`, and replies with a [`NewsBatch`].
 pub const KV_NEWS: Method = Method::urgent("Kv.News");
 
-/// Asks a member for the news after an index, or else for the index at which its journal ends.
+/// A poll for a replica's change feed events after the index `after`. Without an index, it asks only where the feed
+/// ends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Question {
     pub(super) after: Option<Index>,
-    /// With an entry, the member answers once it has applied that entry. Otherwise it waits for news.
+    /// If set, the replica replies as soon as it has applied this entry. Otherwise the call is a long poll that waits
+    /// for events.
     pub(super) through: Option<EntryId>,
-    /// Whether clients of the asking node cache values, which they can from level 3 on. Only then is it sent.
+    /// Whether the caller needs the changed keys, because its clients use client-side caching. That needs feature level
+    /// 3, and the flag is encoded only if it is set.
     #[serde(skip)]
     pub(super) wants_changes: bool,
 }
@@ -45,7 +48,7 @@ impl Question {
         }
     }
 
-    /// Lets `node` answer the question of another node.
+    /// Serves a poll from another node with the local replica `node`.
     pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
         let level = Arc::clone(&node.level_keeper.level);
         self.ask_if_sound(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
@@ -55,7 +58,8 @@ impl Question {
         });
     }
 
-    /// Asks the member behind `route`. `done` gets `None` if that member fails, or may be missing news.
+    /// Polls the replica behind `route`. `done` gets `None` if the call fails, or if that replica may be missing
+    /// events.
     pub(super) fn ask(self, route: &Route, done: impl FnOnce(Option<NewsBatch>) + Send + 'static) {
         match route {
             Route::Here(node) => self.ask_if_sound(node, None, done),
@@ -73,7 +77,11 @@ impl Question {
         }
     }
 
-    /// An established leader is never behind the writes that were answered, even if it applies its entries late.
+    /// Reads the feed of `node` if it is healthy: current or an established leader, in contact with a leader, and not
+    /// in quarantine. Otherwise `done` gets `None`.
+    ///
+    /// An established leader qualifies even if it applies its entries late, because it is never behind the acknowledged
+    /// writes.
     pub(super) fn ask_if_sound(
         self,
         node: &Node,
@@ -90,7 +98,7 @@ impl Question {
         }
     }
 
-    /// The answer, if the question names an entry that `node` has applied.
+    /// Returns the reply at once if `node` has already applied the entry `through`, and is not in quarantine.
     pub(super) fn read_applied(self, node: &Node) -> Option<NewsBatch> {
         let is_applied = self.through?.index <= node.journal.read(None).through;
         if !is_applied || node.replicated.is_quarantined() {
@@ -102,7 +110,7 @@ impl Question {
         Some(node.journal.read(self.after))
     }
 
-    /// Reads the journal of `node`. If that member stops, `done` may be dropped.
+    /// Reads the change feed of `node` without checking its health. If that replica stops, `done` may be dropped.
     pub(super) fn read(
         self,
         node: &Node,

@@ -40,39 +40,42 @@ use crate::service::node::{Node, Route};
 use crate::service::requester::Requester;
 use crate::service::step::{Step, Stopwatch};
 
-/// A question that has had no answer for this long goes to the next member.
+/// A poll that has had no reply for this long is sent to the next replica.
 const QUESTION_TIMEOUT: Duration = HOLD.saturating_mul(3);
 
-/// Takes the read index up to which the listeners have the news. It must not block.
+/// The callback of a catch-up. It receives the read index up to which all events have been delivered, and must not
+/// block.
 pub(super) type HasRead = Box<dyn FnOnce(Result<EntryId, ExecuteError>) + Send>;
 
-/// Names the member whose journal is read.
+/// The replica whose change feed is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
-    /// This node's member, because it is current. Its applier wakes the waiters itself.
+    /// The local replica, while it is current. Its applier wakes blocked clients directly.
     Own,
     Replica(PeerId),
-    /// This node's member, although it is late. It will have all news, but tells nothing about the present.
+    /// The local replica, while it lags. It will get every event eventually, but its replies do not show that the
+    /// reader is up to date.
     Late,
 }
 
-/// What has become of the answer to a question.
+/// The outcome of handling a poll's reply, which decides when the next poll is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Taken {
-    /// The listeners have all that the member had applied.
+    /// All events that the replica had applied were delivered.
     All,
-    /// The next question can go at once, perhaps to another member.
+    /// More events may remain. The next poll can be sent at once, possibly to another replica.
     Part,
-    /// The next question waits for [`Relay::tend`].
+    /// Delivery is blocked, or the poll was replaced. This reply triggers no new poll; [`Relay::tend`] sends one if
+    /// necessary.
     Nothing,
 }
 
-/// Callers that wait for the same question.
+/// The catch-up requests that share one poll.
 #[derive(Default)]
 struct CatchUp {
-    /// Each with its read index.
+    /// Each caller's read index and callback.
     callers: Vec<(EntryId, HasRead)>,
-    /// The members that were asked in vain.
+    /// The replicas that have already failed to serve this catch-up.
     failed: BTreeSet<Source>,
 }
 
@@ -93,8 +96,8 @@ impl CatchUp {
     }
 }
 
-/// An attempt to get the last news of a group that has left. Its end closes the relay. If it is dropped
-/// before its end, it has failed.
+/// An attempt to read the final events of a group that was removed. Dropping it closes the relay. Unless `end` has
+/// reported success, the listeners are told that they missed events.
 pub(super) struct Drain(Arc<Relay>);
 
 impl Drain {
@@ -112,9 +115,11 @@ impl Drop for Drain {
 pub(super) struct Relay {
     leader_cache: Arc<LeaderCache>,
     listeners: Arc<Listeners>,
-    /// How long clients wait for a leader, and so for news.
+    /// How long the relay waits for a replica or a newer ACL. It is a node's request timeout, but at least
+    /// `QUESTION_TIMEOUT`.
     patience: Duration,
-    /// Whether subscribers leave after a minute of silence. Those of a gateway have nowhere else to go.
+    /// Whether subscribers are disconnected after a minute without a reply from any replica. It is false at a gateway,
+    /// whose clients have no other address to try.
     sends_subscribers_away: bool,
     /// The listeners are called under this lock, so that they get the entries in order.
     state: Mutex<State>,
@@ -124,11 +129,13 @@ pub(super) struct Relay {
 struct State {
     /// `None` while the node has no listeners.
     reading: Option<Reading>,
-    /// How many waits had begun at the last call of [`Relay::tend`].
+    /// The listeners' count of blocking calls at the last [`Relay::tend`]. A change reveals calls that began and ended
+    /// between two checks.
     waits: u64,
-    /// For each other node that has the question of a catch-up, the callers that wait to ask it next.
+    /// Has an entry for each remote replica with an outstanding catch-up poll. The value holds the callers that will
+    /// share the next poll.
     next_catch_ups: BTreeMap<Source, CatchUp>,
-    /// Whether the group has left.
+    /// Whether the group was removed, so that only its final events remain to be read.
     is_draining: bool,
     is_closed: bool,
 }
@@ -136,29 +143,30 @@ struct State {
 struct Reading {
     /// When the node last had listeners.
     used_at: Instant,
-    /// The listeners have the news of all entries up to this one. `None` before the first batch.
+    /// The events of all entries up to this index have been delivered. `None` before the first batch.
     cursor: Option<Index>,
-    /// The question that waits for news, and when it was asked.
+    /// The replica that has the outstanding long poll, and when the poll was sent.
     question: Option<(Source, Instant)>,
     search: Search,
     /// Whether the last batch came from another source than [`Source::Own`].
     is_distant: bool,
-    /// Runs while no member is known to have all news.
+    /// Measures how long no replica has been known to be up to date.
     silence: Stopwatch,
-    /// Present while the cursor waits for this node's users.
+    /// Present while delivery waits for this node's ACL to catch up with the group's. It measures that wait.
     withholding: Option<Stopwatch>,
 }
 
-/// The members that were asked in vain since the last batch.
+/// The replicas that were polled without success since the last batch.
 #[derive(Default)]
 struct Search {
     asked: BTreeSet<Source>,
-    /// Where the journal ends of one that has answered, but does not reach back to the cursor.
+    /// The highest end index among the feeds that replied, but had already discarded events after the cursor. The
+    /// cursor skips to it if no replica has those events.
     short_journal_end: Option<Index>,
 }
 
 impl State {
-    /// Begins to read, or goes on with it.
+    /// Records that the node has listeners, and starts reading if necessary.
     fn note_use(&mut self, now: Instant) {
         let reading = self.reading.get_or_insert_with(|| Reading {
             used_at: now,
@@ -178,7 +186,8 @@ impl State {
 }
 
 impl Relay {
-    /// A gateway's relay has no `request_timeout`: however long its commands wait, no cache may be stale for as long.
+    /// Creates a relay. A gateway passes no `request_timeout`: its commands may be configured to wait very long, but
+    /// client-side caches must not stay stale for that long.
     pub(super) fn new(
         leader_cache: Arc<LeaderCache>,
         listeners: Arc<Listeners>,
@@ -195,7 +204,8 @@ impl Relay {
         })
     }
 
-    /// Begins or ends reading, changes the source, and notices silence. Call it several times a second.
+    /// The periodic check: starts or stops reading, switches to another replica if necessary, and handles outages. Call
+    /// it several times per second.
     pub(super) fn tend(self: &Arc<Self>, now: Instant) {
         let own = self.own_member();
         let is_own_complete = own.is_some_and(|node| node.replicated.raft().hears_leader());
@@ -206,7 +216,8 @@ impl Relay {
         if mem::replace(&mut state.waits, waits) != waits || self.listeners.is_in_use() {
             state.note_use(now);
         }
-        // A worker leaves with each job, so the relay goes on for as long as a journal would keep its place.
+        // A queue worker stops being a blocked client while it processes a job. So keep reading after the last listener
+        // has left, for as long as a feed retains its events.
         state.reading.take_if(|reading| reading.used_at + AGE_MAX <= now);
         let Some(reading) = state.open_reading() else { return };
 
@@ -226,8 +237,9 @@ impl Relay {
         self.follow(now);
     }
 
-    /// Whether the open question is overdue, but bytes are moving on the link to its member. Asking again would only
-    /// put another copy of a long answer on a slow link.
+    /// Whether the outstanding poll is overdue, but a transfer is in progress on the connection to its replica.
+    ///
+    /// Polling again would only put a second copy of a long reply on a slow link.
     fn may_be_receiving_answer(&self, now: Instant) -> bool {
         let question = self.state.lock().open_reading().and_then(|reading| reading.question);
         let Some((Source::Replica(asked), at)) = question else { return false };
@@ -256,14 +268,16 @@ impl Relay {
         }
     }
 
-    /// Lets the present subscribers count as followers of the group, even if it was never tended.
+    /// Starts reading if there are subscribers or client-side caches, even if `tend` was never called. A later drain
+    /// then delivers the group's events to them.
     pub(super) fn count_subscribers(&self) {
         if self.listeners.feeds.are_open() || self.listeners.caches.are_in_use() {
             self.state.lock().note_use(Instant::now());
         }
     }
 
-    /// Returns `None` if the relay is closed, or closes it at once because no listener has followed the group.
+    /// Starts reading the final events of a removed group. Returns `None` if the relay is already closed, or is closed
+    /// now because no listener was using it.
     pub(super) fn begin_drain(self: &Arc<Self>) -> Option<Drain> {
         let mut state = self.state.lock();
         state.is_closed |= state.reading.is_none();
@@ -271,7 +285,8 @@ impl Relay {
         (!state.is_closed).then(|| Drain(Arc::clone(self)))
     }
 
-    /// The listeners get no more news. If a drain has not ended well, they are told that they have missed some.
+    /// Stops delivering events. If a drain was started and has not succeeded, the listeners are told that they have
+    /// missed events.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         if !mem::replace(&mut state.is_closed, true) && state.is_draining {
@@ -280,7 +295,8 @@ impl Relay {
         }
     }
 
-    /// Calls `done` once the listeners have the news of every write that the group has answered before this call.
+    /// Calls `done` once the listeners have received the events of every write that the group acknowledged before this
+    /// call.
     pub(super) fn catch_up_with(self: &Arc<Self>, requester: &Requester, done: HasRead) {
         let relay = Arc::clone(self);
         requester.attempts.ask_read_index(move |entry| match entry {
@@ -292,18 +308,20 @@ impl Relay {
         });
     }
 
-    /// Asks one member after the other for the news that the callers wait for.
+    /// Polls one replica after another, until the events up to the callers' highest read index are delivered or all
+    /// replicas have failed.
     fn read_through(self: &Arc<Self>, catch_up: CatchUp) {
         let Some(entry) = catch_up.last_entry() else { return };
         let Some(question) = self.question(Some(entry)) else { return catch_up.end(&Ok(())) };
         let Some((source, route)) = self.next_source(&catch_up.failed, false) else {
-            // The reading that waits for news finds out whether there is a gap.
+            // Every replica has failed. The regular long poll determines whether events were lost.
             self.follow(Instant::now());
             let reason = "no replica of one of the groups has its latest news".to_owned();
             return catch_up.end(&Err(ExecuteError::NoLeader { reason }));
         };
 
-        // This node's member copies no news, and may drop a question, which would leave the next callers waiting.
+        // Only polls of remote replicas are combined. The local replica does not copy the events, so there is little to
+        // save. It may also drop a poll without calling back, which would leave the queued callers waiting.
         if matches!(route, Route::Peer(_)) {
             let mut state = self.state.lock();
             if let Some(next) = state.next_catch_ups.get_mut(&source) {
@@ -326,7 +344,7 @@ impl Relay {
         batch: Option<&NewsBatch>,
         mut catch_up: CatchUp,
     ) {
-        // The cursor moves first, so that the next question does not fetch the same news.
+        // Advance the cursor first, so that the next poll does not fetch the same events again.
         let taken = batch.and_then(|it| self.take(source, question, it).ok());
         let mut next = self.state.lock().next_catch_ups.remove(&source).unwrap_or_default();
         match taken {
@@ -344,13 +362,13 @@ impl Relay {
         self.read_through(next);
     }
 
-    /// The question for the news after the cursor; `None` if the relay does not read.
+    /// Builds the poll for the events after the cursor. Returns `None` if the relay is idle or closed.
     fn question(&self, through: Option<EntryId>) -> Option<Question> {
         let mut state = self.state.lock();
         let reading = state.open_reading()?;
 
-        // A subscriber catches up with all groups first. So if there is one and nothing was read, the group
-        // is younger than the subscriber, and all its messages are due.
+        // A client catches up with all groups before it subscribes. So if a subscriber exists but this group has no
+        // cursor, the group was added after the subscription, and its feed must be read from the beginning.
         reading.cursor = reading.cursor.or(self.listeners.feeds.are_open().then_some(0));
         let wants_changes = self.listeners.caches.are_in_use();
         Some(Question { after: reading.cursor, through, wants_changes })
@@ -363,8 +381,11 @@ impl Relay {
         self.leader_cache.sound_member().filter(is_current)
     }
 
-    /// The best member to ask that is not among those `asked`. If the node `lacks_users`, a late member goes first,
-    /// since its news may be older than the change.
+    /// Chooses the best replica that is not in `asked`: the local one if it is current, then the leader, then any
+    /// other, and finally the local one if it lags.
+    ///
+    /// If delivery waits for a newer ACL (`lacks_users`), the lagging local replica comes before the remote ones. Its
+    /// events may predate the ACL change, and can then be delivered.
     fn next_source(&self, asked: &BTreeSet<Source>, lacks_users: bool) -> Option<(Source, Route)> {
         if let Some(node) = self.own_member().filter(|_| !asked.contains(&Source::Own)) {
             return Some((Source::Own, Route::Here(node)));
@@ -382,14 +403,15 @@ impl Relay {
         if lacks_users { late.or(replica) } else { replica.or(late) }
     }
 
-    /// Asks for the next news, unless the right member has that question already.
+    /// Sends the next long poll, unless one is already outstanding at the best replica.
     fn follow(self: &Arc<Self>, mut now: Instant) {
         while self.ask_next(now) {
             now = Instant::now();
         }
     }
 
-    /// Returns whether the answer has come at once, and the next question is due.
+    /// Sends one long poll if necessary. Returns true if it completed synchronously and the caller must send the next
+    /// one.
     fn ask_next(self: &Arc<Self>, now: Instant) -> bool {
         let search_of = |it: &mut Reading| (it.search.asked.clone(), it.withholding.is_some());
         let Some((asked, lacks_users)) = self.state.lock().open_reading().map(search_of) else {
@@ -411,7 +433,8 @@ impl Relay {
 
         let Some(question) = self.question(None) else { return false };
         let relay = Arc::downgrade(self);
-        // Of this call and the answer, the one that ends last goes on. So the stack does not grow.
+        // The callback may run before `ask` returns. Whichever of the two finishes last sends the next poll, so a
+        // series of immediate replies becomes a loop in `follow` instead of a recursion.
         let one_has_ended = Arc::new(AtomicBool::new(false));
         let call_has_ended = Arc::clone(&one_has_ended);
         ask(question, source, &route, move |batch| {
@@ -425,7 +448,8 @@ impl Relay {
         one_has_ended.swap(true, Ordering::AcqRel)
     }
 
-    /// Takes the answer to a `question` that waits for news. If a later one has replaced it, only the news of another node count.
+    /// Handles the reply to a long poll. If a newer poll has replaced that one, a remote replica's events are still
+    /// delivered, but the local replica's are ignored.
     fn on_answer(
         &self,
         asked: (Source, Instant),
@@ -433,7 +457,8 @@ impl Relay {
         batch: Option<&NewsBatch>,
     ) -> Taken {
         let (source, _) = asked;
-        // The relay may have left its own member because that is in quarantine.
+        // The relay may have switched away from the local replica because it is in quarantine, so its events cannot be
+        // trusted.
         let is_open =
             || self.state.lock().open_reading().is_some_and(|it| it.question == Some(asked));
         if matches!(source, Source::Own | Source::Late) && !is_open() {
@@ -460,7 +485,8 @@ impl Relay {
         Taken::Part
     }
 
-    /// All members were asked in vain. If one has answered, the news after the cursor are lost.
+    /// Called when every replica has been polled without success. If one had a feed that begins after the cursor, the
+    /// events in between are lost: skips them and tells the listeners.
     fn end_search(&self, reading: &mut Reading) {
         let Search { short_journal_end, .. } = mem::take(&mut reading.search);
         if short_journal_end > reading.cursor {
@@ -470,8 +496,11 @@ impl Relay {
         }
     }
 
-    /// Passes on the news with which `source` has answered `question`. Fails with the end of that member's journal
-    /// if it does not reach back to the cursor, and with the cursor itself if only another member is worth asking.
+    /// Delivers the events in `batch`, the reply of `source` to `question`, and advances the cursor.
+    ///
+    /// An error means that another replica should be tried. It holds the end of this replica's feed if that feed does
+    /// not reach back to the cursor. It holds the cursor itself if the replying node withheld messages by an outdated
+    /// ACL.
     fn take(&self, source: Source, question: Question, batch: &NewsBatch) -> Result<Taken, Index> {
         let mut state = self.state.lock();
         let Some(reading) = state.open_reading() else { return Ok(Taken::All) };
@@ -490,20 +519,23 @@ impl Relay {
                 let users = self.listeners.compare_users_with(batch.settings_changes);
                 let lacks_users = has_messages && users == Some(cmp::Ordering::Less);
 
-                // Waiters do not wait for users, because the store checks each of their attempts. A member that has just
-                // become current has not woken them for all its entries.
+                // Blocked clients need not wait for a newer ACL, because the state machine checks each of their
+                // attempts. They are also woken for the first local batch after remote ones, because a replica that has
+                // just become current has not woken them for all its entries.
                 if is_distant || reading.is_distant {
                     news().for_each(|news| self.listeners.on_distant_writes(news));
                 }
 
-                // The node that has answered lags, and the user may have regained the permission meanwhile.
+                // The replying node filtered by an older ACL than ours, and the user may have regained the permission
+                // since. Accepting the reply could lose messages without notice.
                 if batch.withholds_messages() && users == Some(cmp::Ordering::Greater) {
                     return Err(cursor);
                 }
                 if !lacks_users {
                     reading.withholding.take_if(|_| batch.through > cursor);
                 } else if reading.withholding.get_or_insert_default().elapsed() < self.patience {
-                    // While the cursor waits, the writes behind this batch are out of sight.
+                    // While the cursor is stopped, the writes after this truncated batch are not seen. So let all
+                    // blocked clients check their keys.
                     if is_distant && batch.is_cut_short {
                         self.listeners.wake_all();
                     }
@@ -514,7 +546,7 @@ impl Relay {
                 }
 
                 for news in news() {
-                    // Such an entry has written more keys than it names.
+                    // This entry wrote too many keys to list them.
                     if !news.has_flushed && matches!(news.changes(), [Change::Everything]) {
                         self.listeners.caches.invalidate_all();
                     }
@@ -541,7 +573,8 @@ impl Relay {
     }
 }
 
-/// The relay has judged its own member itself, so a question waits there through an election.
+/// Sends `question` to `source`. The local replica is read without the usual health check, since the relay has already
+/// chosen it. So a local poll stays open during an election.
 fn ask(
     question: Question,
     source: Source,

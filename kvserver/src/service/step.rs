@@ -12,24 +12,24 @@ use oarlock_raft::{Index, Replicated};
 
 use crate::machine::KvMachine;
 
-/// A member is out of step once it has stalled for this long.
+/// A replica is out of step once its commit index has been stalled for this long.
 const STALL_MAX: Duration = Duration::from_millis(500);
 
-/// A member is late if it has not applied an entry this long after it has heard of its commit.
+/// A replica is late if it has not applied an entry this long after learning that the entry is committed.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
-/// A [`Stopwatch`] is advanced more often than this, unless its process is paused.
+/// The most time that one advance adds to a [`Stopwatch`]. A longer interval means that the process was paused.
 const ADVANCE_MAX: Duration = Duration::from_millis(500);
 
-/// How a member keeps up with its group.
+/// How well a replica keeps up with its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Its state has all that the group has answered, but for the last moments.
+    /// Its state includes all acknowledged writes, except possibly the most recent ones.
     Current,
-    /// It applies its entries seconds late, or has heard no leader for as long as a request would wait.
+    /// It applies entries seconds after their commit, or has had no contact with a leader for a whole request timeout.
     Late,
-    /// It hears a leader whose committed entries it does not get, because its disk is full or it receives a
-    /// snapshot. Or it is in quarantine.
+    /// It is in contact with a leader but does not get the committed entries, because its disk is full or it is
+    /// receiving a snapshot. A replica in quarantine also has this state.
     Stalled,
 }
 
@@ -53,8 +53,8 @@ impl SharedStep {
     }
 }
 
-/// Measures how long something has lasted. It stands while this process is paused, since a node that wakes up has
-/// had no chance to hear the others yet.
+/// Measures a duration, but hardly advances while this process is paused. A node that has just resumed has had no
+/// chance to hear from the others, so it must not time them out.
 #[derive(Default)]
 pub(super) struct Stopwatch {
     elapsed: Duration,
@@ -69,7 +69,7 @@ impl Stopwatch {
         self.elapsed
     }
 
-    /// Leaves the time since the last call uncounted.
+    /// Skips the time since the last call without counting it.
     fn skip_to(&mut self, now: Instant) {
         self.advanced_at = Some(now);
     }
@@ -79,18 +79,19 @@ impl Stopwatch {
     }
 }
 
-/// Finds the [`Step`] of one member.
+/// Determines the [`Step`] of one replica.
 pub(super) struct StepJudge {
     request_timeout: Duration,
     step: Step,
     /// Samples of the leader's commit index that are younger than [`LAG_MAX`], the oldest first.
     recent_commits: VecDeque<(Instant, Index)>,
-    /// The latest of the older samples.
+    /// The highest commit index among the older samples. The replica is late unless it has applied this index.
     due_index: Index,
-    /// Runs while the member hears no leader, stalls, or is in quarantine. Its copy of the ACL may be that old.
+    /// Runs while the replica has no contact with a leader, is stalled, or is in quarantine. Its copy of the ACL may be
+    /// stale by that much.
     without_entries: Stopwatch,
-    /// The same, but it stands while a long message is arriving from the leader's node. A member on a slow link is not
-    /// cut off, and its subscribers will still get every message.
+    /// Like `without_entries`, but stopped while a long message is arriving from the leader's node. A replica on a slow
+    /// link is not cut off: its subscribers will still get every message.
     cut_off: Stopwatch,
 }
 
@@ -106,13 +107,13 @@ impl StepJudge {
         }
     }
 
-    /// Looks at the member. Call it several times a second.
+    /// Samples the replica's state, and returns its current `Step`. Call it several times per second.
     pub(super) fn judge(&mut self, member: &Replicated<KvMachine>, now: Instant) -> Step {
         let status = member.status();
         let stall = member.raft().stall();
         let is_quarantined = member.is_quarantined();
 
-        // A learner that is cut off keeps its leader's name, so this goes by what the member hears.
+        // A learner that is cut off still remembers its leader's id, so use `hears_leader` instead of `status.leader`.
         let has_stalled = stall.is_some_and(|stall| stall.duration >= STALL_MAX);
         let gets_entries = member.raft().hears_leader() && !has_stalled && !is_quarantined;
         let is_receiving =
@@ -122,7 +123,8 @@ impl StepJudge {
         let committed = stall.map_or(status.commit_index, |stall| stall.leader_commit);
         let lags = status.last_applied < self.sample_commit(committed, now);
 
-        // No member falls out of step while there is no leader, but none gets back in step by that.
+        // A replica does not become `Stalled` while there is no leader. But one that is already `Stalled` does not
+        // recover merely because the leader is gone.
         let may_stall = status.leader.is_some() || self.step == Step::Stalled;
         self.step = if is_quarantined || (has_stalled && may_stall) {
             Step::Stalled
@@ -146,7 +148,7 @@ impl StepJudge {
         self.cut_off.advance(now);
     }
 
-    /// Whether the group may have gone on without the member for as long as a request would wait.
+    /// Whether the replica may have been missing new entries for a whole request timeout.
     fn may_be_stale(&self) -> bool {
         self.without_entries.elapsed() >= self.request_timeout
     }
@@ -156,7 +158,7 @@ impl StepJudge {
         self.cut_off.elapsed() >= self.request_timeout
     }
 
-    /// Notes what is `committed` by `now`. Returns the highest index that has been committed for [`LAG_MAX`].
+    /// Records the commit index at `now`. Returns the highest index that has been committed for at least [`LAG_MAX`].
     fn sample_commit(&mut self, committed: Index, now: Instant) -> Index {
         self.recent_commits.push_back((now, committed));
         while let Some(&(at, index)) = self.recent_commits.front()

@@ -24,8 +24,8 @@ use crate::table::{Admission, CachedAnswer, ClientId, Limits, Refused, SessionTa
 /// A snapshot consists of these bytes, the session table, and the inner machine's snapshot.
 const MAGIC: [u8; 8] = oarlock_raft::ONCE_MAGIC;
 
-/// A client here is a whole process, so its session may keep more than that of a client of the
-/// store. These limits determine the replicated state, and so must never change.
+/// A client here is a whole process, so its session may keep more than that of a client of the store. These limits
+/// affect the replicated state, so they must never change.
 const LIMITS: Limits = Limits {
     sessions: 10_000,
     answers_per_session: 4096,

@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::table::ClientId;
 
-/// The most sequence numbers from the lowest open one to the highest. It must be less than
+/// The maximum span of open sequence numbers, from the lowest to the highest. It must be less than
 /// [`crate::Limits::answers_per_session`].
 pub const WINDOW: u64 = 1024;
 
@@ -23,13 +23,13 @@ pub const WINDOW: u64 = 1024;
 pub struct RequestIds {
     /// A thread that also holds the state of `PendingRequests` locks that one first.
     state: Mutex<State>,
-    /// Predicate: the window has room. Notified when an id is closed, or a new session begins.
+    /// Signals that the window may have space. Notified when an id is closed, or a new session begins.
     closed: Condvar,
 }
 
 struct State {
     client: ClientId,
-    /// Whether `client` has its proper birth. See [`RequestIds::begin`].
+    /// Whether the `born` index of `client` has been set. See [`RequestIds::begin`].
     has_begun: bool,
     /// The next sequence number.
     next: u64,
@@ -61,8 +61,8 @@ impl Default for RequestIds {
 impl RequestIds {
     /// Begins the session, unless it has begun. Must be called before the first id is opened.
     ///
-    /// The client id is born at the index that `applied` returns. With an earlier birth, the
-    /// session table could mistake the client for an evicted one.
+    /// The client id's `born` index is the one that `applied` returns. With a lower index, the session table could
+    /// mistake the client for an evicted one.
     pub fn begin(&self, applied: impl FnOnce() -> Index) {
         if self.state.lock().has_begun {
             return;

@@ -100,13 +100,13 @@ impl fmt::Display for ClientId {
 /// same limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most sessions.
+    /// The maximum number of sessions.
     pub sessions: usize,
-    /// The most answers kept for one client.
+    /// The maximum number of answers kept for one client.
     pub answers_per_session: usize,
-    /// The most bytes of answers kept for one client.
+    /// The maximum size of the answers kept for one client.
     pub bytes_per_session: usize,
-    /// The most bytes of answers kept for all clients together. From level 2 on, the key-value store
+    /// The maximum size of the answers kept for all clients together. From feature level 2 on, the key-value store
     /// keeps at most 16 MiB.
     pub bytes: usize,
 }
@@ -136,8 +136,8 @@ pub enum Refused {
     /// The request may have been executed earlier, and its answer is no longer kept.
     #[error("the request is older than what its session remembers")]
     Forgotten,
-    /// The request's predecessor has not been executed, or the request's stamp is of an earlier
-    /// term. The request may be retried with the same request id.
+    /// The request's predecessor has not been executed, or the request's timestamp is from an earlier term. The request
+    /// may be retried with the same request id.
     #[error("the request before it has not been executed yet")]
     TooEarly,
 }
@@ -173,7 +173,7 @@ pub enum Admission<A> {
 /// costs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session<A> {
-    /// The log index of the client's latest request. No two sessions have the same.
+    /// The log index of the client's latest request. It is unique among the sessions.
     pub last_used: Index,
     /// Requests with a lower sequence number are refused.
     pub floor: u64,
@@ -210,8 +210,8 @@ impl<A: CachedAnswer> Session<A> {
         }
     }
 
-    /// Drops the answers with the lowest sequence numbers until the session is within `limits`. Passes those that
-    /// exceed its bytes to `displaced`.
+    /// Drops the answers with the lowest sequence numbers until the session is within `limits`. Answers that are
+    /// dropped because of the size limit are passed to `displaced`.
     fn enforce(&mut self, limits: &Limits, mut displaced: impl FnMut(u64, A)) {
         while self.answers.len() > limits.answers_per_session {
             let lowest = self.answers.first_key_value().map_or(self.floor, |(&seq, _)| seq);
@@ -322,8 +322,8 @@ impl<A: CachedAnswer> SessionTable<A> {
         self.remember_with(client, seq, answers, |_, _| {});
     }
 
-    /// Like [`remember`](Self::remember). The answers for which the session has no room go to `displaced`, each with
-    /// its sequence number.
+    /// Like [`remember`](Self::remember), but passes the answers that exceed the session's size limit to `displaced`,
+    /// each with its sequence number.
     #[doc(hidden)]
     pub fn remember_with(
         &mut self,

@@ -1,4 +1,4 @@
-//! A real peer merges the parts of its snapshot while it takes further ones, and is killed meanwhile.
+//! A real peer compacts its snapshot files while it takes more snapshots, and is killed in the middle of that.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

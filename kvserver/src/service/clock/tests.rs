@@ -148,8 +148,8 @@ fn tick_is_due_only_while_a_key_has_a_deadline() {
     assert_eq!(pause(Some(7), 1000), Some(5), "keys that are overdue remain to be deleted");
 }
 
-/// A leader with this many other nodes, whose own wall clock is off by `own`. It has applied `clock`,
-/// and has heard the clocks that are off by `heard`, at the time 1000.
+/// A leader with this many other nodes, whose own wall clock is off by `own`. It has applied `clock`, and at the time
+/// 1000 has received reports from clocks that are off by `heard`.
 fn leader_among(others: u64, clock: Clock, own: i64, heard: &[i64]) -> NodeClock {
     let mut leader = node(clock, 0);
     leader.set_members((0..others).map(PeerId));
@@ -159,7 +159,8 @@ fn leader_among(others: u64, clock: Clock, own: i64, heard: &[i64]) -> NodeClock
     leader
 }
 
-/// By how much Unix time is off after a stamp of such a leader, if it was off by `before` or unset.
+/// The error of the replicated Unix time after such a leader's timestamp. `before` is its previous error, if it was
+/// set.
 fn error_after(others: u64, before: Option<i64>, own: i64, heard: &[i64]) -> i64 {
     let set = |wrong| Clock::default().after(&NodeClock::default().stamp(1, at(0, wrong))).unwrap();
     let clock = before.map(set).unwrap_or_default();

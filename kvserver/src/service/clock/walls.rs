@@ -20,12 +20,11 @@ use oarlock_raft::PeerId;
 /// Wall clocks agree if they differ by at most this much.
 const AGREED_MICROS: i64 = 1_000_000;
 
-/// The replicated Unix time may differ by this much from the wall clocks. With this slack it is seldom
-/// corrected, so `PEXPIRETIME` returns exactly the time that `PEXPIREAT` was given.
+/// The replicated Unix time may differ from the wall clocks by this much. This tolerance makes corrections rare, so
+/// `PEXPIRETIME` returns exactly the time that `PEXPIREAT` was given.
 const SLACK_MICROS: i64 = 100_000;
 
-/// A sample counts for this long. Otherwise two clocks that were wrong on different days could form a
-/// majority.
+/// A sample is used for this long. Otherwise two clocks that were wrong on different days could form a majority.
 const SAMPLE_LIFETIME_MICROS: i64 = 15_000_000;
 
 /// One reading of another node's wall clock.
@@ -38,7 +37,7 @@ pub(super) struct Sample {
     pub(super) heard_at: i64,
 }
 
-/// The time that one wall clock shows now.
+/// The estimated current reading of one wall clock, and an upper bound for it.
 #[derive(Clone, Copy)]
 struct Shown {
     likely: i64,
@@ -46,13 +45,13 @@ struct Shown {
 }
 
 impl Sample {
-    /// What the clock shows at the time `monotonic`, when this node's wall clock shows `own`.
+    /// Extrapolates the sample to the time `monotonic`, at which this node's wall clock reads `own`.
     fn shown(self, monotonic: i64, own: i64) -> Shown {
         let at_least = self.wall.saturating_add(monotonic - self.heard_at);
         let round_trip = self.heard_at - self.asked_at;
 
-        // A small difference that the round trip explains is none. A large one may be an error of our own
-        // clock, which must not make the other one seem ahead too.
+        // If the round trip can explain a small difference, treat the two clocks as equal. A large difference may be an
+        // error of this node's clock, which must not make the other clock appear to be ahead too.
         let explained = at_least..=at_least.saturating_add(round_trip.min(SLACK_MICROS));
         Shown {
             likely: if explained.contains(&own) { own } else { at_least },
@@ -61,32 +60,33 @@ impl Sample {
     }
 }
 
-/// On how many clocks an [`Estimate`] rests.
+/// How well the known clocks support an [`Estimate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
-    /// There are other clocks, and none has been heard.
+    /// There are other nodes, but none has reported recently.
     OwnClock,
-    /// The clocks that have not been heard may change the estimate.
+    /// The clocks that have not reported could still change the estimate.
     Partial,
-    /// A majority agrees, or all clocks have been heard.
+    /// A majority agrees, or all clocks have reported.
     Conclusive,
 }
 
 /// The wall time of the nodes at one moment.
 #[derive(Debug)]
 pub(super) struct Estimate {
-    /// The latest time that a majority has reached. If fewer were heard, the earliest of their times.
+    /// The latest time that a majority of the clocks has reached. If fewer than a majority have reported, the earliest
+    /// of their times.
     pub(super) reached: i64,
-    /// The same, if each report was made as soon as it was asked for.
+    /// An upper bound for `reached`, which assumes that each clock was read at the start of its round trip.
     reached_at_most: i64,
-    /// The Unix times that the clocks do not refute.
+    /// The range of Unix times that is consistent with the clocks.
     plausible: RangeInclusive<i64>,
     pub(super) evidence: Evidence,
 }
 
 impl Estimate {
-    /// The `wall_error` for a stamp of [`reached`](Self::reached), which keeps the replicated Unix time
-    /// if `unix` is plausible, and corrects it otherwise.
+    /// The `wall_error` for a timestamp of [`reached`](Self::reached). It leaves the replicated Unix time `unix`
+    /// unchanged if that is plausible, and forces a correction otherwise.
     pub(super) fn error_for(&self, unix: i64) -> i64 {
         let (earliest, latest) = self.tolerated().into_inner();
         if !(earliest..=latest).contains(&unix) {
@@ -95,7 +95,8 @@ impl Estimate {
         self.reached.saturating_sub(earliest).max(latest.saturating_sub(self.reached))
     }
 
-    /// Whether round trips explain that this node's `own` clock is later, while `unix` needs no correction.
+    /// Whether the estimate may be behind this node's `own` clock only because of round-trip delays, while the
+    /// replicated time `unix` needs no correction.
     pub(super) fn may_lag(&self, own: i64, unix: i64) -> bool {
         self.evidence == Evidence::Conclusive
             && own > self.reached
@@ -152,7 +153,8 @@ impl Walls {
         let is_agreed = heard.windows(majority).any(|clocks| spread(clocks) <= AGREED_MICROS);
         let is_conclusive = is_agreed || heard.len() == count;
 
-        // A majority may have reached this time, if all clocks that were not heard are beyond it.
+        // The latest time that a majority could have reached, assuming that all clocks without a report are ahead of
+        // it.
         heard.sort_unstable_by_key(|shown| shown.at_most);
         let latest = heard[count - majority].at_most;
         Estimate {

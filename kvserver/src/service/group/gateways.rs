@@ -1,7 +1,9 @@
-//! What a node's client of a group does for a gateway: it makes one attempt, at this node's member or at the leader.
+//! Executes a gateway's calls through a node's `GroupClient`, which makes a single attempt at the local replica or at
+//! the leader.
 //!
-//! The gateway has the session, and repeats its requests itself. It asks the leader's node if it can. Any other node
-//! passes the call on, so one cut link does not part a gateway from a group.
+//! The node does not retry, because the gateway owns the session and retries its requests itself. The gateway calls the
+//! leader's node if it can. Any other node forwards the call, so one broken link does not cut a gateway off from a
+//! group.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -25,10 +27,10 @@ use crate::service::workload::{KV_WORKLOAD, Workload};
 /// A request's encoding may be this many times as long as the commands that its client has sent.
 const ENCODING_FACTOR: usize = 2;
 
-/// A front end counts more than this for each command of a request.
+/// A lower bound on the size that a front end charges for each command of a request.
 const COMMAND_BYTES_MIN: usize = 16;
 
-/// The length of a sequence of `T`, which is decoded without being kept.
+/// Decodes a sequence of `T`, but keeps only its length.
 pub struct Counted<T>(usize, PhantomData<T>);
 
 impl<T> Counted<T> {
@@ -60,7 +62,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Counted<T> {
 }
 
 impl ServiceRequest {
-    /// The longest call that a gateway makes under these `limits`.
+    /// The size of the longest call that a gateway can make under these `limits`.
     pub fn call_bytes_max(limits: SizeLimits) -> usize {
         ENCODING_FACTOR * limits.request_bytes.max(REQUEST_BYTES_MAX)
     }
@@ -75,9 +77,11 @@ impl ServiceRequest {
         self.method().lane == Lane::Bulk
     }
 
-    /// Reads the arguments of `Kv.Request` or `Kv.LongRequest`. `None` if no front end makes them under these `limits`.
+    /// Decodes the arguments of `Kv.Request` or `Kv.LongRequest`. Returns `None` if no front end could have produced
+    /// them under these `limits`.
     pub fn of_call(args: &[u8], limits: SizeLimits) -> Option<Self> {
-        // An operation may take twenty times as much memory as its encoding, so those of a long call are counted first.
+        // A decoded operation may take twenty times the memory of its encoding. So count the operations of a long call
+        // before allocating them.
         type Outline = (Option<Vouch>, ClientId, u64, u64, Counted<Op>);
         let has_few_ops =
             || codec::decode_as::<AnyLength, Outline>(args).is_ok_and(|it| it.4.fits(limits));
@@ -102,7 +106,7 @@ impl GroupClient {
         let (asked, route) = self.leader_cache.route();
         let leader_cache = Arc::downgrade(&self.leader_cache);
         let done = move |reply| match (reply, leader_cache.upgrade()) {
-            // The hint names a replica, and a gateway knows only nodes.
+            // The hint identifies a replica, but a gateway knows only node ids.
             (Some(KvReply::NotLeader { leader }), Some(leader_cache)) => {
                 leader_cache.on_miss(asked, leader);
                 done(Some(KvReply::NotLeader { leader: leader.map(PeerId::node) }));
@@ -111,7 +115,7 @@ impl GroupClient {
         };
         match route {
             Route::Here(node) => {
-                // A read is cancelled if it is dropped.
+                // Dropping the last reference to a read cancels it, so keep one until the reply arrives.
                 let request = Arc::new(request);
                 let pending_read = request.is_read().then(|| Arc::clone(&request));
                 node.execute_here(request, move |reply| {
@@ -126,11 +130,14 @@ impl GroupClient {
         }
     }
 
-    /// Answers `Kv.Workload` for the leader. A node counts as working if the gateway `is_paused` there, or if it is
-    /// exchanging a long request or reply with the leader, because the gateway cannot see that link.
+    /// Answers `Kv.Workload` on behalf of the leader. The reply `Working` tells the gateway to stop the clock of its
+    /// request deadlines.
     ///
-    /// If the gateway `is_throttled`, only some of its requests wait on purpose. The node then counts as working only
-    /// while the leader can serve, so that the others still time out in an outage.
+    /// The node replies `Working` if it `is_paused` by `CLIENT PAUSE`. It also does so while it transfers a long
+    /// request or reply to or from the leader, because the gateway cannot observe that link.
+    ///
+    /// If the gateway `is_throttled`, only some of its requests are delayed on purpose. The node then replies `Working`
+    /// only while the leader can serve, so that the other requests still time out during an outage.
     pub fn tell_workload(&self, is_paused: bool, is_throttled: bool, reply: ReplySlot) {
         let reply = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
             let is_usual = bytes.as_deref().and_then(decode) == Some(Workload::Usual);
@@ -151,8 +158,10 @@ impl GroupClient {
         }
     }
 
-    /// Answers the `question` of `Kv.News` from this node's member, or else from the leader. The batch may have more than
-    /// the selection, which is that of the gateway `reader`. `done` must not block, and is dropped if no member answers.
+    /// Serves the change feed poll `question` of the gateway `reader`, from the local replica or else from the leader.
+    ///
+    /// The batch may contain events outside the selection, so the caller must filter it. `done` must not block, and is
+    /// dropped if no replica replies.
     pub fn read_news(
         &self,
         question: &[u8],
@@ -174,7 +183,8 @@ impl GroupClient {
             }
         };
 
-        // Raft would take the question's entry for a committed one, so it gets none by the word of a gateway.
+        // Raft assumes that the entry to wait for is committed. A gateway is not trusted to name such an entry, so this
+        // node fetches a read index itself and waits for that instead.
         let leader_cache = Arc::clone(&self.leader_cache);
         let ask = move |question: Question| match leader_cache.sound_member() {
             Some(node) => question.ask_if_sound(&node, Some(selection), done),

@@ -1,38 +1,41 @@
-//! Whether a follower has stopped getting the entries that its leader has committed.
+//! Detects that a follower has stopped receiving the entries that its leader has committed.
 //!
-//! A follower *stalls* when its disk is full, when it refuses entries, and while it receives a snapshot.
-//! It still hears its leader, so nothing else tells it that its state grows old. A follower whose commit
-//! index rises does not stall, however far behind it is.
+//! A follower *stalls* when its disk is full, when it rejects entries, and while it receives a snapshot. It still gets
+//! heartbeats, so no election timeout reveals that its state is becoming stale. A follower whose commit index keeps
+//! rising is not stalled, however far behind it is.
 
 use std::time::{Duration, Instant};
 
 use crate::types::Index;
 
-/// A follower that has heard no leader for this long was cut off. If it is then behind, that time belongs to its stall.
+/// A follower that has had no message from a leader for this long was cut off. If the next message shows that it is
+/// behind, the stall is dated back to the previous message.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 
-/// A time in which the leader's commit index was higher than a follower's, and that has not risen.
+/// A period in which a follower's commit index has not advanced, although the leader's is higher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stall {
     /// How long it has lasted.
     pub duration: Duration,
-    /// The highest index that a leader has called committed.
+    /// The highest commit index that any leader has reported.
     pub leader_commit: Index,
 }
 
-/// What a follower remembers in order to tell a [`Stall`].
+/// The state that a follower keeps to detect a [`Stall`].
 #[derive(Debug, Default)]
 pub(crate) struct StallWatch {
     leader_commit: Index,
-    /// The follower's commit index when it was last found behind, and since when it is behind with that one.
+    /// The commit index at which the follower was last found to be behind, and when that stall began. It applies only
+    /// while the commit index still has this value.
     behind: Option<(Index, Instant)>,
-    /// Its commit index after the last message of a leader, and the time of that message.
+    /// The follower's commit index after the last message from a leader, and the time of that message.
     heard: Option<(Index, Instant)>,
 }
 
 impl StallWatch {
-    /// Notes that the follower has `commit_index` after a message with this `leader_commit`.
+    /// Records a message from a leader with `leader_commit`. `commit_index` is the follower's own, after handling the
+    /// message.
     pub(crate) fn hear(&mut self, leader_commit: Index, commit_index: Index, now: Instant) {
         self.leader_commit = self.leader_commit.max(leader_commit);
         let heard = self.heard.replace((commit_index, now));
@@ -43,7 +46,7 @@ impl StallWatch {
         }
     }
 
-    /// The stall of a follower that has `commit_index` now.
+    /// The current stall, if any, given the follower's current `commit_index`.
     pub(crate) fn stall(&self, commit_index: Index, now: Instant) -> Option<Stall> {
         let duration = now.saturating_duration_since(self.since(commit_index)?);
         Some(Stall { duration, leader_commit: self.leader_commit })
