@@ -3,10 +3,10 @@
 //! Most byte strings are short. These are stored inline, so copying or comparing one touches no other
 //! memory.
 //!
-//! A longer key or value that came with an entry of the log may point into that entry instead of being
-//! copied. That takes no additional memory: the log keeps an entry in memory until a snapshot covers
-//! it, and the memtable needs the key and the value for about as long. A large value may
-//! point into a mapped file in the same way: into a snapshot, or into a file that it was spilled to.
+//! A longer key or value that arrived in a log entry may point into that entry instead of being copied. That takes no
+//! additional memory: the log keeps an entry in memory until a snapshot covers it, and the memtable needs the key and
+//! the value for about as long. Similarly, a large value may point into a memory-mapped file, which is a snapshot or a
+//! file that the value was spilled to.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -28,10 +28,10 @@ const ALLOCATION_OVERHEAD_BYTES: u64 = 16;
 /// The memory of a growable byte string besides its bytes: the `Arc`, and the heads of two allocations.
 const GROWABLE_OVERHEAD_BYTES: u64 = 64;
 
-/// Clones share a byte string of this length.
+/// From this length on, clones share the bytes instead of copying them.
 const SHARED_BYTES_MIN: usize = 64 << 10;
 
-/// The entry of the log that a request came in, if keys and values may point into it.
+/// The log entry that contains a request, if keys and values may point into it.
 pub type LogEntry<'a> = Option<&'a Arc<Payload>>;
 
 /// A byte string of any bytes. One of up to 22 bytes needs no allocation.
@@ -46,8 +46,8 @@ enum Repr {
         bytes: [u8; INLINE_BYTES_MAX],
     },
     Exact(Box<[u8]>),
-    /// Bytes that are very long, or have spare room behind them. They take two allocations. Clones
-    /// share them, so a long answer is not copied on its way to the client.
+    /// Bytes that are very long or have spare capacity. They take two allocations. Clones share them, so a long reply
+    /// is not copied on its way to the client.
     Growable(Arc<Vec<u8>>),
     InEntry {
         entry: Arc<Payload>,
@@ -105,12 +105,12 @@ impl Bytes {
         }
     }
 
-    /// The same bytes, copied out of the entry of the log if they lie in one.
+    /// The same bytes, copied if they point into a log entry or a mapped file.
     pub(crate) fn detached(self) -> Self {
         if let Repr::InEntry { .. } = self.0 { self.to_vec().into() } else { self }
     }
 
-    /// The bytes as a vector. They are copied only if this byte string owns no vector alone.
+    /// The bytes as a vector. They are copied unless this byte string is the sole owner of a heap allocation.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {
             Repr::Exact(bytes) => bytes.into(),
@@ -140,8 +140,10 @@ fn part_of(entry: &Payload, at: u32, len: u32) -> &[u8] {
     &entry[at as usize..][..len as usize]
 }
 
-/// Reads a byte of each cache line in the first KiB of `bytes`, so that the processor fetches these lines
-/// together. A walk from one length to the next would wait for each line in turn.
+/// Prefetches the first KiB of `bytes` by reading one byte of each cache line, so that the CPU loads the lines in
+/// parallel.
+///
+/// Parsing length-prefixed data would otherwise wait for each line in turn.
 #[inline]
 pub(crate) fn warm(bytes: &[u8]) {
     const LINE_BYTES: usize = 64;

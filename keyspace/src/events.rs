@@ -23,7 +23,7 @@ pub struct Message {
     pub channel: Bytes,
     /// The text.
     pub payload: Bytes,
-    /// Whether it is for `SSUBSCRIBE`, whose channels are apart from the others.
+    /// Whether it is for `SSUBSCRIBE`, whose channels are a separate namespace.
     pub is_sharded: bool,
 }
 
@@ -35,7 +35,7 @@ impl Message {
     }
 }
 
-/// The kind of a keyspace notification, by which an operator switches it on.
+/// The class of a keyspace notification. Each is enabled by one letter of `notify-keyspace-events`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EventClass {
     /// From a command on keys of any type.

@@ -1,5 +1,5 @@
-//! Records, and the order in which the store keeps them: first by a number, the *position* of their
-//! key, and then by the bytes of their key.
+//! Keys, values and records, and their sort order: first by a 64-bit number, the *position* of the key, and then by the
+//! bytes of the key.
 //!
 //! ```text
 //! position of a key:       6 bits database       14 bits slot       44 bits of the key's hash
@@ -7,9 +7,9 @@
 //! position of a chunk:     6 bits 48 + database  14 bits slot       44 bits that name the chunk
 //! ```
 //!
-//! The records that share the first six bits form a *space*. With this order a database is one
-//! contiguous range of every table, and so is each of its slots. The deadlines of a database are
-//! another range, earliest first.
+//! The records that share the first six bits form a *space*, which is comparable to a column family. With this order, a
+//! database is one contiguous range in every table, and so is each of its hash slots. The expiry times (*deadlines*) of
+//! a database are another range, earliest first. A *chunk* is a tree node of a large collection (see `collection`).
 //!
 //! A position also serves as the cursor of `SCAN`, which the Redis protocol limits to a single number. Such a cursor is
 //! valid on every replica and after a restart, and stays valid when keys are added or removed.
@@ -24,10 +24,10 @@ use crate::bytes::{Bytes, LogEntry};
 use crate::clock::{ABSOLUTE_MILLIS_END, absolute_deadline, unix_time_in};
 use crate::encoding::take_varint;
 
-/// How many databases clients have.
+/// The number of databases that clients can select.
 pub const DATABASES: u8 = 16;
 
-/// How many slots there are.
+/// The number of hash slots.
 pub const SLOTS: u16 = 1 << 14;
 
 /// The space that holds the script cache. Spaces from here to [`DEADLINES`] are for the store's own use.
@@ -36,37 +36,38 @@ pub const SCRIPTS: u8 = DATABASES;
 /// The space that lists the deleted collections whose chunks have not all been freed.
 pub const GARBAGE: u8 = SCRIPTS + 1;
 
-/// The space with the elements that pops have taken, and that may not have reached their clients.
+/// The space with the leases (*deliveries*) on popped elements that may not have reached their clients yet.
 pub const DELIVERIES: u8 = GARBAGE + 1;
 
-/// The space that lists the collections which have expired while their slot was moving.
+/// The space that lists the collections which expired while their slot was being migrated.
 pub const OVERDUE: u8 = DELIVERIES + 1;
 
-/// The space with the pieces of a request that is too long for one entry of the log.
+/// The space with the pieces of a request that is too large for one log entry.
 pub(crate) const PIECES: u8 = OVERDUE + 1;
 
-/// The space with one number at most: the size of the state for which the disks have room.
+/// A space with at most one number: the largest size of the state for which the disks have enough space.
 pub(crate) const DISK_LIMIT: u8 = PIECES + 1;
 
-/// Another such space: the time before which no delivery is overdue.
+/// A space with at most one number: the time before which no lease on popped elements expires.
 pub(crate) const DELIVERY_GRACE: u8 = DISK_LIMIT + 1;
 
-/// Another one, while the store is full: the size of the state when it became so.
+/// A space with one number while the store is full: the size of the state when it became full.
 pub(crate) const FULL_SINCE: u8 = DELIVERY_GRACE + 1;
 
-/// Another one, while expiry pauses: the time at which the pause began.
+/// A space with one number while expiry is paused: the time at which the pause began.
 pub(crate) const EXPIRY_PAUSE: u8 = FULL_SINCE + 1;
 
-/// The space that lists the hashes with expiring fields of all databases, by the earliest deadline of each.
+/// The space that lists the hashes with expiring fields, of all databases, ordered by their earliest field deadline.
 pub(crate) const FIELD_DEADLINES: u8 = EXPIRY_PAUSE + 1;
 
-/// A space with one number after a flush: the position from which on that list and the next may name keys that are gone.
+/// A space with one number after a flush: the position from which `FIELD_DEADLINES` and `ABSOLUTE_DEADLINES` may still
+/// list deleted keys.
 pub(crate) const FLUSHED_LISTINGS: u8 = FIELD_DEADLINES + 1;
 
-/// The space that lists the keys of all databases by their earliest absolute deadline, or by that of a field.
+/// The space that lists keys of all databases, ordered by the earliest absolute deadline of the key or of its fields.
 pub(crate) const ABSOLUTE_DEADLINES: u8 = FLUSHED_LISTINGS + 1;
 
-/// A space with one number while the store is full: the size of its content when it became so.
+/// A space with one number while the store is full: the size of its content when it became full.
 pub(crate) const DATA_WHEN_FULL: u8 = ABSOLUTE_DEADLINES + 1;
 
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
@@ -78,7 +79,7 @@ pub const CHUNKS: u8 = DEADLINES + DATABASES;
 pub(crate) const SPACE_BITS: u32 = 6;
 pub(crate) const SPACES: usize = 1 << SPACE_BITS;
 
-/// Where the fields of a position begin, counted from its lowest bit.
+/// The bit offsets of the fields in a position.
 const SPACE_SHIFT: u32 = u64::BITS - SPACE_BITS;
 pub(crate) const SLOT_SHIFT: u32 = 44;
 const DEADLINE_SHIFT: u32 = 17;
@@ -98,22 +99,22 @@ pub struct Key {
 }
 
 impl Key {
-    /// The key `bytes` of database `db`. A long key that lies in `entry` is not copied.
+    /// The key `bytes` of database `db`. A long key that is a slice of the log entry `entry` is not copied.
     pub fn new(db: u8, bytes: &[u8], entry: LogEntry<'_>) -> Self {
         Self { position: KeyRef::of(db, bytes).position, bytes: Bytes::in_entry(bytes, entry) }
     }
 
-    /// The key of a record whose position does not follow from a hash of its bytes.
+    /// The key of a record whose position is not derived from a hash of its bytes.
     pub(crate) fn at(position: u64, bytes: Bytes) -> Self {
         Self { position, bytes }
     }
 
-    /// The lowest key that has this position: where a search from that position begins.
+    /// The lowest key with this position, which serves as the start of a range scan.
     pub(crate) fn lowest_at(position: u64) -> Self {
         Self { position, bytes: Bytes::default() }
     }
 
-    /// The key of the record which says that this key expires at `deadline`.
+    /// The key of this key's record in the expiry index, which is ordered by `deadline`.
     pub(crate) fn deadline_record(&self, deadline: u64) -> Self {
         let position = space_begin(DEADLINES + self.space())
             | (deadline.min(DEADLINE_MAX) << DEADLINE_SHIFT)
@@ -121,8 +122,10 @@ impl Key {
         Self { position, bytes: self.bytes.clone() }
     }
 
-    /// The key of the record that lets a sweep look at this key at `deadline`: an absolute one, or that of a field.
-    /// The lowest bits of its position name the database.
+    /// The key of the index record that makes the expiry sweep visit this key at `deadline`, which is an absolute
+    /// deadline or that of a hash field.
+    ///
+    /// All databases share these indexes, so the lowest bits of the position hold the database number.
     pub(crate) fn listing_record(&self, deadline: u64) -> Self {
         let (space, time) = match unix_time_in(deadline) {
             Some(millis) => (ABSOLUTE_DEADLINES, millis.div_ceil(ABSOLUTE_UNIT_MILLIS)),
@@ -138,7 +141,7 @@ impl Key {
         Self::new(self.position as u8 % DATABASES, &self.bytes, None)
     }
 
-    /// The key with the same bytes, at the same place of another space.
+    /// The same key in another space. The other bits of the position are unchanged.
     pub(crate) fn in_space(&self, space: u8) -> Self {
         let position = self.position - space_begin(self.space()) + space_begin(space);
         Self { position, bytes: self.bytes.clone() }
@@ -163,7 +166,7 @@ impl Key {
         space_of(self.position)
     }
 
-    /// Whether this is a key of a client, and not that of one of the store's own records.
+    /// Whether this is a client's key rather than that of an internal record.
     pub fn is_of_client(&self) -> bool {
         self.space() < DATABASES
     }
@@ -173,7 +176,7 @@ impl Key {
         self.borrowed().slot()
     }
 
-    /// The same key, copied out of the entry of the log if it lies in one.
+    /// The same key, copied if it points into a log entry.
     pub(crate) fn detached(self) -> Self {
         Self { bytes: self.bytes.detached(), ..self }
     }
@@ -217,7 +220,7 @@ impl<'a> KeyRef<'a> {
     }
 }
 
-/// The type of a value. Snapshots hold these numbers, and the pages of a move depend on their order.
+/// The type of a value. Snapshots store these numbers, and the pages of a slot migration depend on their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Kind {
@@ -268,12 +271,12 @@ pub struct Value<B = Bytes> {
     pub bytes: B,
     /// The key is gone once the keyspace's clock is beyond this time, in milliseconds.
     pub deadline: Option<u64>,
-    /// The index of the entry that changed the key last; 0 if that entry came before the first stamp.
+    /// The index of the log entry that last changed the key; 0 if that entry preceded the first timestamp in the log.
     pub changed: u64,
 }
 
 impl Value {
-    /// A value that no entry has written yet.
+    /// A value that no log entry has written yet.
     pub(crate) fn new(kind: Kind, bytes: impl Into<Bytes>, deadline: Option<u64>) -> Self {
         Self { kind, bytes: bytes.into(), deadline, changed: 0 }
     }
@@ -290,7 +293,8 @@ impl Value<&[u8]> {
         Value { kind, bytes: bytes.into(), deadline, changed }
     }
 
-    /// The number of a collection that has chunks. Its value begins with that number.
+    /// The id of the collection, which is at the beginning of its value; `None` unless this is a collection with
+    /// chunks.
     pub(crate) fn collection_number(self) -> Option<u64> {
         // A value whose bytes were taken out of the memtable is empty.
         let mut bytes = self.bytes;
@@ -313,7 +317,7 @@ pub(crate) fn space_of(position: u64) -> u8 {
     (position >> SPACE_SHIFT) as u8
 }
 
-/// Whether a set of spaces, with one bit for each, has `space`.
+/// Whether the bit set `spaces` contains `space`.
 pub(crate) fn has_space(spaces: u64, space: u8) -> bool {
     spaces & (1 << space) != 0
 }
@@ -351,7 +355,7 @@ pub(crate) fn deadline_of(position: u64) -> u64 {
     absolute_deadline(time * ABSOLUTE_UNIT_MILLIS).filter(|_| is_absolute).unwrap_or(time)
 }
 
-/// The slot of a key, as in Redis Cluster. If the key has a `{tag}`, the tag alone decides.
+/// The hash slot of a key, as in Redis Cluster. If the key has a hash tag (`{tag}`), only the tag is hashed.
 pub fn key_slot(key: &[u8]) -> u16 {
     static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
     CRC.checksum(hash_tag(key).unwrap_or(key)) % SLOTS
@@ -368,8 +372,8 @@ pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 /// SipHash-1-3 with the key 0. It is part of the snapshot format and of every scan cursor, so it must
 /// never change.
 ///
-/// The users of an application often choose the keys that it stores. With a weaker hash they could
-/// make any number of keys with one position, and every search for one of these keys would be slow.
+/// The users of an application often choose the keys that it stores. With a weaker hash, they could construct any
+/// number of keys with the same position, and every lookup of one of these keys would be slow.
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
     SipHasher13::new().hash(bytes)
 }

@@ -1,4 +1,4 @@
-//! The libraries of functions. Like the users they are among the settings, so every group has all of them.
+//! The function libraries. Like the users, they are part of the settings, so every group has all of them.
 //!
 //! ```text
 //! record:    u8 255, text the name, text the code, var the steps of its load, the functions
@@ -11,13 +11,14 @@ use std::sync::Arc;
 
 use crate::encoding::{Input, length, put_varint};
 
-/// The most bytes of all records. They are in the head of every snapshot, and travel to a group in one entry.
+/// The maximum total size of all library records. They are in the header of every snapshot, and are sent to a group in
+/// one log entry.
 pub(crate) const LIBRARIES_BYTES_MAX: usize = 2 << 20;
 
-/// The most steps of the loads of all libraries: about 20 s. One `FUNCTION RESTORE` may take as many.
+/// The maximum total steps for loading all libraries, which is about 20 s. One `FUNCTION RESTORE` may take that many.
 pub(crate) const LIBRARIES_STEPS_MAX: u64 = 1_000_000_000;
 
-/// The record of a user is UTF-8, and so never begins with this byte.
+/// The first byte of a library's record. A user's record is UTF-8, and therefore never begins with it.
 pub(crate) const RECORD_MARK: u8 = 255;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -51,7 +52,7 @@ impl Library {
         record
     }
 
-    /// The library whose record has these bytes after its mark.
+    /// Decodes a library's record, without its leading `RECORD_MARK`.
     pub(crate) fn from_record(bytes: &[u8]) -> Result<Self, String> {
         let mut input = Input(bytes);
         let name = take_string(&mut input)?;
@@ -118,7 +119,8 @@ impl Libraries {
         Some((library, *position))
     }
 
-    /// Adds a library whose name is free. An error is the message for the client.
+    /// Adds a library. Fails with a message for the client if its name or a function's name is taken, or if the
+    /// libraries would be too large.
     pub(crate) fn insert(&mut self, library: Library) -> Result<(), String> {
         let is_taken =
             |function: &&Function| self.find_function(function.name.as_bytes()).is_some();

@@ -4,7 +4,7 @@ use crate::clock::unix_time_in;
 use crate::collection::field_times::FieldTimes;
 use crate::key::Value;
 
-/// The deadlines by which one key is listed.
+/// The deadlines under which a key appears in the indexes `FIELD_DEADLINES` and `ABSOLUTE_DEADLINES`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
     /// The earliest relative deadline of a field.

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use crate::commands::DATA_COMMANDS;
 use crate::operation::Op;
 
-/// The values of [`LongCommands::running`]. Those from `FIRST_ROW` on stand for the rows of the commands.
+/// The values of [`LongCommands::running`]. From `FIRST_ROW` on, they identify a row of the command table.
 const NOTHING: usize = 0;
 const TRANSACTION: usize = 1;
 const OPERATION: usize = 2;
 const FIRST_ROW: usize = 3;
 
-/// What is known of the commands that had a turn.
+/// The running slow command and counters of earlier ones.
 #[derive(Debug, Default)]
 pub struct LongCommands {
     running: AtomicUsize,
@@ -21,11 +21,11 @@ pub struct LongCommands {
     spared_keys: AtomicU64,
 }
 
-/// A long command that is being executed, until this value is dropped.
+/// A guard that marks a slow command as running until it is dropped.
 pub(crate) struct Running(Arc<LongCommands>);
 
 impl LongCommands {
-    /// The command that is being executed: a number that tells it from all others, and its name.
+    /// The running slow command: a sequence number that identifies this execution, and the command's name.
     pub fn running(&self) -> Option<(u64, &'static str)> {
         let name = match self.running.load(Ordering::Acquire) {
             NOTHING => return None,
@@ -36,12 +36,12 @@ impl LongCommands {
         Some((self.begun.load(Ordering::Relaxed), name))
     }
 
-    /// How many long commands were ended by a limit.
+    /// How many slow commands were aborted because they exceeded a limit.
     pub fn overruns(&self) -> u64 {
         self.overruns.load(Ordering::Relaxed)
     }
 
-    /// How often a key was found only because expiry paused for a long command.
+    /// How often a key was found that would have expired if expiry had not been paused for a slow command.
     pub fn spared_keys(&self) -> u64 {
         self.spared_keys.load(Ordering::Relaxed)
     }

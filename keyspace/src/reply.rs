@@ -33,7 +33,7 @@ pub enum Reply {
     BigNumber(String),
     /// A byte string.
     Bulk(Vec<u8>),
-    /// Text for people; a byte string in RESP2.
+    /// Human-readable text; a byte string in RESP2.
     Verbatim {
         /// The kind of text, such as `txt`.
         format: [u8; 3],
@@ -46,9 +46,9 @@ pub enum Reply {
     NullArray,
     /// A list.
     Array(Vec<Reply>),
-    /// A list whose order means nothing; an array in RESP2.
+    /// An unordered list; an array in RESP2.
     Set(Vec<Reply>),
-    /// Names and values; in RESP2 an array that has both in turn.
+    /// Names and values; in RESP2 an array in which they alternate.
     Map(Vec<(Reply, Reply)>),
     /// An array, a set or a map that can have very many items.
     Packed(Shape, Box<Items>),
@@ -91,7 +91,7 @@ impl Reply {
 
     /// The reply as bytes.
     pub fn encode(&self, protocol: Protocol) -> Vec<u8> {
-        // A buffer that grows by itself could take twice the memory of a long reply.
+        // Without the hint, the buffer's capacity could double to twice the size of a long reply.
         let mut out = Vec::with_capacity(self.len_hint());
         Writer { out: &mut out, protocol }.reply(self);
         out
@@ -135,7 +135,7 @@ impl Items {
         self.into_list(Shape::Set)
     }
 
-    /// The items, which are names and values in turn, as a map.
+    /// The items as a map. They must alternate between names and values.
     pub fn into_map(self) -> Reply {
         self.into_list(Shape::Map)
     }
@@ -336,7 +336,7 @@ impl Writer<'_> {
         self.header(b'*', len);
     }
 
-    /// Begins data that the client has not asked for: an array in RESP2. The caller writes its items.
+    /// Begins a push message, which is an array in RESP2. The caller writes its items.
     pub fn push(&mut self, len: usize) {
         self.header(if self.protocol == Protocol::Resp3 { b'>' } else { b'*' }, len);
     }
@@ -408,7 +408,7 @@ impl Writer<'_> {
 
 const LINE_END: &[u8] = b"\r\n";
 
-/// Enough for any integer, and for all that stands around a byte string.
+/// Enough bytes for any integer reply, and for the length prefix and line ends of a byte string.
 const FRAMING_BYTES: usize = 24;
 
 #[cfg(test)]

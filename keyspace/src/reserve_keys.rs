@@ -8,13 +8,15 @@ use std::sync::LazyLock;
 
 use crate::glob::Pattern;
 
-/// The most bytes of all patterns.
+/// The maximum total length of all patterns.
 const TEXT_BYTES_MAX: usize = 4096;
 
-/// A longer key matches no pattern. No price pays for the comparisons.
+/// A longer key matches no pattern. This bounds the work of matching, which is not charged to the command's budget.
 const KEY_BYTES_MAX: usize = 1024;
 
-/// The notes of Celery, RQ, Sidekiq, `BullMQ`, Dramatiq and huey, in this order. It belongs to the level.
+/// The bookkeeping keys of Celery, RQ, Sidekiq, `BullMQ`, Dramatiq and huey, in this order.
+///
+/// This text is part of the feature level, and must not change for a released one.
 const DEFAULT_TEXT: &str = "*_kombu.* *unacked *unacked_index *unacked_mutex *celery-task-meta-* \
     *celery-taskset-meta-* *.reply.celery.pidbox* \
     rq:* !rq:deferred:* !rq:queue:* !rq:rl:* !rq:scheduled:* rq:*:intermediate:first_seen:* \
@@ -27,17 +29,17 @@ const DEFAULT_TEXT: &str = "*_kombu.* *unacked *unacked_index *unacked_mutex *ce
 /// The value of the setting until it is set.
 pub(crate) static DEFAULT: LazyLock<ReserveKeys> = LazyLock::new(|| ReserveKeys::of(DEFAULT_TEXT));
 
-/// Patterns in the language of `KEYS`, which white space separates. One that begins with `!` names exceptions to
-/// those before it.
+/// Glob patterns as in `KEYS`, separated by white space. A pattern that begins with `!` excludes keys, and the last
+/// pattern that matches a key decides.
 #[derive(Debug)]
 pub(crate) struct ReserveKeys {
     text: String,
-    /// Each with whether it is an exception.
+    /// Each pattern, and whether it excludes keys.
     patterns: Vec<(Pattern, bool)>,
 }
 
 impl ReserveKeys {
-    /// An error says what the setting takes.
+    /// Parses the setting's value. The error describes the valid values.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
         text.map(Self::of).ok_or_else(|| {

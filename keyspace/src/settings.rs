@@ -1,10 +1,10 @@
-//! The settings of a store, which `CONFIG SET` changes.
+//! The cluster settings, which `CONFIG SET` changes.
 //!
-//! A setting decides what an entry does, so it is part of the replicated state: a change is an entry
-//! of the log, and the head of every snapshot has the values.
+//! Settings affect the result of a log entry, so they are part of the replicated state. A change goes through the log,
+//! and the header of every snapshot section contains the values.
 //!
-//! To add a setting, append its row to [`SETTINGS`], with the highest level. Snapshots know a setting
-//! by its position, so a row never moves.
+//! To add a setting, append its row to [`SETTINGS`], with a feature level that is not released yet. Snapshots identify
+//! a setting by its position in the table, so rows must never be reordered.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,36 +24,36 @@ use crate::reserve_keys::{self, ReserveKeys};
 use crate::size_limits::{self, Scale, SizeLimits};
 use crate::users::{PasswordHash, User, Users};
 
-/// The row of one setting. Its value is kept as a number.
+/// The definition of one setting. Its value is stored as a `u64`.
 #[derive(Debug)]
 pub(crate) struct Setting {
     /// The name in lower case.
     pub(crate) name: &'static str,
     kind: Kind,
-    /// The value until it is set, and at the levels that lack the setting.
+    /// The value until the setting is changed, and at feature levels that do not have the setting.
     default: u64,
-    /// The first level that has the setting.
+    /// The feature level that introduced the setting.
     pub(crate) level: Level,
 }
 
-/// The values that a setting takes.
+/// The type of a setting's value.
 #[derive(Debug)]
 enum Kind {
     /// A number of bytes, which may have a unit.
     Bytes,
-    /// Likewise, for a limit that follows the members' memory while it is 0.
+    /// A size limit in bytes. The value 0 means that the limit is derived from the memory of the smallest member.
     Limit(Scale),
-    /// A number of bytes that only the leader sets.
+    /// A number of bytes that the leader measures. `CONFIG SET` cannot change it.
     Measured,
     /// A number within this range.
     Integer(RangeInclusive<u64>),
     /// A number of microseconds, or -1 for never, which is kept as [`NEVER`].
     MicrosOrNever,
-    /// One of these words, kept as its position. `why` explains that there are no others.
+    /// One of these words, stored as its index. `why` is appended to the error for any other word.
     Choice { words: &'static [&'static str], why: &'static str },
     /// Letters for the classes of keyspace notifications, kept as bits.
     Notifications,
-    /// Patterns of keys, which are kept beside the numbers. The number is 0.
+    /// Key patterns. They are stored in a separate field, and the numeric value is always 0.
     Patterns,
 }
 
@@ -69,7 +69,7 @@ pub(crate) static SETTINGS: [Setting; 22] = [
         default: 0,
         level: Level::TWO,
     },
-    // All other commands wait for an endless script.
+    // The upper bound limits how long a script in an endless loop blocks all other commands.
     Setting {
         name: "script-max-steps",
         kind: Kind::Integer(1_000_000..=75_000_000),
@@ -106,7 +106,7 @@ pub(crate) static SETTINGS: [Setting; 22] = [
         default: 10_000,
         level: Level::TWO,
     },
-    // An entry takes up to 5 KiB at each node.
+    // A slow log entry takes up to 5 KiB at each node.
     Setting {
         name: "slowlog-max-len",
         kind: Kind::Integer(0..=10_000),
@@ -143,7 +143,7 @@ pub(crate) static SETTINGS: [Setting; 22] = [
     Setting::limit("reply-max-bytes", size_limits::REPLY),
     Setting::limit("script-max-memory", size_limits::SCRIPT),
     Setting::limit("command-max-memory", size_limits::WORK),
-    // Other commands wait for ten minutes at most.
+    // The upper bound limits the time for which one command blocks the others to ten minutes.
     Setting {
         name: "backlog-max-steps",
         kind: Kind::Integer(0..=20_000_000_000),
@@ -174,7 +174,7 @@ pub(crate) static SETTINGS: [Setting; 22] = [
     Setting { name: "reserve-keys", kind: Kind::Patterns, default: 0, level: Level::FOUR },
 ];
 
-/// The row of `maxmemory-policy` at the levels that cannot evict.
+/// The definition of `maxmemory-policy` at feature levels without key eviction.
 static POLICY_WITHOUT_EVICTION: Setting = Setting {
     name: "maxmemory-policy",
     kind: Kind::Choice {
@@ -209,18 +209,21 @@ const TRACKING_TABLE_MAX_KEYS: usize = 19;
 const LATENCY_MONITOR_THRESHOLD: usize = 20;
 pub(crate) const RESERVE_KEYS: usize = 21;
 
-/// The first bytes of the records that are no users, beside that of a library. No text begins with them.
+/// The first byte of an encoded record identifies its type: one of these, or `RECORD_MARK` for a function library. Any
+/// other record is a user.
+///
+/// A user's record is UTF-8 text, in which these bytes never occur.
 const RESERVE_KEYS_MARK: u8 = 254;
 const MOTION_MARK: u8 = 253;
 
 /// The value of a setting of microseconds that is switched off.
 const NEVER: u64 = u64::MAX;
 
-/// Positions among the words of `redeliver-pops`.
+/// Indexes into the choices of `redeliver-pops`.
 const BLOCKING_POPS: u64 = 0;
 const ALL_POPS: u64 = 1;
 
-/// A position among the words of `confirm-pops`.
+/// An index into the choices of `confirm-pops`.
 const BY_NEXT_COMMAND: u64 = 1;
 
 /// Redis's units of memory.
@@ -240,13 +243,13 @@ impl Setting {
         Self { name, kind: Kind::Limit(scale), default: 0, level: Level::THREE }
     }
 
-    /// This row as `level` has it.
+    /// The definition of this setting at the feature level `level`.
     pub(crate) fn at(&self, level: Level) -> &Self {
         let is_narrower = self.name == POLICY_WITHOUT_EVICTION.name && !level.rules().can_evict;
         if is_narrower { &POLICY_WITHOUT_EVICTION } else { self }
     }
 
-    /// Fails unless a member with `memory_bytes` can have this `value`.
+    /// Fails if `value` is a size limit that needs more memory than a member with `memory_bytes` has.
     pub(crate) fn check_memory(&self, value: u64, memory_bytes: u64) -> Result<(), String> {
         let needed = if let Kind::Limit(scale) = self.kind { scale.memory_for(value) } else { 0 };
         if needed <= memory_bytes {
@@ -260,7 +263,7 @@ impl Setting {
         ))
     }
 
-    /// The value that `text` stands for. An error says what the setting takes, in Redis's words.
+    /// Parses an argument of `CONFIG SET`. The error describes the valid values, in Redis's wording.
     pub(crate) fn parse(&self, bytes: &[u8]) -> Result<u64, String> {
         let text = str::from_utf8(bytes).unwrap_or_default();
         match &self.kind {
@@ -338,9 +341,9 @@ fn parse_bytes(text: &str) -> Option<u64> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Encoded", into = "Encoded")]
 pub struct Settings {
-    /// How often settings were changed.
+    /// The version of the settings, which every change increments.
     changes: u64,
-    /// By their position in the table. The settings after the last one here have their defaults.
+    /// The values, indexed by position in `SETTINGS`. Settings beyond the end of the vector have their defaults.
     values: Vec<u64>,
     users: Users,
     libraries: Arc<Libraries>,
@@ -350,12 +353,12 @@ pub struct Settings {
     motion: BTreeMap<u64, u16>,
 }
 
-/// The settings in snapshots and messages.
+/// The form in which the settings are stored in snapshots and sent in messages.
 #[derive(Default, Serialize, Deserialize)]
 struct Encoded {
     changes: u64,
     values: Vec<u64>,
-    /// Those of the users, of the libraries, of `reserve-keys`, and of each group in motion.
+    /// One record for each user, each function library, the value of `reserve-keys`, and each group in `motion`.
     records: Vec<Bytes>,
 }
 
@@ -406,12 +409,12 @@ impl TryFrom<Encoded> for Settings {
 }
 
 impl Settings {
-    /// The size of keys and values above which commands may not add to them; 0 for no limit.
+    /// The limit on the total size of keys and values, above which commands may not add data; 0 for no limit.
     pub fn maxmemory(&self) -> u64 {
         self.value(MAXMEMORY)
     }
 
-    /// What happens above [`maxmemory`](Self::maxmemory), by Redis's name.
+    /// The Redis name of the eviction policy that applies above [`maxmemory`](Self::maxmemory).
     pub fn maxmemory_policy(&self) -> String {
         SETTINGS[MAXMEMORY_POLICY].show(self.value(MAXMEMORY_POLICY), self.reserve_keys())
     }
@@ -421,7 +424,7 @@ impl Settings {
         Policy::at(self.value(MAXMEMORY_POLICY))
     }
 
-    /// Whether the policy would evict any key of a store that `has_expiring_keys`, or that has none.
+    /// Whether the eviction policy can evict any key. A `volatile-*` policy can only if the store `has_expiring_keys`.
     #[doc(hidden)]
     pub fn evicts(&self, has_expiring_keys: bool) -> bool {
         self.eviction_policy().is_some_and(|policy| has_expiring_keys || !policy.is_volatile)
@@ -435,9 +438,11 @@ impl Settings {
         self.reserve_keys.as_deref().unwrap_or(&reserve_keys::DEFAULT)
     }
 
-    /// While slots move: how many `group` had before, or will have. Otherwise 0.
+    /// While slots are migrating, the number of slots that `group` owns before the migrations, after them, or both.
+    /// Otherwise 0.
     ///
-    /// Only the first group knows that. The settings carry it to the others, which take no step of a move without it.
+    /// It determines the group's share of `maxmemory`. Only group 1 knows these numbers, so the settings carry them to
+    /// the other groups, which do not start migrating until they have them.
     pub(crate) fn slots_in_motion(&self, group: u64) -> u16 {
         self.motion.get(&group).copied().unwrap_or(0)
     }
@@ -457,7 +462,7 @@ impl Settings {
         self.value(SCRIPT_MAX_STEPS)
     }
 
-    /// The most steps that one command may earn from the data that it finds.
+    /// The most extra steps that one command may be granted for the existing data that it processes.
     pub(crate) fn backlog_max_steps(&self) -> u64 {
         self.value(BACKLOG_MAX_STEPS)
     }
@@ -472,7 +477,7 @@ impl Settings {
         self.size_limits_at(self.member_memory())
     }
 
-    /// The limits if the smallest member had `memory_bytes`.
+    /// The size limits that would apply if the smallest member had `memory_bytes` of memory.
     #[doc(hidden)]
     pub fn size_limits_at(&self, memory_bytes: u64) -> SizeLimits {
         let limit = |position| self.in_force(position, memory_bytes) as usize;
@@ -492,7 +497,8 @@ impl Settings {
         rows.try_for_each(|(setting, value)| setting.check_memory(*value, memory_bytes))
     }
 
-    /// Whether the data stops growing while the disks still have room to delete it.
+    /// Whether `disk-limit` is on: the store then stops growing while the disks still have enough space to process
+    /// deletions.
     pub fn wants_disk_limit(&self) -> bool {
         self.value(DISK_LIMIT) == 0
     }
@@ -502,7 +508,7 @@ impl Settings {
         self.value(CLUSTER_ENABLED) == 0
     }
 
-    /// Whether every node calls itself a master. Otherwise only the one does that the Sentinels name.
+    /// Whether every node reports itself as a master. Otherwise only the node that the Sentinel interface names does.
     pub fn are_all_nodes_masters(&self) -> bool {
         self.value(MASTER_ROLE) == 0
     }
@@ -518,7 +524,7 @@ impl Settings {
         self.value(SLOWLOG_MAX_LEN) as usize
     }
 
-    /// The most keys of which a node knows that its clients cache them; 0 for no limit.
+    /// The most keys that a node tracks for client-side caching; 0 for no limit.
     #[doc(hidden)]
     pub fn tracked_keys_max(&self) -> usize {
         self.value(TRACKING_TABLE_MAX_KEYS) as usize
@@ -536,13 +542,13 @@ impl Settings {
         Notifications(self.value(NOTIFY_KEYSPACE_EVENTS))
     }
 
-    /// Whether a pop that is blocking, or one that is not, notes a delivery.
+    /// Whether `redeliver-pops` puts the elements of such a pop under a lease (a *delivery*).
     pub(crate) fn redelivers(&self, is_blocking: bool) -> bool {
         let pops = self.value(REDELIVER_POPS);
         pops == ALL_POPS || (pops == BLOCKING_POPS && is_blocking)
     }
 
-    /// What makes a node confirm a delivery.
+    /// The event after which a node acknowledges a lease on popped elements, according to `confirm-pops`.
     pub(crate) fn confirmation(&self) -> Confirmation {
         if self.value(CONFIRM_POPS) != BY_NEXT_COMMAND {
             return Confirmation::Arrival;
@@ -556,7 +562,7 @@ impl Settings {
         self.pairs_at(Level::HIGHEST)
     }
 
-    /// Like [`pairs`](Self::pairs), without the settings that a level after `level` has added.
+    /// Like [`pairs`](Self::pairs), without the settings that were introduced after the feature level `level`.
     pub(crate) fn pairs_at(&self, level: Level) -> impl Iterator<Item = (&'static str, String)> {
         let rows = SETTINGS.iter().enumerate().filter(move |(_, setting)| setting.level <= level);
         let value_at = |position| self.in_force(position, self.member_memory());
@@ -571,17 +577,17 @@ impl Settings {
         &self.users
     }
 
-    /// How often settings or users were changed.
+    /// The version of the settings: the number of changes to them, including changes to users and function libraries.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Whether these settings have had more changes than `other`, an earlier or later copy of them.
+    /// Whether these settings have a higher version than `other`, which must come from the same store.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         self.changes > other.changes
     }
 
-    /// The value that counts, if the smallest member has `memory_bytes`.
+    /// The effective value of a setting, if the smallest member has `memory_bytes` of memory.
     fn in_force(&self, position: usize, memory_bytes: u64) -> u64 {
         match SETTINGS[position].kind {
             Kind::Limit(scale) => scale.limit(self.value(position), memory_bytes),
@@ -593,7 +599,9 @@ impl Settings {
         self.values.get(position).copied().unwrap_or(SETTINGS[position].default)
     }
 
-    /// What a gateway that acts as `user` may know: the values, and that user's rights without its passwords.
+    /// The settings that a node sends to a gateway that is logged in as `user`.
+    ///
+    /// They contain that user's permissions, but no password hashes, other users or function libraries.
     #[doc(hidden)]
     #[must_use]
     pub fn for_gateway_of(self, user: &User) -> Self {
@@ -602,8 +610,11 @@ impl Settings {
         Self { users, libraries: Arc::default(), ..self }
     }
 
-    /// The settings by which a gateway serves its clients, from those that it [may know](Self::for_gateway_of). It is
-    /// one server, whose default user is the gateway's user. A client that names that user needs its `password`.
+    /// The settings with which a gateway serves its clients, derived from those that it
+    /// [received](Self::for_gateway_of).
+    ///
+    /// The gateway presents itself as a standalone master, whose default user has the permissions of the gateway's
+    /// user. A client that logs in with that user's name needs `password`.
     #[doc(hidden)]
     #[must_use]
     pub fn at_gateway(mut self, password: Option<PasswordHash>) -> Self {
@@ -623,13 +634,15 @@ impl Settings {
         }
     }
 
-    /// Sets `reserve-keys`. The caller counts the change.
+    /// Sets `reserve-keys`. The caller must increment the version.
     pub(crate) fn set_reserve_keys(&mut self, keys: ReserveKeys) {
         self.reserve_keys = Some(Arc::new(keys));
     }
 
-    /// Sets the [slots in motion](Self::slots_in_motion) of each group, as one change. No number falls before all
-    /// moves are over, since those that go back begin from half-way.
+    /// Sets the [slots in motion](Self::slots_in_motion) of each group, as one change.
+    ///
+    /// No number decreases until all migrations have ended, because migrations that are reversed start from a
+    /// half-finished state.
     pub(crate) fn change_motion(&mut self, mut motion: BTreeMap<u64, u16>) {
         for (group, slots) in &mut motion {
             *slots = self.slots_in_motion(*group).max(*slots);
@@ -652,7 +665,7 @@ impl Settings {
         self.libraries = Arc::new(libraries);
     }
 
-    /// Whether a store of `level` can have these settings.
+    /// Whether these settings are valid for a store at the feature level `level`.
     pub(crate) fn are_valid_at(&self, level: Level) -> bool {
         let mut rows = SETTINGS.iter().filter(|setting| setting.level <= level);
         let is_valid =
@@ -665,7 +678,7 @@ impl Settings {
             && if self.changes == 0 { is_unchanged } else { has_settings(level) }
     }
 
-    /// Appends the settings to the head of a snapshot's section, if `level` has any.
+    /// Appends the settings to the header of a snapshot section. It writes nothing if `level` has no settings.
     pub(crate) fn write(&self, level: Level, out: &mut Vec<u8>) {
         if !has_settings(level) {
             return;

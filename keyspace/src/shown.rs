@@ -93,7 +93,7 @@ impl<'a> ShownCommand<'a> {
         self.is("FLUSHALL") || self.is("FLUSHDB")
     }
 
-    /// Whether its whole words, with a space between two, begin with `text` in any case.
+    /// Whether the untruncated words, joined by spaces, begin with `text`, ignoring ASCII case.
     pub fn begins_with(&self, text: &str) -> bool {
         self.words
             .join(&b' ')
@@ -101,7 +101,7 @@ impl<'a> ShownCommand<'a> {
             .is_some_and(|begin| begin.eq_ignore_ascii_case(text.as_bytes()))
     }
 
-    /// Whether its whole words, with a space between two, contain `text` in any case.
+    /// Whether the untruncated words, joined by spaces, contain `text`, ignoring ASCII case.
     pub fn contains(&self, text: &str) -> bool {
         contains(&self.words.join(&b' '), text.as_bytes())
     }

@@ -8,13 +8,14 @@ use crate::operation::{
     ANSWER_BYTES_MAX, ELEMENT_BYTES_MAX, OpError, UNIT_WORK_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
-/// The memory for which the floors are made.
+/// The memory size for which the floors are chosen.
 const FLOOR_MEMORY_BYTES: u64 = 512 << 20;
 
-/// More memory raises no default, because the share of a node's clients ends there too.
+/// The defaults stop growing at this much memory, because a node's memory budget for its clients stops growing there
+/// too.
 const DEFAULT_MEMORY_BYTES_MAX: u64 = 8 << 30;
 
-/// Shares are counted in this many parts of the memory.
+/// A limit's share of the memory above `FLOOR_MEMORY_BYTES` is counted in units of 1/`PARTS`.
 const PARTS: u64 = 32;
 
 pub(crate) const VALUE: Scale = Scale { parts_max: 2, ..Scale::new(VALUE_BYTES_MAX, 1, 512 << 20) };
@@ -27,7 +28,7 @@ pub(crate) const WORK: Scale = Scale::new(UNIT_WORK_BYTES_MAX, 10, 64 << 30);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scale {
     pub(crate) floor: u64,
-    /// The share of the default, and the largest that an operator may choose.
+    /// The share that the default uses. `parts_max` is the largest share that an operator may choose.
     parts: u64,
     parts_max: u64,
     /// The most that the formats allow.
@@ -47,7 +48,7 @@ impl Scale {
         }
     }
 
-    /// The least memory at which `chosen` holds.
+    /// The least memory that a member needs for the limit `chosen` to apply in full.
     pub(crate) fn memory_for(self, chosen: u64) -> u64 {
         match chosen.saturating_sub(self.floor) {
             0 => 0,
@@ -60,7 +61,7 @@ fn part_of(memory: u64) -> u64 {
     memory.saturating_sub(FLOOR_MEMORY_BYTES) / PARTS
 }
 
-/// The present limits of a store.
+/// A store's current size limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SizeLimits {
@@ -100,8 +101,8 @@ impl SizeLimits {
         ELEMENT_BYTES_MAX + 2 * (self.value_bytes - VALUE_BYTES_MAX)
     }
 
-    /// The message of `error` with the present limit and its setting, if the error's own message names
-    /// another limit: the floor.
+    /// The message of `error`, with the current limit in place of the floor that its standard message names; `None` if
+    /// no change is needed.
     #[doc(hidden)]
     pub fn reword(&self, error: OpError) -> Option<String> {
         let (limit_of, hint): (fn(&Self) -> usize, _) = match error {

@@ -1,4 +1,4 @@
-//! The keyspace's share of a snapshot: its head, and the sections that hold its records.
+//! The keyspace's part of a snapshot: its fields in the header, and the sections that hold its records.
 //!
 //! A snapshot has one or more sections. The first holds all records; each later one holds the changes
 //! since the section before it. Keys and values are never copied out of a section, but read in place.
@@ -16,8 +16,8 @@
 //!      the blocks of records, their directory and the trailer (`tree::section`)
 //! ```
 //!
-//! `var` are numbers in LEB128. Everything in front of the records is the section's *head*. The head
-//! describes the whole state, so only the head of the last section counts.
+//! A `var` is a number in LEB128. Everything before the records is the section's header (*head*). Each header describes
+//! the whole state, so only that of the last section is used.
 
 use oarlock_storage::Snapshot;
 
@@ -34,7 +34,7 @@ use crate::tree::totals::{Total, Totals};
 use crate::watches::Watches;
 
 impl Keyspace {
-    /// Appends the keyspace's share of a section's head to `out`.
+    /// Appends the keyspace's fields of a section header to `out`.
     #[doc(hidden)]
     pub fn write_head(&self, out: &mut Vec<u8>) {
         let Clock { term, micros, leader_offset, unix_offset } = self.clock;
@@ -58,7 +58,7 @@ impl Keyspace {
         }
     }
 
-    /// The keyspace of `level` whose records are in `sections`, and whose head comes next in `head`.
+    /// Opens the keyspace of the feature level `level` from its `sections`. It reads its header fields from `head`.
     ///
     /// It reads no record. An error says what is wrong with the head.
     #[doc(hidden)]
@@ -113,7 +113,7 @@ pub fn sections_of(snapshot: &Snapshot) -> Result<Vec<Vec<Section>>, String> {
     let mut parts = Vec::new();
     let mut section_count = 0;
     for part in snapshot.parts() {
-        // A section's length stands at its end, so the search goes from the last to the first.
+        // A section's length is stored at its end, so the sections are found from last to first.
         let mut sections = Vec::new();
         let mut end = part.len();
         while end > 0 {

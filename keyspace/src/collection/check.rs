@@ -1,4 +1,4 @@
-//! Checks that the keys of collections and their chunks agree.
+//! Checks that collections and their chunks are consistent.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,10 @@ use crate::key::{CHUNKS, DATABASES, GARBAGE, Kind, Record, space_begin};
 use crate::keyspace::Keyspace;
 
 impl Keyspace {
-    /// Reads all keys and chunks. Fails unless each collection has as many chunks as its key says,
-    /// and each chunk belongs to one key or to the garbage. Slots that are foreign are left out.
+    /// Reads all keys and chunks, and fails if a chunk is missing or has leaked.
+    ///
+    /// Each collection must have as many chunks as its header says, and each chunk must belong to a key or be on the
+    /// garbage list. Slots that this group does not own are skipped.
     pub fn check_chunks(&self) -> Result<(), String> {
         let records_of = |space| {
             let records = self.tree.iter_from(space_begin(space));

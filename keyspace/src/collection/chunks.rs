@@ -27,12 +27,12 @@ pub(crate) struct Chunks<'a> {
     /// The collection's key.
     pub(super) key: Key,
     pub(super) header: Header,
-    /// The chunks from this number on are not in the keyspace.
+    /// Chunks from this number on were created by the current command, and are not in the keyspace yet.
     first_new: u64,
     pub(super) changes: Changes,
     /// The stored chunks that go on the garbage list.
     pub(super) cut_off: Vec<u64>,
-    /// The collection's earlier number, if all chunks that were stored under it go on the garbage list.
+    /// The collection's previous number, if all chunks stored under it go on the garbage list.
     pub(super) abandoned: Option<u64>,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Chunks<'a> {
         self.find(chunk).0
     }
 
-    /// The content of a chunk, and what a later [`take_found`](Self::take_found) needs of this lookup.
+    /// The content of a chunk, and a handle that lets a later [`take_found`](Self::take_found) skip the lookup.
     pub(super) fn find(&self, chunk: u64) -> (&[u8], Found<'a>) {
         if let Some(content) = self.changes.get(&chunk) {
             return (
@@ -75,13 +75,15 @@ impl<'a> Chunks<'a> {
         (stored, Found(Some(stored)))
     }
 
-    /// The content of a chunk, for a caller that [puts](Self::put) or [frees](Self::free) it next.
-    /// A copy has room for exactly `added_bytes` more, so that it is stored without a second allocation.
+    /// Takes the content of a chunk for modification. The caller must then [put](Self::put) or [free](Self::free) it.
+    ///
+    /// A copy has spare capacity for exactly `added_bytes`, so that it can be stored without a second allocation.
     pub(super) fn take(&mut self, chunk: u64, added_bytes: usize) -> Vec<u8> {
         self.take_found(chunk, Found::default(), added_bytes)
     }
 
-    /// Like [`take`](Self::take), and at the same price, for a chunk that was `found` before.
+    /// Like [`take`](Self::take), for a chunk that was already `found`. It is charged the same, although it saves a
+    /// lookup.
     pub(super) fn take_found(
         &mut self,
         chunk: u64,
@@ -126,7 +128,7 @@ impl<'a> Chunks<'a> {
         }
     }
 
-    /// Like [`free`](Self::free), but a later entry of the log deletes the chunk.
+    /// Like [`free`](Self::free), but puts the chunk on the garbage list, so that a later log entry deletes it.
     pub(super) fn cut_off(&mut self, chunk: u64) {
         self.header.chunk_count -= 1;
         self.changes.remove(&chunk);
@@ -136,7 +138,7 @@ impl<'a> Chunks<'a> {
         }
     }
 
-    /// Gives up all chunks without reading them. The caller must replace every tree of the collection.
+    /// Discards all chunks without reading them. The caller must replace every tree of the collection.
     pub(crate) fn abandon(&mut self) {
         let abandoned = self.abandoned.or(Some(self.header.number).filter(|number| *number > 0));
         *self = Self { abandoned, ..Self::new(self.data, self.key.clone(), Header::default()) };

@@ -22,12 +22,14 @@ use crate::level::prices::Work;
 use crate::level::sizes;
 use crate::operation::OpError;
 
-/// A dictionary of more fields, or of more than one leaf, is sorted by hash. It then stays so.
+/// A dictionary with more fields than this, or with more than one leaf, is converted to hash order. It is never
+/// converted back.
 const SMALL_LEN_MAX: usize = 128;
 
 const HASH_BYTES: usize = 8;
 
-/// A cursor is a hash without this many low bits, since some clients keep it in a floating-point number.
+/// A cursor is a hash without this many low bits. That leaves 53 bits, because some clients store the cursor in a
+/// double.
 const CURSOR_SHIFT: u32 = 11;
 
 /// Fields and their values. In each [`Element`] that it returns, the key is the field.
@@ -44,7 +46,7 @@ impl<'a> Dict<'a> {
         Self { tree: BTree::take(input), is_hashed }
     }
 
-    /// A dictionary of these fields and values. No field may come twice.
+    /// A dictionary of these fields and values. The fields must be distinct.
     pub(crate) fn of<'f, V: AsRef<[u8]>>(
         chunks: &mut Chunks<'_>,
         fields: impl ExactSizeIterator<Item = (&'f [u8], V)>,
@@ -64,14 +66,15 @@ impl<'a> Dict<'a> {
         self.tree.remove_range(chunks, 0..usize::MAX)
     }
 
-    /// Like [`of`](Self::of), sorted by hash however few the fields are.
+    /// Like [`of`](Self::of), but always sorted by hash.
     fn hashed<'f, V: AsRef<[u8]>>(
         chunks: &mut Chunks<'_>,
         fields: impl ExactSizeIterator<Item = (&'f [u8], V)>,
     ) -> Result<Self, OpError> {
         let budget = chunks.budget();
         let count = fields.len();
-        // A value is an array of bytes or a reference to bytes, whose size no compiler chooses.
+        // The cost must be the same in every build. `V` is a byte array or a reference to bytes, so its size does not
+        // depend on how the compiler lays out types.
         let field_bytes = sizes::NUMBER_BYTES + sizes::SLICE_BYTES + size_of::<V>();
         budget.charge(Work::NewElement { len: count * field_bytes })?;
         budget.charge(Work::Sort { count, len: 0 })?;
@@ -152,7 +155,7 @@ impl<'a> Dict<'a> {
         Ok(true)
     }
 
-    /// The fields at `ranks`, as far as there are any. A rank holds until the next change.
+    /// The fields at `ranks`, clamped to the dictionary's length. Ranks are valid until the next change.
     pub(crate) fn range<'s>(
         &'s self,
         chunks: &'s Chunks<'_>,
@@ -188,7 +191,7 @@ impl<'a> Dict<'a> {
             return Ok((start..self.len(), 0));
         };
 
-        // The next page cannot begin among fields that have the same cursor.
+        // A page must include all fields with the same cursor value, because the next page cannot begin among them.
         let last_hash = last.key.first_chunk().copied().map_or(0, u64::from_be_bytes);
         let next_cursor = (last_hash >> CURSOR_SHIFT) + 1;
         let end = self.rank_of_cursor(chunks, next_cursor)?;

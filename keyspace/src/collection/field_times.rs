@@ -24,13 +24,13 @@ use crate::key::{Kind, Value};
 const MARK: u8 = 2;
 const MARK_OF_BOTH_KINDS: u8 = 3;
 
-/// The time of the earliest absolute deadline that there can be.
+/// The offset that is added to absolute deadlines. All lower times are relative to the origin.
 pub(crate) const ABSOLUTE_TIMES: i64 = 1 << 62;
 
 /// The time of a field that does not expire.
 pub(crate) const NEVER: i64 = i64::MAX;
 
-/// All times are in milliseconds.
+/// The summary of a hash's field expiry times. All times are in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FieldTimes {
     pub(crate) origin: i64,
@@ -64,7 +64,8 @@ impl FieldTimes {
         out.extend(numbers.flat_map(i64::to_le_bytes));
     }
 
-    /// A copy of the `bytes` of a value in which all fields expire so many `millis` later; `None` if no field expires.
+    /// A copy of the value `bytes` with its origin moved by `millis`, which shifts all relative field deadlines; `None`
+    /// if no field expires.
     pub(crate) fn shift(kind: Kind, bytes: &[u8], millis: i64) -> Option<Vec<u8>> {
         let mut body = body_of(kind, bytes)?;
         let header = &bytes[..bytes.len() - body.len()];
@@ -76,7 +77,7 @@ impl FieldTimes {
         Some(shifted)
     }
 
-    /// The deadline for a `time` of the hash.
+    /// Converts a `time` that is stored in the hash to a deadline.
     pub(crate) fn deadline_of(self, time: i64) -> u64 {
         let unix_millis = u64::try_from(time.saturating_sub(ABSOLUTE_TIMES)).ok();
         let relative = || self.origin.saturating_add(time).try_into().unwrap_or(0);

@@ -23,7 +23,7 @@ use crate::encoding::{Input, put_varint, take_varint};
 use crate::key::{GARBAGE, Key, KeyRef, Record, SLOT_SHIFT, Value, slot_begin};
 use crate::tree::lsm::LsmTree;
 
-/// Finding the chunks of a collection takes about as long as freeing this many.
+/// The cost of finding a collection's chunks, expressed as the number of chunks that could be freed in that time.
 pub(super) const SEARCH_CHUNKS: usize = 4;
 
 /// The most chunks that one record names. They are freed together.
@@ -39,9 +39,9 @@ pub(crate) struct Garbage {
 /// Which chunks of a collection are garbage.
 #[derive(Clone, Debug)]
 enum Extent {
-    /// All that lie at this position or behind it.
+    /// All chunks at this position or after it.
     From(u64),
-    /// Those with these numbers, which ascend. There is at least one.
+    /// The chunks with these numbers, in ascending order. There is at least one.
     Listed(Vec<u64>),
 }
 
@@ -56,12 +56,12 @@ pub(super) fn cut_off_chunks(tree: &LsmTree, id: CollectionId) -> Vec<u64> {
     all
 }
 
-/// The next chunks of a collection to be freed.
+/// The next batch of a collection's chunks to be freed.
 pub(crate) struct Slice {
     pub(crate) chunks: Vec<Key>,
     /// The work of finding and freeing them, in chunks.
     pub(crate) work: usize,
-    /// The collection's record after that; `None` if it has no more chunks.
+    /// The collection's garbage record after this batch; `None` if no chunks remain.
     pub(crate) rest: Option<Garbage>,
 }
 
@@ -84,7 +84,7 @@ impl Garbage {
         if let Extent::Listed(chunks) = &self.extent { Some(chunks) } else { None }
     }
 
-    /// The collection that a record of the list stands for.
+    /// Decodes a record of the garbage list.
     pub(crate) fn of(record: Record<'_>) -> Self {
         Self::decode(record).expect("records are as they were written")
     }
@@ -133,7 +133,8 @@ impl Garbage {
         Value { bytes: bytes.into(), ..Value::default() }
     }
 
-    /// Looks at about `limit` records. The records of one position always belong to one slice.
+    /// The next batch of chunks to free, after scanning about `limit` records. Records with the same position are never
+    /// split between batches.
     pub(crate) fn next_slice(&self, tree: &LsmTree, limit: usize) -> Slice {
         let mut last_position = match &self.extent {
             Extent::From(position) => *position,

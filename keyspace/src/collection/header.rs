@@ -9,8 +9,8 @@
 //! key of a chunk:      u64 collection, u64 chunk, both big-endian
 //! ```
 //!
-//! So the chunks of a slot are one range of positions, and so are those of a collection. The position
-//! has only the low bits of the two numbers, and a collection may share its range with a few others.
+//! The chunks of a slot therefore form one range of positions, and so do those of a collection. The position contains
+//! only the low bits of the two numbers, so a few collections may share a range. The key of a chunk tells them apart.
 
 use std::ops::RangeInclusive;
 
@@ -21,10 +21,10 @@ use crate::key::{CHUNKS, Key, KeyRef, slot_begin};
 const NUMBER_BITS: u32 = 22;
 const NUMBER_MASK: u64 = (1 << NUMBER_BITS) - 1;
 
-/// What a collection's value says about its chunks.
+/// The metadata about a collection's chunks, which is stored at the beginning of its value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// No other collection of the slot has or had this number. It is 0 without chunks.
+    /// The collection's id, which is never reused within its slot. It is 0 if the collection has no chunks.
     pub(crate) number: u64,
     pub(crate) chunk_count: u64,
     pub(crate) next_chunk: u64,
@@ -52,7 +52,7 @@ impl Header {
     }
 }
 
-/// Says where the chunks of one collection are.
+/// Identifies a collection, and determines the keys of its chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CollectionId {
     pub(crate) db: u8,

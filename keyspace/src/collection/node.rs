@@ -1,4 +1,4 @@
-//! The bytes of a node of a tree: its elements, one after the other.
+//! The encoding of a tree node, which is the concatenation of its elements.
 //!
 //! ```text
 //! var  twice the length of the value, plus 1 if there is a key
@@ -6,11 +6,11 @@
 //!      the key, the value
 //! ```
 //!
-//! An element of a branch stands for a child. Its key is the child's *separator*, and its value is the
-//! number of the child's chunk and the number of elements below it, as two `u64`.
+//! Each element of a branch refers to a child. Its key is the child's *separator*, and its value is two `u64`: the
+//! child's chunk number and the number of elements below it.
 //!
-//! A node has no index, so a short element of a list takes one byte more than its value. A node is
-//! small enough to be searched from its beginning.
+//! A node has no offset table, so a short list element has only one byte of overhead. Nodes are small enough for a
+//! linear search.
 
 use std::ops::Range;
 
@@ -20,15 +20,16 @@ use crate::encoding::{Varints, put_varint, take_varint};
 /// one element may be longer.
 pub(super) const LEAF_BYTES_MAX: usize = 4096;
 
-/// Any other leaf is split beyond this length. Writes by key are scattered, so each makes the next
-/// snapshot write a leaf of its own.
+/// Any other leaf is split beyond this length. It is smaller because writes by key are scattered, so each of them tends
+/// to add a whole leaf to the next snapshot.
 const SORTED_LEAF_BYTES_MAX: usize = 1024;
 
 /// A branch is split beyond this length. Branches are shorter, since each change copies several.
 const BRANCH_BYTES_MAX: usize = 2048;
 
-/// A separator is the beginning of the child's lowest key when the child was made. It is cut to this
-/// length, even if it then no longer tells the child from the one before.
+/// The maximum length of a separator, which is a prefix of the child's lowest key at the time the child was created.
+///
+/// A separator is truncated to this length even if it then cannot distinguish the child from the previous one.
 pub(super) const SEPARATOR_BYTES_MAX: usize = 64;
 
 /// A search compares this many bytes at once, so a separator is not made shorter.
@@ -36,7 +37,8 @@ const SEPARATOR_BYTES_MIN: usize = 8;
 
 const CHILD_BYTES: usize = 16;
 
-/// The lengths in front of a child without a separator, and of one with the shortest. Most children are such.
+/// The length prefixes of a child without a separator (*bare*), and of one with a separator of the minimum length
+/// (*usual*). Most children have one of these forms.
 const BARE_CHILD: u8 = 2 * CHILD_BYTES as u8;
 const BARE_CHILD_BYTES: usize = 1 + CHILD_BYTES;
 const USUAL_CHILD: [u8; 2] = [BARE_CHILD + 1, SEPARATOR_BYTES_MIN as u8];
@@ -100,7 +102,7 @@ impl Located<'_> {
     }
 }
 
-/// A node, as its parent knows it.
+/// A branch's reference to a child node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Child {
     pub(super) chunk: u64,
@@ -125,7 +127,7 @@ impl Child {
     }
 }
 
-/// Neighbouring children of a branch, which a search has passed.
+/// A run of adjacent children of a branch that a search has skipped.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Passed {
     pub(super) children: usize,
@@ -168,10 +170,11 @@ impl<'a> Elements<'a> {
         Self { rest: &node[offset..], offset }
     }
 
-    /// Passes usual children that have at most `len_max` elements together, but not the last child.
+    /// Skips bare and usual children with at most `len_max` elements in total, but never the last child.
     ///
-    /// Like the two functions below, it only shortens a search that [`next`](Self::next) then ends. The offset of a
-    /// usual child's successor is a constant, so the processor need not wait until it has read the lengths.
+    /// Like the two functions below, this is only a fast path: [`next`](Self::next) then finishes the search. These
+    /// children have a constant size, so the CPU can load the next child without waiting for the lengths of the current
+    /// one.
     pub(super) fn pass_children_within(&mut self, len_max: usize) -> Passed {
         let mut passed = Passed::default();
         loop {
@@ -194,8 +197,8 @@ impl<'a> Elements<'a> {
         passed
     }
 
-    /// Passes the children with the shortest separator, as long as the next is such a one too, and is not above `head`.
-    /// The separator of the first child is not looked at.
+    /// Skips each usual child whose successor is also usual, and has a separator that is not greater than `head`. The
+    /// first child's separator is ignored.
     pub(super) fn pass_children_before(&mut self, head: u64) -> Passed {
         let is_usual = |child: &[u8; USUAL_CHILD_BYTES]| child.starts_with(&USUAL_CHILD);
         let mut passed = Passed::default();
@@ -216,7 +219,7 @@ impl<'a> Elements<'a> {
         passed
     }
 
-    /// Passes the elements whose keys have a [head](head_of) below `head`, and returns their number.
+    /// Skips the elements whose keys have a [head](head_of) below `head`, and returns their number.
     pub(super) fn pass_keys_below(&mut self, head: u64) -> usize {
         let mut count = 0;
         let mut rest = self.rest;
@@ -286,7 +289,8 @@ pub(super) fn root_bytes_max(height: usize) -> usize {
     if height == 0 { LEAF_BYTES_MAX } else { BRANCH_BYTES_MAX }
 }
 
-/// The shortest beginning of the lowest key of the leaf `right` that is above all keys of `left`.
+/// The shortest prefix of the lowest key in the leaf `right` that is greater than all keys in `left`, within the length
+/// limits of a separator.
 pub(super) fn separator_between<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
     let highest = Elements::of(left).last().map_or(&[][..], |located| located.element.key);
     let lowest = element_at(right, 0).element.key;
@@ -300,7 +304,7 @@ pub(super) fn count(node: &[u8], height: usize) -> usize {
     Elements::of(node).map(|located| if height == 0 { 1 } else { located.child().len }).sum()
 }
 
-/// Cuts `node` in the middle, again and again, until each piece is short enough or is one element.
+/// Splits `node` in the middle, recursively, until each piece is short enough or has a single element.
 pub(super) fn split<'a>(node: &'a [u8], height: usize, pieces: &mut Vec<&'a [u8]>) {
     let is_too_long = node.len() > bytes_max(node, height);
     match is_too_long.then(|| middle_of(node)).flatten() {
@@ -320,7 +324,8 @@ fn middle_of(node: &[u8]) -> Option<usize> {
     boundaries.min_by_key(|at| at.abs_diff(half))
 }
 
-/// Puts `parts` in the place of the bytes `span` of `node`. The node does not double its memory.
+/// Replaces the bytes `span` of `node` with `parts`. It reserves the exact capacity, where normal growth would double
+/// it.
 pub(super) fn splice(node: &mut Vec<u8>, span: Range<usize>, parts: &[&[u8]]) {
     let old_len = node.len();
     let inserted: usize = parts.iter().map(|part| part.len()).sum();

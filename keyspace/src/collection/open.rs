@@ -7,7 +7,7 @@ use crate::key::{Key, Kind};
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
-/// Most bodies are not longer than this.
+/// The initial capacity for encoding a body, which is enough for most.
 const BODY_BYTES_USUAL: usize = 1000;
 
 /// The part of a collection's value that depends on its type: the roots of its trees.
@@ -17,7 +17,7 @@ pub(crate) trait Body<'a>: Default {
     /// Takes the body from `input`, where [`write`](Self::write) has put it.
     fn take(input: &mut &'a [u8]) -> Self;
 
-    /// Appends the body to `out`. It may take a few leaves at most, since each change copies it.
+    /// Appends the body to `out`. A body must not be larger than a few leaves, because each change copies it.
     fn write(&self, out: &mut Vec<u8>);
 
     /// Whether the key is deleted when the collection is saved.
@@ -26,8 +26,8 @@ pub(crate) trait Body<'a>: Default {
 
 /// An open collection. Each type adds its own methods.
 ///
-/// A command that saves a key may have opened it only once. After an error of a method that changes
-/// the collection, the command must fail without saving it.
+/// A command that saves a key must not have opened it more than once. If a method that changes the collection returns
+/// an error, the command must fail without saving it.
 pub(crate) struct Collection<'a, B> {
     pub(crate) chunks: Chunks<'a>,
     pub(crate) body: B,
@@ -37,9 +37,9 @@ pub(crate) struct Collection<'a, B> {
 /// Whether a collection was in the keyspace.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
-    /// It replaces whatever its key holds.
+    /// The collection is new, and replaces whatever its key holds.
     New,
-    /// It keeps this deadline.
+    /// The collection exists, and keeps this deadline.
     Stored { deadline: Option<u64> },
 }
 

@@ -12,7 +12,7 @@ use crate::key::{Key, Kind, Value};
 use crate::level::prices::Work;
 use crate::operation::{Expiry, OpError};
 
-/// A copy of all that a key holds.
+/// A copy of a key's value, including the chunks of a collection.
 pub(crate) struct Copied {
     value: Value,
     chunks: Changes,
@@ -21,8 +21,9 @@ pub(crate) struct Copied {
 impl Database<'_> {
     /// Makes the changes to a collection take effect. It never fails, so a command can save several.
     ///
-    /// `event` names the keyspace notification, such as `lpush`. A collection that is gone deletes its
-    /// key, which adds the notification `del`. As in Redis, a command saves only what it has changed.
+    /// `event` names the keyspace notification, such as `lpush`. If the body reports that the collection is gone, its
+    /// key is deleted, which adds the notification `del`. As in Redis, a command saves a collection only if it has
+    /// changed it.
     pub(crate) fn save(&mut self, closed: Closed, event: impl Into<Option<&'static str>>) {
         self.save_with_events(closed, event.into().as_slice());
     }
@@ -46,13 +47,13 @@ impl Database<'_> {
         for event in events.iter().filter(|_| is_stored || body.is_some()) {
             self.notify(EventClass::Of(kind), event, key.bytes());
         }
-        // The key still has its old value, whose chunks so become garbage.
+        // The key still has its old value, so deleting it puts all of that value's chunks on the garbage list.
         if body.is_none() {
             self.delete(key.bytes());
         }
     }
 
-    /// Like [`save`](Self::save), for a change that can end no client's wait.
+    /// Like [`save`](Self::save), for a change that cannot unblock any blocked client.
     pub(crate) fn save_without_waking(
         &mut self,
         closed: Closed,
@@ -119,7 +120,7 @@ impl Database<'_> {
         header
     }
 
-    /// A copy of what `key` holds. It charges for the chunks, and the caller for the value.
+    /// Copies the value of `key` and its chunks. It charges for the chunks; the caller must charge for the value.
     pub(crate) fn copy_of(&self, key: &[u8]) -> Result<Option<Copied>, OpError> {
         let key = self.key(key);
         let Some(value) = self.find(&key) else { return Ok(None) };
@@ -127,7 +128,8 @@ impl Database<'_> {
 
         let mut chunks = Changes::new();
         if let Some(number) = value.collection_number() {
-            // After earlier writes of a script, even a small collection may exceed the limit.
+            // The collection itself is reported as too large only if the whole budget was available. After earlier
+            // writes of a script, even a small collection may exceed the limit.
             let has_all_bytes = self.budget.spent().bytes == 0;
             self.budget.charge(Work::BeginScan { pattern_len: 0 })?;
             let id = CollectionId::at(&key, number);
@@ -160,7 +162,7 @@ impl Database<'_> {
     /// Gives `key` the value and the deadline of a copy.
     pub(crate) fn put_copy(&mut self, key: &[u8], copied: Copied) -> Result<(), OpError> {
         let Copied { mut value, chunks } = copied;
-        // The value may be from a time when its limit was higher.
+        // The value's length is not checked, because it may have been stored while the limit was higher.
         self.budget.check_lengths(key, 0)?;
 
         let key = self.key(key);

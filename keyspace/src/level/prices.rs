@@ -7,12 +7,12 @@
 //! because the length of a request is limited, and a script is charged for each argument.
 //! `cargo bench -p oarlock-keyspace --features scripts` compares these costs with measured ones.
 
-/// Some work of a command. All lengths are in bytes.
+/// A kind of work that a command is charged for. All lengths are in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Work {
     /// Storing or deleting one key, with `len` new bytes of key and value.
     Write { len: usize },
-    /// Storing the second record of a key that has a deadline.
+    /// Storing the expiry index record of a key that has a deadline.
     Deadline { key_len: usize },
     /// Copying bytes of a value for a reply.
     Reply { len: usize },
@@ -26,7 +26,7 @@ pub(crate) enum Work {
     SearchBits { value_len: usize, range_len: usize },
     /// Combining this many bytes of all sources in `BITOP`.
     CombineBits { len: usize },
-    /// Going once through one of the two values of `LCS`.
+    /// One pass over one of the two values of `LCS`.
     Compare { len: usize },
     /// Filling the table of `LCS`.
     CompareAll { cells: usize },
@@ -38,17 +38,17 @@ pub(crate) enum Work {
     PrintDouble,
     /// Printing a number with a fixed count of decimals, which may need long arithmetic.
     PrintDecimals,
-    /// Converting between a position on the earth and its score, and measuring its distance.
+    /// Converting between geographic coordinates and a score, and computing a distance.
     Locate,
     /// Sorting `count` items, whose keys have `len` bytes together.
     Sort { count: usize, len: usize },
-    /// Going once through so many registers, or runs of registers, of a HyperLogLog.
+    /// One pass over `count` registers, or runs of registers, of a HyperLogLog.
     Registers { count: usize },
     /// Making the payload of `DUMP` from a value, with its checksum.
     Dump { len: usize },
     /// Appending a string or a number to the payload of a collection.
     EncodeItem { len: usize },
-    /// Checking a payload of `RESTORE` of this length, or decompressing up to so many bytes of it.
+    /// Validating a `RESTORE` payload of `len_max` bytes, or decompressing up to that many bytes.
     Decode { len_max: usize },
     /// Taking a string or a number from a payload.
     DecodeItem,
@@ -56,7 +56,7 @@ pub(crate) enum Work {
     Restore { len: usize },
     /// Finding the first key of a scan in every table, and parsing the scan's pattern.
     BeginScan { pattern_len: usize },
-    /// Scanning one key. To match it took `comparisons`, and could have taken `comparisons_max`.
+    /// Scanning one key. Matching it against the pattern took `comparisons`; the worst case is `comparisons_max`.
     ScanKey { len: usize, comparisons: usize, comparisons_max: usize },
     /// Deleting all keys of a database.
     Flush,
@@ -64,12 +64,12 @@ pub(crate) enum Work {
     Swap { keys: usize, len: usize },
     /// Making a key from a pattern of `SORT`, and finding it.
     FindKey { len: usize },
-    /// Making a key of the tree of a stream's groups, and comparing it. Unlike those of other trees,
-    /// these keys seldom differ in their first eight bytes.
+    /// Building and comparing a key in the tree of a stream's consumer groups. Unlike the keys of other trees, these
+    /// seldom differ in their first eight bytes.
     SearchGroups { len: usize },
     /// Finding a collection, or one of its chunks.
     FindChunk,
-    /// Going through so many elements of one node of a tree.
+    /// Scanning this many elements of one tree node.
     SearchNode { elements: usize },
     /// Taking the next element of a range.
     NextElement,
@@ -79,43 +79,43 @@ pub(crate) enum Work {
     HashField { len: usize },
     /// Keeping one more element, in a tree or in a command's own memory.
     NewElement { len: usize },
-    /// Keeping an element until its tree is built, and passing it each time a node is cut in half.
+    /// Buffering an element until its tree is built, and scanning it again each time a node is split.
     BuildTree { len: usize },
     /// Changing the nodes of a tree from a leaf to the root, and going through the removed elements.
     EditTree { height: usize, removed: usize },
-    /// Copying a chunk or a collection's value, and writing it. The old one may have to be kept as well.
+    /// Copying and writing a chunk or a collection's value. If `is_kept`, the old version also stays in memory.
     CopyChunk { len: usize, is_kept: bool },
-    /// Keeping a written key for a roll-back, and for a move of its slot.
+    /// Remembering a written key, for a rollback and for a migration of its slot.
     KeepKey { len: usize },
     /// Making keyspace notifications, whose channels and texts have this length together.
     Notify { messages: usize, len: usize },
-    /// Writing a new chunk, whose elements have been charged.
+    /// Writing a new chunk, whose elements are charged separately.
     NewChunk,
 }
 
-/// What some work takes.
+/// The cost of some work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cost {
     /// The time, in steps of about 20 ns.
     pub(crate) steps: usize,
-    /// The memory that stays taken until the next snapshot.
+    /// The memory that stays allocated until the next snapshot.
     pub(crate) bytes: usize,
 }
 
 /// What one `redis.call` of a script has done.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
-    /// The name in the command's row; empty if it is no command on data.
+    /// The command's name in the command table; empty if it is not a data command.
     pub(crate) command: &'static str,
     /// The steps of its [`Work`].
     pub(crate) steps: usize,
-    /// The whole length of the keys and values that it has written or changed.
+    /// The total length of the keys and values that it has written or changed.
     pub(crate) written_bytes: usize,
-    /// How much of the room for answers it has taken.
+    /// How much of the limit on reply bytes it has used.
     pub(crate) answer_bytes: usize,
 }
 
-/// One step pays for so many bytes of each kind of loop. Filling new memory takes page faults.
+/// The units of work per step, for each kind of loop. Filling new memory is slower than copying because of page faults.
 const COPIED_BYTES_PER_STEP: usize = 96;
 const FILLED_BYTES_PER_STEP: usize = 32;
 const SEARCHED_BYTES_PER_STEP: usize = 32;
@@ -132,7 +132,7 @@ const WRITE_STEPS: usize = 70;
 /// The memory of a record besides its key and its value: in the memtable, and in the undo log.
 const RECORD_BYTES: usize = 256;
 
-/// The memory that the undo log takes for each further write of a record.
+/// The memory that the undo log takes for each additional write to the same record.
 const REWRITE_BYTES: usize = 96;
 
 const EXPIRE_STEPS: usize = 60;
@@ -166,16 +166,16 @@ const FIND_SEEN_STEPS: usize = 8;
 /// The memory of an element's lengths, and its share of the branches.
 const ELEMENT_BYTES: usize = 4;
 
-/// Parsing and printing take time in the square of the number of digits.
+/// The time to parse and print a number is quadratic in its number of digits.
 const SQUARED_DIGITS_PER_STEP: usize = 512;
 
 /// A range in a class, such as `[a-z]`, sets the bits of up to 256 bytes.
 const STEPS_PER_PATTERN_BYTE: usize = 5;
 
-/// A script pays a fixed price for each call, which includes this much work.
+/// A script is charged a fixed cost for each call, which covers this many steps of the command's work.
 const PREPAID_STEPS: usize = 80;
 
-/// The prices of the highest level.
+/// The cost of `work` at the highest feature level.
 pub(super) fn cost_of(work: Work) -> Cost {
     let time = |steps| Cost { steps, bytes: 0 };
     let memory = |steps, bytes| Cost { steps: steps + bytes / FILLED_BYTES_PER_STEP, bytes };
@@ -242,9 +242,10 @@ pub(super) fn cost_of(work: Work) -> Cost {
     }
 }
 
-/// The steps that a script pays for a call, besides those for the call itself and its arguments.
+/// The steps that a script is charged for a call, in addition to the fixed cost of the call and of its arguments.
 pub(super) fn steps_of(call: Call) -> usize {
-    /// The price of level 1, whose scripts of `MSET` must still fit.
+    /// The rate of feature level 1. It caps the charge, so that an `MSET` script that ran at level 1 still fits its
+    /// limit.
     const WRITTEN_BYTES_PER_STEP: usize = 4;
 
     let steps = steps_beyond_prepaid(call);

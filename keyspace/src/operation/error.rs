@@ -1,5 +1,4 @@
-//! The errors that an operation can answer with. They are encoded in answers, so the order of the
-//! variants must not change.
+//! The errors that an operation can return. They are encoded in results, so the order of the variants must not change.
 
 use serde::{Deserialize, Serialize};
 
@@ -36,22 +35,23 @@ pub enum OpError {
     /// The database is not one of the [`DATABASES`](crate::DATABASES).
     #[error("DB index is out of range")]
     NoSuchDatabase,
-    /// There are several groups, and one atomic step has keys of several slots.
+    /// The cluster has several groups, and the keys of one atomic unit are in different hash slots.
     #[error("Keys in request don't hash to the same slot; give them the same {{tag}}")]
     CrossSlot,
-    /// There are several groups, and so no other database than 0.
+    /// The cluster has several groups, and therefore supports only database 0.
     #[error("a cluster of several groups has database 0 only")]
     NeedsOneGroup,
     /// The group that was asked does not own the keys. The node then asks another group, so clients
     /// do not see this error.
     #[error("the request has not reached the group that owns its keys")]
     NotRouted,
-    /// Other operations have used up the time or the room of the [`Batch`](crate::Batch). The front end
-    /// sends the operation again, so clients do not see this error.
+    /// Other operations have used up the time or the reply space of the [`Batch`](crate::Batch). The front end sends
+    /// the operation again, so clients do not see this error.
     #[error("the batch was full")]
     Deferred,
-    /// The operation is too long for a batch that [takes no turn](crate::Batch::takes_turn). The front
-    /// end sends it again in one that does, so clients do not see this error.
+    /// The operation is too slow for a batch that [has no slow-command slot](crate::Batch::takes_turn).
+    ///
+    /// The front end sends it again in a batch that has the slot, so clients do not see this error.
     #[error("the command needs a turn of its own")]
     NeedsTurn,
     /// The operations of a transaction together would write or copy too much. None had an effect.
@@ -69,20 +69,20 @@ pub enum OpError {
         "one command may take {UNIT_WORK_STEPS_MAX} steps of work; nothing was done. Work on fewer keys or elements at a time"
     )]
     TooManySteps,
-    /// The keys and values take more than the setting `maxmemory`, and this operation or another one
-    /// of its transaction may add to them.
+    /// The keys and values exceed the setting `maxmemory`, and this operation, or another in its transaction, may add
+    /// data.
     #[error("command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
     /// The request has an [`Op::RaiseLevel`](crate::Op::RaiseLevel), so none of it was executed.
     #[error("only the leader raises the level, once all nodes agree; see `oarlock status`")]
     LeaderOnly,
-    /// The key holds another type than the operation works on.
+    /// The key holds a value of the wrong type for this operation.
     #[error("Operation against a key holding the wrong kind of value")]
     WrongType,
     /// An element of a collection would be longer than [`ELEMENT_BYTES_MAX`].
     #[error("element exceeds maximum allowed size ({ELEMENT_BYTES_MAX} bytes)")]
     ElementTooLong,
-    /// A pop would note a delivery, and too many are waiting to be confirmed.
+    /// A pop would create a lease on its elements, and too many leases are still unacknowledged.
     #[error(
         "too many popped elements have not reached their clients yet; nothing was done. Send it again in a second"
     )]
@@ -113,18 +113,18 @@ pub enum OpError {
         "its replies together would exceed {ANSWER_BYTES_MAX} bytes; nothing was done. Split it up"
     )]
     TransactionAnswersTooLarge,
-    /// A node has admitted the operation, but its user has lost the right to it.
+    /// A node admitted the operation, but its user has since lost the permission for it.
     #[error("the user has lost the right to this command, or to its keys or channels")]
     RightIsGone,
-    /// A node has admitted the operation, but its user is deleted, or does not accept the login.
+    /// A node admitted the operation, but its user has since been deleted or no longer accepts this login.
     #[error("Authentication required.")]
     LoginIsGone,
-    /// The node has left something out of its request that the store's level knows. It sends the request
-    /// again in full, so clients do not see this error.
+    /// The node omitted something from its request because it assumed a lower feature level. It sends the complete
+    /// request again, so clients do not see this error.
     #[doc(hidden)]
     #[error("the request was made for a lower level")]
     LevelIsHigher,
-    /// Like [`OutOfMemory`](Self::OutOfMemory), for the room on the members' disks.
+    /// Like [`OutOfMemory`](Self::OutOfMemory), for the members' disk space.
     #[error(
         "no room on the disks of a majority of the nodes for more data: reads, pops and deletions go on; delete keys, or free some space"
     )]
@@ -137,7 +137,7 @@ impl OpError {
         matches!(self, Self::Deferred | Self::NeedsTurn)
     }
 
-    /// Whether the store has refused the operation by newer users than its node knew.
+    /// Whether the store denied the operation because it has a newer ACL than the node that admitted it.
     pub fn is_denial(self) -> bool {
         matches!(self, Self::RightIsGone | Self::LoginIsGone)
     }

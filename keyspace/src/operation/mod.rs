@@ -1,9 +1,8 @@
-//! The operations that a client can ask of the store.
+//! The operations that a client can send to the store.
 //!
-//! An [`Op::Command`] carries any Redis command on data. The other variants are the *typed*
-//! operations: the library's API, in which a program needs no Redis protocol. Logs hold operations,
-//! so the order of the variants and of their fields must not change. No variant contains another
-//! operation, so decoding one never recurses.
+//! An [`Op::Command`] carries any Redis data command. The other variants are the *typed* operations: the library's API,
+//! which a program can use without the Redis protocol. Operations are stored in the log, so the order of the variants
+//! and of their fields must not change. No variant contains another operation, so decoding one never recurses.
 
 mod answer;
 mod batch;
@@ -66,12 +65,12 @@ pub enum Op<B = Bytes> {
     DbSize,
     /// Some of the keys, and the cursor of the next page: [`Answer::Page`].
     ///
-    /// A key that exists from the first page to the last is in exactly one of them. The cursor
-    /// means the same at every peer and outlives restarts.
+    /// A key that exists throughout the scan is returned exactly once. The cursor is valid on every replica and after a
+    /// restart.
     Scan {
         /// Where to begin: 0, or the last page's cursor.
         cursor: u64,
-        /// About how many keys to look at; at least one is.
+        /// Approximately how many keys to examine. At least one is examined.
         count: u64,
         /// Only keys that match, in the glob language of `KEYS`.
         pattern: Option<B>,
@@ -176,8 +175,7 @@ pub enum Op<B = Bytes> {
     /// The index of this request in the log: [`Answer::Integer`]. Later requests have higher
     /// indexes, so the answer can serve as the fencing token of a lock.
     Index,
-    /// Begins to watch a key, which need not exist: [`Answer::Integer`], the token for
-    /// [`Op::IfUnchanged`].
+    /// Starts watching a key, which need not exist: [`Answer::Integer`], the token for [`Op::IfUnchanged`].
     Watch {
         /// The database.
         db: u8,
@@ -206,14 +204,16 @@ pub enum Op<B = Bytes> {
         /// The command's name and its arguments.
         words: Vec<B>,
     },
-    /// The leader's time, which the leader adds as the last operation of a request. A stamp from a
-    /// client has no effect.
+    /// The leader's timestamp, which the leader adds as the last operation of a request. One that a client sends has no
+    /// effect.
     Stamp(Box<Stamp>),
-    /// A call to one of several groups, as the only operation of its request.
+    /// A call to one group of a sharded cluster. It is the only operation of its request.
     #[doc(hidden)]
     Sharded { writes: bool, call: B },
-    /// Raises the level of the store, as the only operation of a request without a session. Only the
-    /// leader makes such a request. A build that does not know the level stops at the entry.
+    /// Raises the store's feature level. Only the leader submits it, as the only operation of a request without a
+    /// session.
+    ///
+    /// A build that does not know the level stops at this log entry.
     RaiseLevel {
         /// The new level.
         level: Level,
@@ -222,8 +222,10 @@ pub enum Op<B = Bytes> {
     },
     /// As the last operation of a request, marks the others as the commands of independent clients.
     Batch(Batch),
-    /// Ends a delivery: [`Answer::Integer`], 1 if it was still pending and otherwise 0. So the operation
-    /// may be sent any number of times. No limit of a [`Batch`] or of `maxmemory` refuses it.
+    /// Settles a lease on popped elements (a *delivery*): [`Answer::Integer`], 1 if the lease was still pending and
+    /// otherwise 0.
+    ///
+    /// The operation may be sent any number of times. No limit of a [`Batch`] or of `maxmemory` refuses it.
     Settle {
         /// From [`Answer::Delivered`].
         receipt: Receipt,
@@ -233,20 +235,23 @@ pub enum Op<B = Bytes> {
     /// [`Op::Scan`] for the keys of the type with this number. Only a router makes it, from level 2 on.
     #[doc(hidden)]
     ScanKind { cursor: u64, count: u64, pattern: Option<B>, kind: u8 },
-    /// [`Op::Command`] for a script that may do only what `user` may. A node makes it, from level 2 on.
+    /// [`Op::Command`] for a script whose commands are checked against the permissions of `user`. Nodes create it, from
+    /// feature level 2 on.
     #[doc(hidden)]
     Restricted { db: u8, protocol: Protocol, writes: bool, words: Vec<B>, user: B },
-    /// After the batch, says on whose behalf the operations were admitted. A node adds it, from level 3 on.
+    /// Follows the batch, and names the users on whose behalf the operations were admitted. Nodes add it, from feature
+    /// level 3 on.
     #[doc(hidden)]
     Callers(Callers),
-    /// Stands in for an operation that its caller has lost the right to. It exists only in memory, and
-    /// must stay the last variant, because it has no number in the encoding.
+    /// Replaces an operation for which its caller has lost the permission.
+    ///
+    /// It exists only in memory, and must stay the last variant, because it has no number in the encoding.
     #[doc(hidden)]
     #[serde(skip)]
     Denied(OpError),
 }
 
-/// When a key expires. A time that has come deletes the key.
+/// When a key expires. A time that has already been reached deletes the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Expiry {
@@ -254,9 +259,11 @@ pub enum Expiry {
     Never,
     /// The key keeps its expiry. A new key gets none.
     Keep,
-    /// This many milliseconds after the operation, and no sooner, whatever leaders and wall clocks do.
+    /// This many milliseconds after the operation. Leader changes and wall clock jumps never make the key expire
+    /// sooner.
     AfterMillis(u64),
-    /// At this time of the cluster, in milliseconds since the Unix epoch. From level 4 on that holds through an outage.
+    /// At this time of the cluster's clock, in milliseconds since the Unix epoch. From feature level 4 on, this holds
+    /// even across an outage.
     AtUnixMillis(u64),
 }
 
@@ -284,7 +291,7 @@ pub enum Protocol {
     /// The version that every connection begins with.
     #[default]
     Resp2,
-    /// With maps, sets and a null of its own; asked for by `HELLO 3`.
+    /// The version that `HELLO 3` selects. It adds types such as maps, sets and null.
     Resp3,
 }
 
@@ -363,7 +370,7 @@ impl<B> Op<B> {
         self.added_keys().chain(values).map(|bytes| bytes.as_ref().len())
     }
 
-    /// Whether this is a settlement that the builds of `level` cannot read.
+    /// Whether this is a settlement that a release which knows only feature levels up to `level` cannot decode.
     #[doc(hidden)]
     pub fn is_settlement_above(&self, level: Level) -> bool {
         matches!(self, Self::Settle { settlement, .. } if settlement.needs_level_three())
@@ -393,14 +400,16 @@ impl<B> Op<B> {
         )
     }
 
-    /// Whether a [`Batch`] may postpone this operation, even if it executes the client's earlier ones.
-    /// A put costs no more than its own bytes, so the front end need not keep a copy to send again.
+    /// Whether a [`Batch`] may postpone this operation although it executes the same client's earlier ones.
+    ///
+    /// The cost of a put is bounded by its own size. It is exempt, so that the front end need not keep a copy to send
+    /// again.
     #[doc(hidden)]
     pub fn can_be_postponed(&self) -> bool {
         !matches!(self, Self::Put { .. } | Self::Settle { .. })
     }
 
-    /// Whether the leader must add a stamp to this operation's request, even if no key has a deadline.
+    /// Whether the leader must add a timestamp to this operation's request, even if no key has a deadline.
     #[doc(hidden)]
     pub fn needs_time(&self) -> bool {
         matches!(
@@ -415,7 +424,7 @@ impl<B> Op<B> {
         )
     }
 
-    /// The most that the answer to a typed operation can take of [`ANSWER_BYTES_MAX`].
+    /// An upper bound on how much of [`ANSWER_BYTES_MAX`] the result of a typed operation uses.
     #[doc(hidden)]
     pub fn answer_bytes_max(&self) -> usize {
         const VALUE: usize = ANSWER_ITEM_BYTES + VALUE_BYTES_MAX;

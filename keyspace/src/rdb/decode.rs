@@ -68,23 +68,23 @@ pub(super) fn kind_of(value_type: u8) -> Option<Kind> {
     })
 }
 
-/// How the strings of a collection are laid out.
+/// How the strings of a collection are encoded.
 #[derive(Clone, Copy)]
 pub(super) enum Packing {
-    /// A count, and so many strings.
+    /// A count, followed by that many strings.
     Plain,
-    /// A count, and twice so many strings.
+    /// A count, followed by that many pairs of strings.
     PlainPairs,
     Intset,
     Ziplist,
     Listpack,
-    /// A count, and so many ziplists.
+    /// A count, followed by that many ziplists.
     Ziplists,
-    /// A count, and so many listpacks or long strings, each after a number that says which it is.
+    /// A count, followed by that many nodes. Each is a listpack or a long string, preceded by a number that says which.
     Listpacks,
 }
 
-/// A function that takes the next string of a collection.
+/// A callback that receives each string of a collection.
 type Add<'f> = &'f mut dyn FnMut(&[u8]) -> Result<(), DecodeError>;
 
 impl Packing {
@@ -162,7 +162,7 @@ fn unpack_block<'a>(mut block: impl Block<'a>, add: Add<'_>) -> Result<(), Decod
     Ok(())
 }
 
-/// An intset has the length of each integer, their number, and the integers.
+/// An intset consists of the size of each integer, the number of integers, and the integers.
 fn unpack_intset(mut block: Reader<'_, '_>, add: Add<'_>) -> Result<(), DecodeError> {
     let integer_len = u32::from_le_bytes(block.array()?);
     require(matches!(integer_len, 2 | 4 | 8))?;
@@ -253,8 +253,8 @@ pub(super) fn unpack_scored<'b>(
     })
 }
 
-/// A score as Redis wrote it before version 4.0: a byte that is its length or names it, and its
-/// text.
+/// Reads a score in the format before Redis 4.0: a length byte and the text. The three highest lengths mean NaN and the
+/// infinities.
 fn take_text_score<'b>(reader: &mut impl Source<'b>) -> Result<f64, DecodeError> {
     match reader.array()? {
         [255] => Ok(f64::NEG_INFINITY),

@@ -1,15 +1,15 @@
 //! The differences between the servers that read the values that we encode.
 
-/// The form in which a value is written.
+/// The variant of the RDB encoding in which a value is written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialect {
-    /// Whether a consumer has an active time beside its seen time, as since Redis 7.2.
+    /// Whether a consumer has an active time in addition to its seen time, as it does since Redis 7.2.
     pub(super) has_active_times: bool,
     pub(super) back_length: BackLength,
     pub(super) expiring_fields: ExpiringFields,
 }
 
-/// The form of a hash with expiring fields. Neither server reads that of the other.
+/// The encoding of a hash with expiring fields. Redis and Valkey cannot read each other's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpiringFields {
     /// The server is older than Redis 7.4 or Valkey 9.0.
@@ -19,7 +19,7 @@ pub(super) enum ExpiringFields {
 }
 
 impl Dialect {
-    /// The payloads of `DUMP` are those of the version that `INFO` names.
+    /// The dialect of `DUMP` payloads, which matches the Redis version that `INFO` reports.
     pub(super) const OF_DUMP: Self = Self {
         has_active_times: true,
         back_length: BackLength::Padded,
@@ -27,8 +27,10 @@ impl Dialect {
     };
 }
 
-/// The length of a listpack's item follows the item, with seven bits in each byte. The forms differ only for a length
-/// that fills two or more bytes to the last bit. Each server crashes on the form that is not its own.
+/// The encoding of the length that follows each listpack item, with seven bits in each byte.
+///
+/// The two forms differ only for the largest length that fits in two, three or four bytes. Each server crashes on the
+/// form that is not its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackLength {
     /// Such a length has a leading zero byte.

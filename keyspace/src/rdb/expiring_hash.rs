@@ -59,7 +59,7 @@ pub(super) fn unpack<'b>(
     Ok(())
 }
 
-/// The hash for `key`, without the fields whose time has come.
+/// Decodes the hash for `key`, without the fields that have already expired.
 pub(super) fn decode(
     data: &Database<'_>,
     key: &[u8],

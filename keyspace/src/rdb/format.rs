@@ -3,7 +3,7 @@
 use crate::commands::error::CommandError;
 use crate::operation::OpError;
 
-/// The byte in front of a value. A type has one for each encoding that Redis has had for it.
+/// The type byte that precedes a value. A data type has one number for each encoding that Redis has used for it.
 pub(super) mod value_type {
     pub(crate) const STRING: u8 = 0;
     pub(crate) const LIST: u8 = 1;
@@ -46,7 +46,7 @@ pub(super) const COMPRESSED: u8 = 0xc3;
 /// Why a value could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DecodeError {
-    /// The bytes are no value that Redis could have written.
+    /// The bytes are not a value that Redis could have written.
     Damaged,
     /// The value has a type of a module, or of a later version of Redis.
     UnknownType(u8),

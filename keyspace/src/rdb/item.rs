@@ -29,7 +29,7 @@ impl<'a> Item<'a> {
 
 /// A block of items, which is read from its beginning.
 pub(super) trait Block<'a> {
-    /// The next item, or `None` at the end of a block that is whole.
+    /// The next item, or `None` at the end of a well-formed block.
     fn next_item(&mut self) -> Result<Option<Item<'a>>, DecodeError>;
 
     /// The next item, which must be there.

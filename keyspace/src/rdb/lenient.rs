@@ -1,4 +1,4 @@
-//! How level 1 decodes a payload. It takes only strings, and checks a compressed one less strictly.
+//! The payload decoder of feature level 1. It accepts only strings, and validates compressed ones less strictly.
 
 use super::format::{COMPRESSED, DecodeError, LENGTH_64_BITS, require, value_type};
 use super::lzf;

@@ -27,10 +27,10 @@ const INTEGER_24_BITS: u8 = 0xf2;
 const INTEGER_32_BITS: u8 = 0xf3;
 const INTEGER_64_BITS: u8 = 0xf4;
 
-/// The items that have not been read.
+/// A reader of a listpack's items.
 pub(super) struct Listpack<'a> {
     reader: Reader<'a, 'a>,
-    /// How many there are, if the header tells.
+    /// The number of unread items, if the header has a count.
     count: Option<u16>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Block<'a> for Listpack<'a> {
     }
 }
 
-/// Whether the servers write the back-length of `string` differently.
+/// Whether the encoding of the back-length after `string` differs between server versions.
 pub(super) fn is_disputed(string: &[u8]) -> bool {
     BackLength::is_disputed(size_of_val(&STRING_32_BITS) + size_of::<u32>() + string.len())
 }

@@ -4,7 +4,7 @@
 //! Otherwise the item repeats earlier bytes: the upper bits give the length, and the lower five
 //! bits begin the distance.
 
-/// Three bytes can stand for 264.
+/// The maximum expansion factor: three compressed bytes can produce 264 bytes.
 pub(super) const EXPANSION_MAX: usize = 88;
 
 /// With this length in the control byte, the next byte adds to the length.
@@ -27,7 +27,7 @@ pub(super) fn decompress(mut compressed: &[u8], len_max: usize) -> Option<Vec<u8
         let extra_len = if upper_bits == LONG_MATCH { next_byte()? } else { 0 };
         let len = MATCH_LEN_OFFSET + upper_bits + extra_len;
         let distance = (lower_bits << 8) + next_byte()? + 1;
-        // In rounds, since a match may overlap the bytes that it produces.
+        // A match may overlap the bytes that it produces, so it is copied in several rounds.
         let start = value.len().checked_sub(distance)?;
         let end = value.len() + len;
         while value.len() < end {

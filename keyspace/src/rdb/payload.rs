@@ -27,10 +27,10 @@ use crate::operation::OpError;
 /// The payload of `DUMP` is this much longer than a string.
 pub const DUMP_OVERHEAD_BYTES: usize = 16;
 
-/// Redis refuses a payload of a later version than its own. Redis 5.0 reads this one.
+/// The RDB version of most payloads. Redis refuses a version above its own, and accepts this one since Redis 5.0.
 const VERSION: u16 = 9;
 
-/// The version of Redis 7.2, the first to have room for all that a stream knows of its consumers.
+/// The RDB version of Redis 7.2, the first whose stream encoding includes a consumer's active time.
 pub(super) const STREAM_VERSION: u16 = 11;
 
 /// The versions of Redis 7.0 and 7.4.
@@ -67,14 +67,15 @@ pub(crate) fn dump(data: &Database<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, O
     Ok(Some(seal(value, version)))
 }
 
-/// Makes a payload of a type and a value.
+/// Appends the version and the checksum to an encoded type and value.
 pub(super) fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
     payload.extend(version.to_le_bytes());
     payload.extend(CRC.checksum(&payload).to_le_bytes());
     payload
 }
 
-/// Level 1 has fixed these bytes, in which even a short length has 32 bits.
+/// Encodes a string with a 32-bit length, even if it is short. These bytes were released with feature level 1, and must
+/// not change.
 fn encode_string(value: &[u8]) -> Vec<u8> {
     let mut payload = Vec::with_capacity(value.len() + DUMP_OVERHEAD_BYTES);
     payload.extend([value_type::STRING, LENGTH_32_BITS]);

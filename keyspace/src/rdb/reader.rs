@@ -43,7 +43,7 @@ impl<'b> Source<'b> for Reader<'_, 'b> {
     }
 }
 
-/// The bytes that have not been read.
+/// A reader of a byte slice. `rest` is the unread remainder.
 pub(super) struct Reader<'a, 'b> {
     pub(super) rest: &'a [u8],
     pub(super) budget: &'b Budget,
@@ -66,7 +66,7 @@ impl<'a, 'b> Reader<'a, 'b> {
         self.array().map(|[byte]| byte)
     }
 
-    /// A signed integer of 1 to 8 bytes, the lowest first.
+    /// Reads a little-endian signed integer of 1 to 8 bytes.
     pub(super) fn integer(&mut self, len: usize) -> Result<i64, DecodeError> {
         let missing = size_of::<i64>() - len;
         let mut bytes = [0; size_of::<i64>()];

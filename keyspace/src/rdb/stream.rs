@@ -33,7 +33,7 @@ use crate::operation::OpError;
 /// Stands for a count or a time that is not known: -1.
 const UNKNOWN: u64 = u64::MAX;
 
-/// A group up to its consumers.
+/// The fields of a consumer group that precede its consumers.
 pub(super) struct GroupHead {
     pub(super) name: Vec<u8>,
     pub(super) last_id: StreamId,
@@ -42,7 +42,7 @@ pub(super) struct GroupHead {
     unowned: BTreeMap<StreamId, Pending>,
 }
 
-/// A consumer up to its pending entries.
+/// The fields of a consumer that precede its pending entries.
 pub(super) struct ConsumerHead {
     pub(super) name: Vec<u8>,
     pub(super) seen_millis: u64,
@@ -115,7 +115,8 @@ pub(super) fn take_master_id<'b>(reader: &mut impl Source<'b>) -> Result<StreamI
     (*reader.string()?).try_into().map(StreamId::from_bytes).map_err(|_| DecodeError::Damaged)
 }
 
-/// Takes the number of entries, which must be `len`. Redis before 5.0 has written wrong ones.
+/// Reads the number of entries, which must be `len`. A wrong number is tolerated in the oldest stream format, because
+/// Redis before 5.0 wrote wrong ones.
 pub(super) fn take_length<'b>(
     reader: &mut impl Source<'b>,
     version: u8,
@@ -192,7 +193,7 @@ pub(super) fn take_consumer<'b>(
     Ok(ConsumerHead { name, seen_millis: seen.unwrap_or(0), active_millis })
 }
 
-/// Passes over what Redis remembers for `XADD … IDMP`, an option that this store does not have.
+/// Skips the state that Redis keeps for `XADD … IDMP`, an option that this store does not support.
 pub(super) fn skip_producers<'b>(
     reader: &mut impl Source<'b>,
     version: u8,
@@ -273,7 +274,7 @@ pub(super) fn write_history(
     writer.length(history.entries_added)
 }
 
-/// Appends a group up to its pending entries.
+/// Appends the fields of a consumer group that precede its pending entries.
 pub(super) fn write_group(
     name: &[u8],
     last_id: StreamId,
@@ -291,7 +292,7 @@ pub(super) fn write_pending(pending: &Pending, writer: &mut Writer<'_>) -> Resul
     writer.length(pending.delivery_count)
 }
 
-/// Appends a consumer up to its pending entries.
+/// Appends the fields of a consumer that precede its pending entries.
 pub(super) fn write_consumer(
     name: &[u8],
     seen_millis: u64,

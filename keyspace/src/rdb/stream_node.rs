@@ -1,7 +1,7 @@
 //! A node of a stream: a listpack with some entries.
 //!
-//! A node has a *master id* and *master fields*. An entry has its distance from that id, and leaves
-//! out its fields if they are the same.
+//! A node has a *master id* and *master fields*. Each entry stores its id as a difference from the master id, and omits
+//! its field names if they equal the master fields.
 //!
 //! ```text
 //! head:   live entries, deleted entries, the number of master fields, the master fields, 0
@@ -29,7 +29,7 @@ const HAS_MASTER_FIELDS: i64 = 2;
 /// The flags and the two parts of the id.
 const LEADING_ITEMS: usize = 3;
 
-/// A node takes no further entry once it has so many, or so many bytes. These are Redis's defaults.
+/// A node is full once it has this many entries, or this many bytes. These are Redis's defaults.
 const ENTRIES_MAX: usize = 100;
 const FULL_BYTES: usize = 4096;
 
@@ -37,7 +37,7 @@ const FULL_BYTES: usize = 4096;
 const ITEM_MEMORY_BYTES: usize = 192;
 const UNCHARGED_ITEMS_MAX: usize = 100;
 
-/// A function that takes the next entry: its id, and its fields and values in turn.
+/// A callback that receives each entry: its id, and its alternating fields and values.
 type Add<'f> = &'f mut dyn FnMut(StreamId, &[Cow<'_, [u8]>]) -> Result<(), DecodeError>;
 
 /// Calls `add` with each live entry of a node.
@@ -91,7 +91,7 @@ fn take_items<'a>(
     let mut items = Vec::new();
     for _ in 0..count {
         items.push(node.item()?);
-        // The lists of one entry are freed before the next, so only long ones count as memory.
+        // An entry's item lists are freed before the next entry is decoded, so only long lists are charged as memory.
         if items.len() > UNCHARGED_ITEMS_MAX {
             budget.charge(Work::NewElement { len: ITEM_MEMORY_BYTES })?;
         }
@@ -102,7 +102,8 @@ fn take_items<'a>(
 /// Appends the entries of `stream`: the number of nodes, and for each its master id and its
 /// listpack.
 pub(super) fn encode_all(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    // The number comes first. A file may get more nodes than fit into memory, so they are made twice.
+    // The node count precedes the nodes. For a file, the nodes may not fit in memory, so they are encoded twice: once
+    // to count them, and once to write them.
     let discard = |_: &[u8]| Ok(());
     let sink = writer.sink.map(|_| &discard as Sink<'_>);
     let mut nodes = Writer { sink, dialect: writer.dialect, ..Writer::new(writer.budget) };

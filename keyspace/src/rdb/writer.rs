@@ -6,14 +6,14 @@ use crate::budget::Budget;
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
-/// A function that takes the next bytes of a file.
+/// A callback that receives the bytes of a file.
 pub(super) type Sink<'a> = &'a dyn Fn(&[u8]) -> Result<(), OpError>;
 
-/// The bytes so far. They never exceed the room that the request's answers have.
+/// An encoder that appends to `out`, and fails before it would exceed the request's reply limit.
 pub(super) struct Writer<'a> {
     pub(super) out: Vec<u8>,
     pub(super) budget: &'a Budget,
-    /// If there is one, it gets the bytes, and `out` stays empty.
+    /// If set, it receives the bytes, and `out` stays empty.
     pub(super) sink: Option<Sink<'a>>,
     pub(super) dialect: Dialect,
 }

@@ -28,10 +28,10 @@ const INTEGER_24_BITS: u8 = 0xf0;
 const ZERO: u8 = 0xf1;
 const INTEGER_8_BITS: u8 = 0xfe;
 
-/// The items that have not been read.
+/// A reader of a ziplist's items.
 pub(super) struct Ziplist<'a> {
     reader: Reader<'a, 'a>,
-    /// How many there are, if the header tells.
+    /// The number of unread items, if the header has a count.
     count: Option<u16>,
 }
 

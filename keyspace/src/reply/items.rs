@@ -3,12 +3,12 @@
 //! In a `Vec<Reply>` a short element takes several times the memory that the budget charges for it.
 //! So a command uses [`Items`] for each list whose length depends on the data.
 //!
-//! The buffer holds *tokens*: each is a tag and a number. The number of a text is its length, and the
-//! text follows. The number of a list counts its items, whose tokens follow.
+//! The buffer holds *tokens*, each of which is a tag and a number. For a text, the number is its length, and the text
+//! follows. For a list, the number is its item count, and the items' tokens follow.
 
 use crate::encoding::{put_varint, take_varint};
 
-/// Finished items give back their spare memory if that is more than this.
+/// A finished list is shrunk if it has more spare capacity than this.
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
 /// What kind of list some [`Items`] are.
@@ -17,9 +17,9 @@ const SPARE_BYTES_MAX: usize = 1 << 20;
 pub enum Shape {
     /// A list in a meaningful order.
     Array,
-    /// A list whose order means nothing.
+    /// An unordered list.
     Set,
-    /// Names and values in turn.
+    /// Alternating names and values.
     Map,
 }
 

@@ -61,7 +61,7 @@ pub(crate) struct SparseIndex<'a> {
     entries: &'a [[u8; ENTRY_BYTES]],
     /// The length of all records together.
     records_len: usize,
-    /// All records lie within these.
+    /// The range that contains the positions of all records.
     positions: RangeInclusive<u64>,
 }
 
@@ -88,7 +88,8 @@ impl<'a> SparseIndex<'a> {
         Ok(())
     }
 
-    /// The offset of a record that lies shortly before those of `position`, or is the first of all.
+    /// The offset at which to start scanning for `position`: that of the last indexed record with a lower position, or
+    /// 0.
     pub(crate) fn start_of(&self, position: u64) -> usize {
         self.entries[..self.count_below(position)].last().map_or(0, offset_of)
     }
@@ -107,8 +108,8 @@ impl<'a> SparseIndex<'a> {
 
     /// How many entries have a lower position than `position`.
     ///
-    /// Positions are mostly spread evenly, so this is an interpolation search: a binary search would wait
-    /// for memory at each step. If the estimate is off, a binary search on that side follows.
+    /// Positions are mostly distributed evenly, so this is an interpolation search. A binary search would have a cache
+    /// miss at each step. If the estimate is wrong, a binary search on the correct side of it follows.
     fn count_below(&self, position: u64) -> usize {
         let len = self.entries.len();
         let (first, last) = self.positions.clone().into_inner();

@@ -10,13 +10,13 @@ use std::mem::replace;
 
 use crate::key::Key;
 
-/// The hash index has this many tables, so that no growth of one holds up the applier for long.
+/// The hash index is split into this many tables, so that resizing one of them does not stall the applier for long.
 const TABLES: usize = 32;
 
-/// The list grows in pages of this many entries, and so never needs twice its memory.
+/// The list grows in pages of this many entries, so that growing never doubles its memory.
 const PAGE_ENTRIES: usize = 512;
 
-/// The place of an entry in the list.
+/// The index of an entry in the list.
 type Place = u32;
 
 #[expect(clippy::disallowed_types, reason = "it is only searched, and never read in its order")]
@@ -26,10 +26,10 @@ type Table = hash_map::HashMap<u64, Place, PositionHasher>;
 pub(super) struct KeyMap<V> {
     /// The list, with at most one entry for each position.
     pages: Vec<Vec<(Key, V)>>,
-    /// Empty until the first entry comes.
+    /// The hash index. It is allocated when the first entry is added.
     tables: Vec<Table>,
     order: BTreeMap<u64, Place>,
-    /// The entries whose position was taken when they came.
+    /// The entries whose position already belonged to another key when they were added.
     colliding: BTreeMap<Key, V>,
 }
 
@@ -55,7 +55,7 @@ impl<V> KeyMap<V> {
         listed.or_else(|| self.colliding.get_key_value(key))
     }
 
-    /// The first entry that came with this position.
+    /// The entry in the list that has this position. It ignores the entries in `colliding`.
     #[inline]
     pub(super) fn listed_at(&self, position: u64) -> Option<(&Key, &V)> {
         self.place_at(position).map(|place| self.at(place))
@@ -152,7 +152,7 @@ fn table_of(position: u64) -> usize {
     position as usize % TABLES
 }
 
-/// Hashes a position with a secret seed, so that no client can choose keys that crowd one bucket.
+/// Hashes a position with a random seed, so that clients cannot choose keys that collide in one bucket.
 #[derive(Clone, Copy, Debug)]
 struct PositionHasher(u64);
 

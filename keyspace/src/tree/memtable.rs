@@ -47,7 +47,7 @@ impl MemTable {
         self.0.iter().map(Space::record_bytes).sum()
     }
 
-    /// About how much memory it takes, without the entries of the log that it points into.
+    /// Its approximate memory use, excluding the log entries that it points into.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.0.iter().map(Space::memory_bytes).sum()
     }
@@ -70,7 +70,7 @@ impl MemTable {
         }
     }
 
-    /// Copies all keys and values out of the entries of the log, so that the entries can be freed.
+    /// Copies all keys and values that point into log entries, so that those entries can be freed.
     pub(crate) fn detach_from_log(&mut self) {
         let copy = |value: Value| Value { bytes: value.bytes.detached(), ..value };
         for space in &mut self.0 {

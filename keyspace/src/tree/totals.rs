@@ -37,7 +37,7 @@ impl Totals {
         totals
     }
 
-    /// Counts that the `old` value of `key` was replaced by the `new` one.
+    /// Updates the totals after the `old` value of `key` was replaced by the `new` one.
     pub(crate) fn count(
         &mut self,
         key: KeyRef<'_>,
@@ -55,7 +55,8 @@ impl Totals {
         (0..SPACES as u8).filter(|space| self[*space].records > 0)
     }
 
-    /// Each hash with expiring fields is in one of these lists, whose counts are always exact.
+    /// Whether any hash may have expiring fields. Every such hash is listed in one of these spaces, whose record counts
+    /// are always exact.
     pub(crate) fn may_have_expiring_fields(&self) -> bool {
         self[FIELD_DEADLINES].records + self[ABSOLUTE_DEADLINES].records + self[OVERDUE].records > 0
     }

@@ -23,7 +23,7 @@ use crate::tree::older::OlderTables;
 #[derive(Debug)]
 pub struct TreeView(OlderTables);
 
-/// The sections of a [`TreeView`], and what its memtables hide of them.
+/// The second phase of a [`TreeView`]: its sections, and the keys and spaces in them that the memtables have replaced.
 #[derive(Debug)]
 pub struct SectionsView {
     sections: OlderTables,
@@ -32,7 +32,7 @@ pub struct SectionsView {
     replaced: Vec<KeyHash>,
 }
 
-/// Stands for a key of any length.
+/// A fixed-size substitute for a key of any length.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct KeyHash {
     position: u64,
@@ -50,7 +50,7 @@ impl TreeView {
         Self(tables)
     }
 
-    /// Passes the bytes of each live record in the memtables to `visit`, and lets go of those tables.
+    /// Passes the bytes of each live record in the memtables to `visit`, and releases those tables.
     pub fn visit_memtables(self, mut visit: impl FnMut(&[&[u8]])) -> SectionsView {
         let OlderTables { frozen, parts, .. } = self.0;
         let memtables = OlderTables { frozen, ..OlderTables::default() };
@@ -102,8 +102,8 @@ impl SectionsView {
     }
 }
 
-/// All of a record but the bytes of its key and its value. Peers of different builds compare digests of
-/// this, so it must never change.
+/// Encodes all fields of a record except the bytes of its key and value. Replicas of different releases compare digests
+/// of this encoding, so it must never change.
 fn fixed_fields(key: KeyRef<'_>, value: Value<&[u8]>) -> [u8; 34] {
     let Value { kind, deadline, changed, bytes: _ } = value;
     let numbers = [key.position, key.bytes.len() as u64, deadline.unwrap_or(0), changed];

@@ -30,7 +30,7 @@ impl User {
 }
 
 impl Caller {
-    /// A caller that is no user. Every store that has users refuses it.
+    /// A caller that is not logged in as any user. Every store that has users refuses it.
     #[doc(hidden)]
     pub fn without_login() -> Self {
         Self {
@@ -104,7 +104,8 @@ impl Keyspace {
             return if has_key { Ok(()) } else { Err(OpError::RightIsGone) };
         }
 
-        // The store has no row for `WATCH`, and the transaction that follows is checked.
+        // `WATCH` is not in the store's command table. Allowing it is safe, because the transaction that follows is
+        // checked.
         if matches!(op, Op::Watch { .. }) {
             return Ok(());
         }

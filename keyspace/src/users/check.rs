@@ -1,4 +1,4 @@
-//! Whether a user may run a command. The command's row says which keys it reads and writes.
+//! Checks whether a user may run a command. The command table says which keys the command reads and writes.
 
 use super::rule::{CommandRule, KeyAccess, Subject};
 use super::selector::Selector;
@@ -13,14 +13,15 @@ use crate::level::Level;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Denial {
-    /// The kind of thing that the user has no right to.
+    /// The kind of object for which the user lacks permission.
     pub denied: Denied,
     /// Its name.
     pub object: Bytes,
     place: Place,
 }
 
-/// Where in a command the object of a denial stands. A later place tells more than an earlier one.
+/// The location of the denied object in the command. If several selectors deny the same kind of object, the latest
+/// location is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     /// At this position among the command's keys or channels.
@@ -29,7 +30,8 @@ enum Place {
     SortOption(&'static str),
 }
 
-/// What a user can lack the right to. A later variant tells more than an earlier one.
+/// The kind of object for which a user can lack permission. If several selectors deny a command, the latest variant is
+/// reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Denied {
@@ -66,7 +68,8 @@ impl Denial {
         format!("User {name} has no permissions to {verb} the '{object}' {}", self.denied.name())
     }
 
-    /// The error for the client. Its text is Redis's, by which libraries tell the kinds apart.
+    /// The error for the client. Its text is the same as in Redis, because client libraries use the text to distinguish
+    /// the kinds of denial.
     pub fn to_error(&self, user: &User) -> CommandError {
         if let Place::SortOption(option) = self.place {
             return CommandError::new(format!(
@@ -90,7 +93,8 @@ impl User {
         self.check_at(Level::HIGHEST, command, arguments, &mut 0)
     }
 
-    /// Like [`check`](Self::check), by the rules of `level`. Adds the work to `comparisons`.
+    /// Like [`check`](Self::check), with the rules of the feature level `level`. Adds the work of pattern matching to
+    /// `comparisons`.
     pub(crate) fn check_at<H>(
         &self,
         level: Level,
@@ -176,7 +180,7 @@ impl Selector {
             }
         }
 
-        // The keys that a pattern of `SORT` names depend on the data.
+        // The keys that a `SORT` pattern expands to depend on the data, so the user needs read access to all keys.
         let patterns = command.key_patterns_in(arguments);
         match patterns.filter(|&(at, _)| arguments[at].contains(&b'*')).min() {
             Some((at, option)) if !self.has_all_keys(KeyAccess::READ) => {
@@ -188,7 +192,8 @@ impl Selector {
         }
     }
 
-    /// As in Redis, a pattern needs a rule with the very same text.
+    /// Whether the selector allows a channel or a channel pattern. As in Redis, a pattern needs the rule `&*` or a rule
+    /// with identical text.
     fn has_channel(&self, name: &[u8], is_pattern: bool, comparisons: &mut usize) -> bool {
         self.channels.iter().any(|glob| {
             if is_pattern {
@@ -245,7 +250,7 @@ fn access_of<H>(
     }
 }
 
-/// The channels that a command of publish and subscribe needs, and whether they are patterns.
+/// The channels for which a pub/sub command needs permission, and whether they are patterns.
 fn channels_in<'a, H>(command: &Spec<H>, arguments: &'a [Bytes]) -> (&'a [Bytes], bool) {
     let names = arguments.get(1..).unwrap_or_default();
     match command.name {

@@ -15,7 +15,7 @@ use crate::level::Level;
 use crate::operation::Op;
 
 impl User {
-    /// Fails unless the user may send `op`. Otherwise it [restricts](Self::restrict) the operation.
+    /// Fails unless the user may send `op`. On success, it [restricts](Self::restrict) the operation.
     pub fn authorize(&self, op: &mut Op) -> Result<(), Denial> {
         self.authorize_at(Level::HIGHEST, op)
     }
@@ -36,7 +36,8 @@ impl User {
         Ok(())
     }
 
-    /// If `op` runs a script, lets the state machine check the script's commands against this user's rights.
+    /// If `op` runs a script, attaches this user's name, so that the state machine checks the script's commands against
+    /// the user's permissions.
     pub fn restrict(&self, op: &mut Op) {
         let (Op::Command { db, protocol, writes, words }
         | Op::Restricted { db, protocol, writes, words, .. }) = op
@@ -54,7 +55,7 @@ impl User {
     }
 }
 
-/// The words of a command that needs the same rights as the typed `op`; none if it needs no right.
+/// The words of a command that needs the same permissions as the typed `op`; empty if it needs none.
 fn equivalent_command(op: &Op) -> Result<Vec<Bytes>, Denial> {
     let (name, after_each_key): (&str, &[&str]) = match op {
         Op::Get { .. } => ("get", &[]),
@@ -77,7 +78,7 @@ fn equivalent_command(op: &Op) -> Result<Vec<Bytes>, Denial> {
         Op::Index | Op::IfUnchanged { .. } | Op::Batch(_) | Op::Settle { .. } => {
             return Ok(Vec::new());
         }
-        // The other operations are those of nodes.
+        // The remaining operations are internal, and only nodes may send them.
         _ => return Err(Denial::of_command("internal")),
     };
 

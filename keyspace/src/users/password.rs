@@ -1,4 +1,4 @@
-//! The hash of a password. No entry and no snapshot holds a password itself.
+//! Password hashes. Passwords themselves are never stored in the log or in snapshots.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ impl PasswordHash {
 }
 
 impl PartialEq for PasswordHash {
-    /// The time taken does not reveal where two hashes differ.
+    /// Compares in constant time, so that the timing does not reveal where two hashes differ.
     fn eq(&self, other: &Self) -> bool {
         self.0.iter().zip(other.0).fold(0, |differing, (a, b)| differing | (a ^ b)) == 0
     }

@@ -1,4 +1,4 @@
-//! The rules of `ACL SETUSER`, parsed. An error is a sentence in Redis's words.
+//! Parses the rules of `ACL SETUSER`. Errors use Redis's wording.
 
 use super::password::PasswordHash;
 use crate::commands::properties::Category;
@@ -22,10 +22,10 @@ pub(crate) enum Rule {
     Reset,
     /// A change to the user's first selector.
     Right(Right),
-    /// A further selector, in parentheses.
+    /// An additional selector, in parentheses.
     AddSelector(Vec<Right>),
     ClearSelectors,
-    /// Concerns Redis's checks of `RESTORE`, which are always on here.
+    /// An empty rule, or one that controls Redis's validation of `RESTORE` payloads, which is always on here.
     Ignored,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct CommandRule {
     pub(crate) subject: Subject,
 }
 
-/// The commands that a rule is about.
+/// The commands that a rule applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Category(Category),
@@ -72,7 +72,7 @@ impl KeyAccess {
 }
 
 impl Rule {
-    /// Parses one rule. It knows passwords by their hashes only.
+    /// Parses one rule. Passwords must already have been replaced by their hashes.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         let hash = |digits| PasswordHash::parse(digits).ok_or(BAD_HASH);
         Ok(match (text.to_ascii_lowercase().as_str(), text.split_at_checked(1)) {
@@ -93,7 +93,7 @@ impl Rule {
     /// Parses what follows the opening parenthesis.
     fn parse_selector(text: &str) -> Result<Self, &'static str> {
         let words = text.strip_suffix(')').ok_or("Unmatched parenthesis in acl selector")?;
-        // In a user's line, a word that ends with a parenthesis ends the selector.
+        // When the stored user is parsed again, a word that ends with a parenthesis would end the selector early.
         let parse =
             |word: &str| if word.ends_with(')') { Err(SYNTAX_ERROR) } else { Right::parse(word) };
         words.split_whitespace().map(parse).collect::<Result<_, _>>().map(Self::AddSelector)
@@ -136,7 +136,8 @@ impl Right {
 }
 
 impl Subject {
-    /// The state machine does not know the front end's commands, so it accepts every name of the right form.
+    /// Parses a category or a command name. The state machine does not know the front end's commands, so it accepts any
+    /// well-formed command name.
     fn parse(name: &str) -> Result<Self, &'static str> {
         if name.starts_with('@') {
             let category = Category::ALL.iter().find(|category| category.name() == name);
@@ -149,7 +150,7 @@ impl Subject {
     }
 }
 
-/// Whether `text` can stand between spaces in a user's line.
+/// Whether `text` can be one word of a user's space-separated record.
 pub(crate) fn is_word(text: &str) -> bool {
     !text.contains(|letter: char| letter.is_whitespace() || letter.is_control())
 }

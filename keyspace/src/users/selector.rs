@@ -9,9 +9,9 @@ use crate::glob::Pattern;
 /// The commands, keys and channels that may be used together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// Whether a command is allowed that no rule is about.
+    /// Whether commands that match no rule are allowed.
     pub(super) allows_other_commands: bool,
-    /// The last rule that is about a command decides.
+    /// The last rule that matches a command decides.
     pub(super) commands: Vec<CommandRule>,
     pub(super) keys: Vec<(KeyAccess, Glob)>,
     pub(super) channels: Vec<Glob>,
@@ -51,7 +51,7 @@ impl PartialEq for Glob {
 impl Eq for Glob {}
 
 impl Selector {
-    /// Applies one rule. An error is a sentence in Redis's words.
+    /// Applies one rule. Errors use Redis's wording.
     pub(super) fn apply(&mut self, right: Right) -> Result<(), &'static str> {
         match right {
             Right::AllCommands(allows) => {

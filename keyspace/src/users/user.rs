@@ -1,7 +1,7 @@
 //! A user, and all users of a store.
 //!
-//! A user is stored and sent as a *record*: the number of the change that made it, its name, and its
-//! rules as `ACL LIST` shows them, with spaces between.
+//! A user is stored and sent as a text *record*: the version of the settings that created it, its name, and its rules
+//! as `ACL LIST` shows them, separated by spaces.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,16 +13,18 @@ use super::password::PasswordHash;
 use super::rule::{Rule, join_selectors};
 use super::selector::Selector;
 
-/// The user of a connection that has named none. It has all rights and no password until it is changed.
+/// The user of a connection that has not logged in as another. It has all permissions and no password until it is
+/// changed.
 pub const DEFAULT_USER: &str = "default";
 
-/// A name that no stored user has. A node may let its operator in under it, when all passwords are lost.
+/// A reserved name that no stored user has. A node can be configured to let its operator log in with it when all
+/// passwords are lost.
 pub const RESCUE_USER: &str = "oarlock-rescue";
 
-/// The most bytes of all records together. Every section of a snapshot has them in its head.
+/// The maximum total size of all user records. They are repeated in the header of every snapshot section.
 pub(crate) const USERS_BYTES_MAX: usize = 512 << 10;
 
-/// The most bytes of one record, which limits the work of a check.
+/// The maximum size of one user's record, which bounds the work of a permission check.
 pub(crate) const USER_BYTES_MAX: usize = 16 << 10;
 
 /// One user. It displays as its rules.
@@ -38,14 +40,14 @@ pub struct User {
 }
 
 impl User {
-    /// A user that is switched off, and has no password and no right.
+    /// A disabled user without passwords or permissions.
     pub(crate) fn new(name: &str, made_at: u64) -> Self {
         let passwords = Some(Vec::new());
         let selectors = vec![Selector::default()];
         Self { name: name.to_owned(), made_at, is_on: false, passwords, selectors }
     }
 
-    /// A user with all rights that needs no password.
+    /// A user that has all permissions and needs no password.
     pub fn with_all_rights(name: &str) -> Self {
         Self::from_record(&format!("0 {name} on nopass ~* &* +@all")).expect("the rules are valid")
     }
@@ -66,12 +68,13 @@ impl User {
         &self.name
     }
 
-    /// Whether `other` is this user at another time, and not a later one of the same name.
+    /// Whether `other` is a version of the same user. A user that was deleted and then created again with the same name
+    /// is a different one.
     pub fn is_same_as(&self, other: &Self) -> bool {
         self.name == other.name && self.made_at == other.made_at
     }
 
-    /// The number of the change that made this user.
+    /// The version of the settings that created this user.
     pub(super) fn made_at(&self) -> u64 {
         self.made_at
     }
@@ -92,7 +95,7 @@ impl User {
         self.is_on && self.passwords().is_none_or(is_among)
     }
 
-    /// The sets of rights. The first is the one that rules outside parentheses change.
+    /// The user's sets of permissions. Rules outside parentheses change the first one.
     pub fn selectors(&self) -> &[Selector] {
         &self.selectors
     }
@@ -102,7 +105,7 @@ impl User {
         self.selectors.iter().any(Selector::is_unrestricted)
     }
 
-    /// Applies one rule. An error is a sentence in Redis's words.
+    /// Applies one rule. Errors use Redis's wording.
     pub(crate) fn apply(&mut self, rule: Rule) -> Result<(), &'static str> {
         match rule {
             Rule::On => self.is_on = true,
@@ -164,7 +167,7 @@ impl fmt::Display for User {
     }
 }
 
-/// The users that `ACL SETUSER` has made or changed. A copy shares them.
+/// The users that `ACL SETUSER` has created or changed. Clones share them, and copy on write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Users {
@@ -200,7 +203,8 @@ impl Users {
         Arc::make_mut(&mut self.by_name).insert(user.name.clone(), Arc::new(user));
     }
 
-    /// The first of these users with `password`, and under the name of the default user too, with no password.
+    /// The users that a gateway offers its clients: the first of these users with `password`, and a copy of it as the
+    /// default user, which needs no password.
     pub(crate) fn as_default_user(&self, password: Option<PasswordHash>) -> Self {
         let mut by_name = BTreeMap::new();
         if let Some(user) = self.iter().next() {

@@ -17,7 +17,7 @@ use crate::collection::node::{
 };
 use crate::level::prices::Work;
 
-/// A change to neighbouring elements of one leaf, or a *cut* of neighbouring leaves from one branch.
+/// A change to adjacent elements of one leaf, or a *cut*, which removes adjacent whole leaves from one branch.
 pub(super) struct Edit<'e, 'c> {
     path: Path<'c>,
     /// The height of the node at the end of the path: 1 for a cut, and otherwise 0.
@@ -28,7 +28,7 @@ pub(super) struct Edit<'e, 'c> {
     inserted: Option<Element<'e>>,
     /// Whether the new element gets a leaf of its own, before or after the one at the end of the path.
     begins_leaf: bool,
-    /// The leaf's chunk, if no other node changes.
+    /// The leaf's chunk, if the edit changes no other node.
     only_chunk: Option<u64>,
 }
 
@@ -72,8 +72,10 @@ impl<'e, 'c> Edit<'e, 'c> {
         }
     }
 
-    /// Cuts off the leaves from `place` on that hold up to `count` elements, as far as their branch has them.
-    /// Also returns their chunks. Returns `None` unless a leaf begins at `place` and goes as a whole.
+    /// Removes whole leaves from `place` on, with at most `count` elements in total and from one branch only. Also
+    /// returns their chunk numbers.
+    ///
+    /// Returns `None` unless `place` is at the start of a leaf that is not the root, and that is removed entirely.
     pub(super) fn cutting(place: &Place<'_, 'c>, count: usize) -> Option<(Self, Vec<u64>)> {
         let (&(offset, _), path) = place.path.split_last().filter(|_| place.offset == 0)?;
         let mut cut = Self {
@@ -99,7 +101,7 @@ impl<'e, 'c> Edit<'e, 'c> {
         (cut.removed > 0).then_some((cut, leaves))
     }
 
-    /// How many elements are below a node on the path, if it had `len` before.
+    /// The number of elements below a node on the path after the edit, given that it had `len` before.
     pub(super) fn len_after(&self, len: usize) -> usize {
         len + usize::from(self.inserted.is_some()) - self.removed
     }
@@ -174,7 +176,7 @@ impl<'e, 'c> Edit<'e, 'c> {
         }
     }
 
-    /// Frees a node that loses its last elements. Each branch above the changed node then has one child.
+    /// Frees a subtree that loses its last elements. Each of its branches above the edited node has only one child.
     fn free_emptied(&self, chunks: &mut Chunks<'_>, chunk: u64, height: usize) {
         if height > self.height {
             let child = element_at(chunks.get(chunk), 0).child();
@@ -248,8 +250,9 @@ pub(super) fn children_of_pieces(
     children
 }
 
-/// Joins the child at `offset` of `branch` with its next or its previous neighbour, if both together
-/// take at most three quarters of a node. So the next few changes do not split them again.
+/// Merges the child at `offset` of `branch` with a neighbour, if together they fill at most three quarters of a node.
+///
+/// The margin prevents the next few changes from splitting the node again.
 fn join_neighbour(chunks: &mut Chunks<'_>, branch: &mut Vec<u8>, offset: usize, height: usize) {
     let pairs = Elements::of(branch).zip(Elements::of(branch).skip(1));
     let up_to_child = pairs.take_while(|(left, _)| left.span.start <= offset);
@@ -265,7 +268,8 @@ fn join_neighbour(chunks: &mut Chunks<'_>, branch: &mut Vec<u8>, offset: usize, 
     let mut content = chunks.take(joined.chunk, appended_bytes);
     let mut appended = chunks.get(right.child().chunk);
     if height > 0 {
-        // The first separator of a branch means nothing. The one that counts is in its parent.
+        // The first separator of a branch is ignored by searches. After the merge it is no longer first, so it is
+        // replaced by the separator from the parent.
         let first = element_at(appended, 0);
         first.child().write(right.element.key, &mut content);
         appended = &appended[first.span.end..];
@@ -280,7 +284,8 @@ fn join_neighbour(chunks: &mut Chunks<'_>, branch: &mut Vec<u8>, offset: usize, 
     node::splice(branch, right_span, &[]);
 }
 
-/// Takes a level off the tree if `root`, a branch, has no child or a single short one.
+/// Reduces the tree's height by one if the branch `root` has no child, or a single one that is short enough. Returns
+/// whether it did.
 fn replace_by_only_child(chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> bool {
     let Some(first) = Elements::of(root).next() else { return true };
     let chunk = first.child().chunk;

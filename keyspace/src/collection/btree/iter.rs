@@ -8,7 +8,7 @@ use crate::collection::node::{Element, Elements};
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
-/// The elements at some ranks. Once the command's budget is spent, each item is an error.
+/// An iterator over a range of ranks. Once the command's budget is spent, each item is an error.
 pub(crate) struct Iter<'s> {
     root: Root<'s>,
     chunks: &'s Chunks<'s>,
@@ -16,7 +16,7 @@ pub(crate) struct Iter<'s> {
     ranks: Range<usize>,
     /// The rest of the leaf at the front.
     front: Elements<'s>,
-    /// The rest of the leaf at the back. A leaf can be read forwards only, so its elements are listed.
+    /// The rest of the leaf at the back. A leaf can only be decoded forwards, so its elements are collected first.
     back: Vec<Element<'s>>,
 }
 

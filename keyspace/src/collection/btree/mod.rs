@@ -1,8 +1,8 @@
 //! A counted B+tree. Each branch knows how many elements are below each of its children, so an element
 //! is found by its *rank*, its position from 0, as quickly as by its key.
 //!
-//! A tree is either *sorted* by the bytes of its keys, or a *sequence* in the order that its user
-//! chooses. Only a sorted tree may be searched by key, and only a sequence takes an element at a rank.
+//! A tree is either *sorted* by the bytes of its keys, or a *sequence* in an order that the caller chooses. Only a
+//! sorted tree may be searched by key, and only a sequence allows insertion at an arbitrary rank.
 //!
 //! Every operation takes logarithmic time, and fails before it begins if the command's budget is spent.
 //!
@@ -31,10 +31,11 @@ use edit::Edit;
 pub(crate) use iter::Iter;
 use search::{Root, Target};
 
-/// A removal of at least this many elements leaves whole leaves to the garbage list, and does not read them.
+/// A removal of at least this many elements moves whole leaves to the garbage list without reading them.
 const CUT_LEN_MIN: usize = 256;
 
-/// A [`Builder`] splits its elements into leaves in runs of this size, so that it never holds them twice.
+/// A [`Builder`] buffers its elements in runs of this size, and splits one run at a time into leaves. It therefore
+/// never holds two copies of all elements.
 const RUN_BYTES: usize = 896 << 10;
 
 /// The root of a tree. Its other nodes are among the [`Chunks`] that each method takes.
@@ -83,10 +84,10 @@ impl<'a> BTree<'a> {
     }
 }
 
-/// Makes a tree of elements that come in their order, much faster than they could be inserted.
+/// Bulk-loads a tree from elements that arrive in order, which is much faster than inserting them.
 #[derive(Default)]
 pub(crate) struct Builder {
-    /// The earlier elements, as long leaves.
+    /// The earlier elements, in runs that are encoded as oversized leaves.
     runs: Vec<Vec<u8>>,
     /// The memory that was charged for a second copy of `leaf`.
     copy_bytes: usize,
@@ -96,7 +97,7 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    /// Adds an element behind all others.
+    /// Appends an element.
     pub(crate) fn push(
         &mut self,
         chunks: &Chunks<'_>,
@@ -140,9 +141,9 @@ impl Builder {
     }
 }
 
-/// By rank.
+/// Access by rank.
 impl BTree<'_> {
-    /// The element at `rank`, if the tree has so many.
+    /// The element at `rank`; `None` if the rank is out of range.
     pub(crate) fn at<'s>(
         &'s self,
         chunks: &'s Chunks<'_>,
@@ -154,12 +155,13 @@ impl BTree<'_> {
         Ok(self.root().find(chunks, Target::Rank(rank))?.found.map(|found| found.element))
     }
 
-    /// The elements at `ranks`, as far as the tree has them. The iterator works from both ends.
+    /// The elements at `ranks`, clamped to the tree's length. The iterator is double-ended.
     pub(crate) fn range<'s>(&'s self, chunks: &'s Chunks<'_>, ranks: Range<usize>) -> Iter<'s> {
         Iter::new(self.root(), chunks, ranks.start..ranks.end.min(self.len))
     }
 
-    /// Copies the elements from the rank `first` on, unless the command would then have spent over `bytes_max`.
+    /// Copies the elements from the rank `first` on; `None` if the command would then have used more than `bytes_max`,
+    /// or if an element is too long.
     pub(crate) fn copy_tail(
         &self,
         chunks: &Chunks<'_>,
@@ -170,7 +172,8 @@ impl BTree<'_> {
         let mut copy = Builder::default();
         for element in self.range(chunks, first..self.len) {
             let element = element?;
-            // A builder is charged twice for each element, and refuses one from a time of higher limits.
+            // A builder is charged twice for each element. It also refuses an element that was stored while the size
+            // limit was higher.
             if budget.spent().bytes + 2 * element.len() > bytes_max
                 || element.len() > budget.limits.element_bytes()
             {
@@ -186,8 +189,8 @@ impl BTree<'_> {
         self.range(chunks, 0..self.len)
     }
 
-    /// Inserts an element into a sequence, so that it has this `rank`. A sorted tree takes an element
-    /// in this way only at its end, and only with a key above all others.
+    /// Inserts an element at `rank` of a sequence. In a sorted tree, this may only append an element whose key is
+    /// greater than all others.
     pub(crate) fn insert_at(
         &mut self,
         chunks: &mut Chunks<'_>,
@@ -215,7 +218,8 @@ impl BTree<'_> {
         Ok(())
     }
 
-    /// Removes the elements at `ranks`, as far as the tree has them, a leaf or a branch at a time.
+    /// Removes the elements at `ranks`, clamped to the tree's length. Each edit removes elements from one leaf, or
+    /// whole leaves from one branch.
     pub(crate) fn remove_range(
         &mut self,
         chunks: &mut Chunks<'_>,
@@ -237,7 +241,7 @@ impl BTree<'_> {
     }
 }
 
-/// By key, in a sorted tree.
+/// Access by key, in a sorted tree.
 impl BTree<'_> {
     /// The value of the element with this key.
     pub(crate) fn get<'s>(
@@ -281,7 +285,7 @@ impl BTree<'_> {
     }
 }
 
-/// By going through a tree that [is small](Self::is_small).
+/// Linear search, in a tree that [is small](Self::is_small).
 impl BTree<'_> {
     /// The rank and the value of the first element with this key.
     pub(crate) fn find_in_root(

@@ -10,7 +10,7 @@ use crate::collection::node::{Elements, Located, SEPARATOR_BYTES_MAX, element_at
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
-/// For each branch from the root down, the offset of the child that leads to a leaf, and that child's chunk.
+/// The path from the root to a leaf. For each branch, it has the offset of the chosen child and that child's content.
 pub(super) type Path<'c> = SmallVec<[(usize, Found<'c>); 4]>;
 
 /// What a search looks for.
@@ -109,7 +109,7 @@ impl<'s> Root<'s> {
         Self { node: chunks.get(child.chunk), height: self.height - 1, len: child.len }
     }
 
-    /// The child that has this rank, or else the last one; and how many elements come before it.
+    /// The child that contains this rank, or else the last child, and the number of elements before it.
     fn child_with_rank(self, chunks: &Chunks<'_>, rank: usize) -> (Located<'s>, usize) {
         let mut children = Elements::of(self.node);
         let mut passed = 0;
@@ -132,7 +132,7 @@ impl<'s> Root<'s> {
 
     /// The child in which `key` belongs, and how many elements come before it.
     fn child_with_key(self, chunks: &'s Chunks<'_>, key: &[u8]) -> (Located<'s>, usize) {
-        // The first child takes all keys below the second, so its own separator means nothing.
+        // The first child holds all keys below the second child's separator, so its own separator is ignored.
         let mut children = Elements::of(self.node);
         let mut passed = 0;
         let mut elements = 1;
@@ -157,8 +157,11 @@ impl<'s> Root<'s> {
         }
     }
 
-    /// Like [`child_with_key`](Self::child_with_key), if `key` belongs in the child at `offset` or in
-    /// one of the next, whose separators cannot tell. Counts the elements from `offset` on.
+    /// Continues [`child_with_key`](Self::child_with_key) from the child at `offset`, when truncated separators cannot
+    /// determine where `key` belongs.
+    ///
+    /// It compares `key` with the first full key below the candidate children. The returned count of elements starts at
+    /// `offset`.
     #[cold]
     fn child_among_cut(
         self,
@@ -204,7 +207,8 @@ impl<'s> Root<'s> {
     }
 }
 
-/// Whether `separator` may be the beginning of a longer key, and `key` has the same beginning.
+/// Whether `separator` may have been truncated, and is a prefix of `key`. It then cannot determine on which side `key`
+/// belongs.
 #[inline]
 fn may_be_cut_from(separator: &[u8], key: &[u8]) -> bool {
     separator.len() >= SEPARATOR_BYTES_MAX && key.starts_with(separator)

@@ -108,8 +108,8 @@ fn read_fields(value: &[u8], steps: &[Step]) -> Reply {
     Reply::Array(steps.iter().map(|step| Reply::integer(step.field.read(value))).collect())
 }
 
-/// Parses the steps. As in Redis, a step that lacks an argument is a syntax error whatever else is
-/// wrong with it, so each step is matched as a whole.
+/// Parses the subcommands. As in Redis, a missing argument is a syntax error that takes precedence over the
+/// subcommand's other errors, so each is matched as a whole.
 fn parse_steps(mut arguments: &[Bytes]) -> CommandResult<Vec<Step>> {
     let mut steps = Vec::new();
     let mut overflow = Overflow::Wrap;

@@ -220,7 +220,8 @@ fn parse_bit_range(arguments: &[Bytes], len: usize) -> CommandResult<Range<usize
     Ok(units.start * unit_bits..units.end * unit_bits)
 }
 
-/// Charges for searching `bits` of a value, and returns them. Level 1 charges for a malformed range too.
+/// Charges for searching `bits` of a value, and returns them. It charges before it reports a malformed range, because
+/// feature level 1 charges for that too.
 fn charge_search(
     data: &mut Database<'_>,
     value_len: usize,

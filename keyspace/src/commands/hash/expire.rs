@@ -111,7 +111,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The replies for one field.
+/// The result codes for one field.
 const NO_SUCH_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 const CONDITION_NOT_MET: i64 = 0;
@@ -266,7 +266,7 @@ fn event_of(data: &Database<'_>, deadline: u64) -> &'static str {
     if data.clock.millis_until(deadline) == 0 { "hdel" } else { "hexpire" }
 }
 
-/// The `outcome` for each field. Fails if the reply has no room for them.
+/// Computes the `outcome` for each field. Fails if the results exceed the reply limit.
 fn outcomes_of(
     data: &Database<'_>,
     fields: &[Bytes],

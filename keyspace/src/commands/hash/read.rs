@@ -229,7 +229,7 @@ fn pick_fields<'s>(
     count: i64,
     mut add: impl FnMut(Element<'s>) -> Result<(), OpError>,
 ) -> Result<(), OpError> {
-    /// A draw takes about as long as going through this many fields.
+    /// Picking one field at random takes about as long as iterating over this many.
     const FIELDS_PER_DRAW: usize = 4;
 
     let (dict, chunks) = hash.dict();

@@ -29,7 +29,7 @@ const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS / GROUP_REGISTERS * size_of:
 /// A value that would be longer is written in the dense encoding, as by default in Redis.
 const SPARSE_BYTES_MAX: usize = 3000;
 
-/// The first bytes of the second and the third kind of run begin at these numbers.
+/// The lowest first byte of a long run of zeros, and of a run of ranks.
 const LONG_ZEROS: u8 = 0b0100_0000;
 const RANKS: u8 = 0b1000_0000;
 
@@ -37,7 +37,7 @@ const SHORT_ZEROS_MAX: usize = 64;
 const RANK_RUN_MAX: u8 = 4;
 const SPARSE_RANK_MAX: u8 = 32;
 
-/// Decoding a byte of the sparse encoding takes as long as going through this many registers.
+/// Decoding one byte of the sparse encoding takes as long as scanning this many registers.
 const REGISTERS_PER_SPARSE_BYTE: usize = 3;
 
 /// How the registers are written.
@@ -84,7 +84,8 @@ impl<'a> Stored<'a> {
         Work::Registers { count }
     }
 
-    /// Raises `registers` to those of this value. Returns `None` if its runs do not cover them exactly.
+    /// Merges this value into `registers`, keeping the maximum of each. Returns `None` if its runs do not cover exactly
+    /// all registers.
     pub(super) fn merge_into(self, registers: &mut Registers) -> Option<()> {
         if self.encoding == Encoding::Sparse {
             return merge_runs(self.body, &mut registers.0);
@@ -128,7 +129,8 @@ pub(super) fn raise_dense(bytes: &mut [u8], updates: &[Update]) {
     }
 }
 
-/// The value that replaces `old`. It is dense, too, if the sparse encoding cannot hold the registers.
+/// Encodes `registers` as the value that replaces `old`. It falls back to the dense encoding if the sparse one cannot
+/// hold them.
 pub(super) fn encode(
     old: Option<Stored<'_>>,
     registers: &Registers,

@@ -123,7 +123,7 @@ fn open<'a>(data: &'a Database<'_>, key: &[u8]) -> CommandResult<Option<Stored<'
     data.get(key)?.map(|bytes| Stored::parse(bytes).ok_or_else(invalid)).transpose()
 }
 
-/// The highest registers of `keys`. The encoding is dense if that of any key is.
+/// The maximum of each register over `keys`. The encoding is dense if any key's is.
 fn union(data: &Database<'_>, keys: &[Bytes]) -> CommandResult<(Registers, Encoding)> {
     let mut registers = Registers::default();
     let mut encoding = Encoding::Sparse;

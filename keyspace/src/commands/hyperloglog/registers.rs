@@ -17,7 +17,7 @@ const RANK_BITS: u32 = u64::BITS - INDEX_BITS;
 /// The seed that Redis gives to the hash function.
 const SEED: u64 = 0xadc8_3b19;
 
-/// What one element asks for: that the register at `index` is at least `rank`.
+/// The effect of adding one element: the register at `index` is raised to at least `rank`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Update {
     pub(super) index: usize,

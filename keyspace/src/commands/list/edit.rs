@@ -105,7 +105,7 @@ fn lrem(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         }
     }
 
-    // The highest ranks go first, so that the others stay what they are.
+    // Remove the highest ranks first, so that the remaining ranks stay valid.
     if from == End::Left {
         runs.reverse();
     }

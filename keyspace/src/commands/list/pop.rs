@@ -237,7 +237,7 @@ fn pop_first<'a>(
 ) -> Result<Option<Popped<'a>>, OpError> {
     for key in keys {
         let Some(mut list) = List::open(data, key)? else { continue };
-        // The range is opened only if the lengths matter.
+        // The iterator is lazy, so the range is read only if the lease check needs the elements' lengths.
         let wanted = std::iter::once_with(|| list.range(list.ranks_at(end, count))).flatten();
         data.check_room_for_delivery(wanted.map(|element| Ok(element?.len())))?;
         let mut reset_marks = std::mem::take(&mut list.body.reset_marks);

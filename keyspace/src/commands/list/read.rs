@@ -80,7 +80,7 @@ fn lrange(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// The options of `LPOS`.
 struct Search {
     from: End,
-    /// How many matches are passed over.
+    /// How many matches are skipped.
     skipped: usize,
     /// How many matches the client wants in an array.
     count: Option<usize>,

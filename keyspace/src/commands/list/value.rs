@@ -70,7 +70,7 @@ impl List<'_> {
         self.body.elements.len()
     }
 
-    /// The elements at `ranks`, as far as the list has them.
+    /// The elements at `ranks`, clamped to the list's length.
     pub(crate) fn range(
         &self,
         ranks: Range<usize>,

@@ -92,7 +92,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The memory that a command takes to note one member: a reference, in a table that doubles.
+/// The memory that a command needs to remember one member: a reference, allowing for the growth of its table.
 const NOTED_MEMBER_BYTES: usize = 3 * sizes::SLICE_BYTES;
 
 /// Finds the members of a result. A missing key is `None` among the sets.

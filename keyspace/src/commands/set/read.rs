@@ -127,8 +127,8 @@ fn sscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let cursor = parse_cursor(args.take()?)?;
     let Some(set) = Set::open(data, key)? else { return Ok(scan_reply(0, Vec::new())) };
 
-    // As in Redis, a small set of integers is one sorted page. A scan that began while the set was
-    // larger goes on as it began, so that it repeats no member.
+    // As in Redis, a small set of integers is returned as one sorted page. A scan that began while the set was larger
+    // keeps following its cursor, so that it repeats no member.
     if cursor == 0
         && let Some(integers) = set.sorted_integers()?
     {

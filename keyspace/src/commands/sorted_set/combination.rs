@@ -13,7 +13,7 @@ use crate::commands::prelude::*;
 use crate::commands::set::value::Set;
 use crate::level::sizes;
 
-/// The memory of one member in a table or a list that may have just doubled.
+/// The memory of one member in a hash table or vector, allowing for a capacity that has just doubled.
 const SLOT_BYTES: usize = 2 * sizes::SCORED_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// How the scores that a member has in two inputs become one.
+/// How a member's scores from two inputs are combined.
 #[derive(Clone, Copy)]
 pub(super) enum Aggregate {
     Sum,

@@ -181,7 +181,7 @@ fn pop_first<'a>(
     for key in keys {
         let Some(mut set) = SortedSet::open(data, key)? else { continue };
         let ranks = end.within(0..set.len(), 0, count);
-        // The range is opened only if the lengths matter.
+        // The iterator is lazy, so the range is read only if the lease check needs the members' lengths.
         let wanted = std::iter::once_with(|| set.range(ranks.clone(), end)).flatten();
         data.check_room_for_delivery(wanted.map(|it| Ok(size_of::<f64>() + it?.member.len())))?;
         let items = layout.items(data, set.range(ranks.clone(), end))?;

@@ -1,5 +1,4 @@
-//! `ZRANGE`, which returns neighbouring members of a sorted set; its older forms; and
-//! `ZRANGESTORE`.
+//! `ZRANGE`, which returns a range of a sorted set's members, its older forms, and `ZRANGESTORE`.
 
 use std::ops::Range;
 
@@ -101,11 +100,11 @@ enum Form {
     General,
     /// All but `WITHSCORES`.
     Store,
-    /// The command's name says what its bounds are, and from which end it reads.
+    /// The command's name determines the type of its bounds and its direction.
     Fixed(By, End),
 }
 
-/// The arguments from the source's key on.
+/// The parsed arguments, starting with the source key.
 struct Query<'a> {
     key: &'a Bytes,
     span: Span<'a>,

@@ -177,7 +177,7 @@ fn rank(data: &Database<'_>, mut args: Args<'_>, from: End) -> CommandResult {
     Ok(if has_score { Reply::Array(vec![rank, score_reply(data, score)?]) } else { rank })
 }
 
-/// `ZRANDMEMBER key [count [WITHSCORES]]`. With a negative count, members may come more than once.
+/// `ZRANDMEMBER key [count [WITHSCORES]]`. With a negative count, members may repeat.
 fn zrandmember(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &context.data;
     let key = args.take()?;
@@ -222,7 +222,8 @@ fn zscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         items.extend([data.bulk(member)?, Reply::bulk(score_text(data, score)?)]);
         Ok(())
     };
-    // A scan that has begun goes on by its cursor, so that it repeats no member of a shrinking set.
+    // A scan that is under way keeps following its cursor even if the set has become small, so that it repeats no
+    // member.
     if let Some(scores) = set.scores().filter(|_| cursor != 0 || set.len() > SMALL_LEN_MAX) {
         return scan_dict((scores, &set.chunks), cursor, args, |element, items| {
             add(Scored { member: element.key, score: score::from_bytes(element.value) }, items)

@@ -26,7 +26,7 @@ impl Layout {
         }
     }
 
-    /// The items of an array of `members`. Fails if the request's answers have no room for them.
+    /// Builds the items of an array of `members`. Fails if they exceed the request's reply limit.
     pub(super) fn items<'s>(
         self,
         data: &Database<'_>,

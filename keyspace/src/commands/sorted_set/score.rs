@@ -10,10 +10,10 @@ pub(super) const SCORE_BYTES: usize = 8;
 
 const SIGN_BIT: u64 = 1 << 63;
 
-/// Whole numbers up to this size are printed with all their digits.
+/// Whole numbers up to this magnitude (2^62) are printed in full, without an exponent.
 const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 
-/// The score as a number that has the same order. Zero loses its sign.
+/// Maps a score to an integer with the same sort order. Negative zero maps to the same integer as zero.
 pub(super) fn to_ordinal(score: f64) -> u64 {
     let bits = if score == 0.0 { 0 } else { score.to_bits() };
     if bits & SIGN_BIT == 0 { bits | SIGN_BIT } else { !bits }
@@ -35,7 +35,7 @@ pub(super) fn parse(budget: &Budget, argument: &[u8], message: &'static str) -> 
     parse_double(argument).ok_or_else(|| CommandError::new(message))
 }
 
-/// The score as text in Redis's layout, with the fewest digits that stand for no other number.
+/// Formats a score as Redis does, with the fewest digits that parse back to the same number.
 #[expect(clippy::cast_precision_loss, clippy::float_cmp, reason = "it tests for a whole number")]
 pub(super) fn to_text(score: f64) -> String {
     let sign = if score.is_sign_negative() { "-" } else { "" };
@@ -51,8 +51,7 @@ pub(super) fn to_text(score: f64) -> String {
     lay_out(sign, itoa::Buffer::new().format(digits), scale)
 }
 
-/// The digits of a positive number without zeros at their end, and the power of ten of the last
-/// one.
+/// The shortest decimal digits of a positive number, without trailing zeros, and the power of ten of the last digit.
 fn shortest_digits(number: f64) -> (u64, isize) {
     let mut buffer = ryu::Buffer::new();
     let text = buffer.format_finite(number);
@@ -70,7 +69,7 @@ fn shortest_digits(number: f64) -> (u64, isize) {
     (digits, scale)
 }
 
-/// Writes `digits` times ten to the power of `scale`. It gets an exponent where Redis gives it one.
+/// Formats `digits` times ten to the power of `scale`. It uses exponent notation in the same cases as Redis.
 fn lay_out(sign: &str, digits: &str, scale: isize) -> String {
     const ZEROS: &str = "0000000";
     const DECIMALS_MAX: usize = 6;

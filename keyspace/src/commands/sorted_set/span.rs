@@ -10,7 +10,7 @@ use crate::budget::Budget;
 use crate::commands::elements::{parse_double, ranks_between};
 use crate::commands::prelude::*;
 
-/// What the two bounds of a span are.
+/// The type of a span's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum By {
     Rank,
@@ -26,7 +26,7 @@ pub(super) enum Span<'a> {
     Between(Cut<'a>, Cut<'a>),
 }
 
-/// A place between two members, or at an end of the set.
+/// A boundary between two adjacent members, or at an end of the set.
 #[derive(Clone, Copy)]
 pub(super) enum Cut<'a> {
     Start,
@@ -75,7 +75,7 @@ impl<'a> Span<'a> {
 }
 
 impl<'a> Cut<'a> {
-    /// Parses a score, which the span includes unless `(` stands before it.
+    /// Parses a score bound, which is inclusive unless it begins with `(`.
     fn at_score(argument: &[u8], is_max: bool) -> Option<Self> {
         let excluded = argument.strip_prefix(b"(");
         let score = parse_bound(excluded.unwrap_or(argument))?;
@@ -107,14 +107,14 @@ impl<'a> Cut<'a> {
             Self::End => Ok(set.len()),
             Self::BeforeOrdinal(ordinal) => set.count_below(&ordinal.to_be_bytes()),
             Self::BeforeMember(member) => count_members_below(set, member),
-            // No bytes lie between a member and the same member with a zero after it.
+            // The member followed by a zero byte is its immediate successor in byte order.
             Self::AfterMember(member) => count_members_below(set, &[member, &[0]].concat()),
         }
     }
 }
 
-/// Parses the score of a bound. Unlike in `ZADD`, Redis takes an empty text for 0, skips spaces in
-/// front, and rounds a number that is too large or too small.
+/// Parses the score of a bound. Unlike in `ZADD`, Redis treats an empty text as 0, skips leading spaces, and rounds a
+/// number that is out of range.
 fn parse_bound(argument: &[u8]) -> Option<f64> {
     if argument.is_empty() {
         return Some(0.0);
@@ -124,15 +124,15 @@ fn parse_bound(argument: &[u8]) -> Option<f64> {
     rounded.filter(|score: &f64| !score.is_nan()).or_else(|| parse_double(text))
 }
 
-/// How many members are below `member`, if the set is in the order of its members' bytes. As in
-/// Redis, the result means nothing in any other set.
+/// How many members are less than `member`, assuming that the set is also in lexicographic order. As in Redis, the
+/// result is unspecified otherwise.
 fn count_members_below(set: &SortedSet<'_>, member: &[u8]) -> Result<usize, OpError> {
     let score = set.at(0)?.score;
     if set.at(set.len() - 1)?.score <= score {
         return set.count_below(&Scored { member, score }.key());
     }
 
-    // The scores differ, so the tree cannot search by key.
+    // The scores differ, so a search by key is impossible. Use a binary search by rank instead.
     let mut candidates = 0..set.len();
     while !candidates.is_empty() {
         let middle = candidates.start.midpoint(candidates.end);

@@ -133,8 +133,7 @@ impl SortedSet<'_> {
         Ok(Scored::from_key(element.expect("the set has this rank").key))
     }
 
-    /// The members at `ranks`, as far as the set has them, beginning with the one nearest to
-    /// `from`.
+    /// The members at `ranks`, clamped to the set's length, starting at the end `from`.
     pub(crate) fn range(
         &self,
         ranks: Range<usize>,
@@ -156,7 +155,7 @@ impl SortedSet<'_> {
 
 /// Changing.
 impl SortedSet<'_> {
-    /// Fills a new set with members that come in its order.
+    /// Fills a new set with `members`, which must be sorted by score and member.
     pub(super) fn fill(&mut self, members: &[Scored<'_>]) -> Result<(), OpError> {
         let mut order = Builder::default();
         for scored in members {
@@ -218,7 +217,7 @@ impl SortedSet<'_> {
         Ok(true)
     }
 
-    /// Removes the members at `ranks`, which the set has, and closes the set with these `reset_marks`.
+    /// Removes the members at `ranks`, which must be in range, and closes the set with these `reset_marks`.
     pub(super) fn close_without(
         mut self,
         ranks: Range<usize>,
@@ -249,7 +248,7 @@ impl SortedSet<'_> {
         Ok(self.close())
     }
 
-    /// Takes the marks that remain if the members at `ranks` are removed.
+    /// Takes the redelivery marks (see `ResetMarks`) that remain valid if the members at `ranks` are removed.
     pub(super) fn take_marks_outside(
         &mut self,
         ranks: Range<usize>,
@@ -263,7 +262,7 @@ impl SortedSet<'_> {
         Ok(marks)
     }
 
-    /// The tree's keys at `ranks`, for a caller that changes chunks while it goes through them.
+    /// Copies the tree's keys at `ranks`, so that the caller can change chunks while it iterates over them.
     pub(super) fn copy_keys(&self, ranks: Range<usize>) -> Result<Vec<Vec<u8>>, OpError> {
         let mut keys = Vec::new();
         for element in self.body.order.range(&self.chunks, ranks) {

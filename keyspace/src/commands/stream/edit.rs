@@ -53,7 +53,7 @@ const APPROXIMATE_LIMIT: usize = 10_000;
 /// The entries that trimming keeps.
 #[derive(Clone, Copy)]
 enum Keep {
-    /// `MAXLEN`: so many of the newest.
+    /// `MAXLEN`: this many of the newest.
     Newest(usize),
     /// `MINID`: those from this id on.
     From(StreamId),

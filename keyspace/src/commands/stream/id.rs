@@ -3,7 +3,7 @@
 use crate::commands::prelude::*;
 use crate::encoding::{put_varint, take_varint};
 
-/// A longer text is no id.
+/// The maximum length of an id's text.
 const TEXT_BYTES_MAX: usize = 127;
 
 /// The id of an entry. Clients write it as `millis-sequence`.
@@ -27,7 +27,7 @@ impl StreamId {
         Self::from_number(u128::from_be_bytes(bytes))
     }
 
-    /// The id with which the key of a tree's element ends.
+    /// The id at the end of the key of a tree element.
     pub(super) fn ending(key: &[u8]) -> Self {
         Self::from_bytes(*key.last_chunk().expect("the key ends with an id"))
     }

@@ -56,11 +56,11 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// `FULL` shows so many entries of each list, unless the client gives a count.
+/// The number of items that `FULL` shows of each list, unless the client gives a count.
 const FULL_COUNT_DEFAULT: usize = 10;
 
-/// Redis keeps so many entries in a node of its radix tree. The fields on that tree follow from
-/// this.
+/// The number of entries in one node of Redis's radix tree. This store has no such tree, so the `radix-tree-*` fields
+/// are computed from this number.
 const ENTRIES_PER_REDIS_NODE: usize = 100;
 
 /// `XINFO STREAM key [FULL [COUNT count]]`

@@ -37,7 +37,7 @@ impl Extent {
         let Some(first_id) = self.first_id.filter(|_| self.history.entries_added > 0) else {
             return Some(0);
         };
-        // Trimming has overtaken the group, or it has read nothing yet.
+        // All entries are ahead of the group, because trimming has overtaken it or it has read nothing yet.
         if group.last_id.max(self.history.max_deleted_id) < first_id {
             return Some(self.len.cast_signed());
         }

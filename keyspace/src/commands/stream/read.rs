@@ -213,7 +213,7 @@ impl Reader<'_, '_> {
     }
 }
 
-/// The reply of keys with their entries. RESP2 has an array for each pair, unlike in other maps.
+/// The reply that maps keys to their entries. In RESP2, each pair is a nested array, whereas other maps are flattened.
 fn reply_by_key(found: Vec<(Reply, Reply)>, protocol: Protocol) -> Reply {
     if found.is_empty() {
         return Reply::NullArray;

@@ -10,13 +10,14 @@ use crate::level::Rules;
 /// The end of the error of `XREADGROUP` for a missing stream or group.
 pub(super) const GROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
-/// Redis refuses a time-out whose end does not fit into 63 bits of Unix milliseconds. This limit
-/// leaves room for any present time, so that the arguments alone decide.
+/// The longest `BLOCK` timeout. Redis refuses a timeout whose end does not fit into 63 bits of Unix milliseconds.
+///
+/// This limit leaves room for any realistic current time, so that the result depends only on the arguments.
 const BLOCK_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
 
 /// The arguments of `XREAD` or `XREADGROUP`.
 pub(super) struct Request<'a> {
-    /// The option `BLOCK`, in which zero is for ever.
+    /// The `BLOCK` timeout. Zero means no timeout.
     pub(super) block: Option<Duration>,
     pub(super) reader: Option<ReaderNames<'a>>,
     pub(super) keys: &'a [Bytes],
@@ -109,8 +110,9 @@ pub(super) fn parse_read_id(
     }
 }
 
-/// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the next
-/// id. `None` asks for new entries, and so does the highest id, as in Redis.
+/// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the id that follows it.
+///
+/// `None` means that the client asks for new entries: with `>` or, as in Redis, with the highest possible id.
 pub(super) fn parse_pending_start(
     argument: &[u8],
     rules: &Rules,

@@ -122,7 +122,7 @@ impl Stream<'_> {
         self.body.entries.len()
     }
 
-    /// The entries at `ranks`, as far as the stream has them.
+    /// The entries at `ranks`, clamped to the stream's length.
     pub(crate) fn entries(
         &self,
         ranks: Range<usize>,

@@ -71,7 +71,7 @@ fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     Ok(Probe::Pinned(pinned))
 }
 
-/// Looks whether `XREADGROUP` would deliver new entries, create its consumer, or reset a long idle time.
+/// Checks whether `XREADGROUP` would deliver new entries, create its consumer, or reset a long idle time.
 fn probe_group(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
     let request = Request::parse(Args::of("xreadgroup", &arguments[1..]))?;
     let names = request.reader.ok_or(CommandError::Syntax)?;

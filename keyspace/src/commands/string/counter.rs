@@ -1,4 +1,4 @@
-//! The commands that count in a string which holds a decimal integer.
+//! The commands that increment or decrement a string that holds a decimal integer.
 
 use crate::commands::prelude::*;
 

@@ -22,7 +22,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[DataCommand {
     ..DEFAULTS
 }];
 
-/// A longer text is no number. The largest number has 4,933 digits.
+/// A longer text is rejected. The largest 80-bit number has 4,933 digits.
 const TEXT_BYTES_MAX: usize = 5 << 10;
 
 /// How many decimal places are printed.
@@ -118,7 +118,7 @@ fn print(number: Number) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Divides by two to the power of `shift`, and rounds to the nearest integer; a tie to the even one.
+/// Divides by two to the power of `shift`, rounding to the nearest integer, and ties to even.
 fn shift_right_rounding(number: u128, shift: u32) -> u128 {
     let just_below_half = (1 << (shift - 1)) - 1;
     let is_odd = (number >> shift) & 1;
@@ -127,10 +127,10 @@ fn shift_right_rounding(number: u128, shift: u32) -> u128 {
 
 /// The decimal digits of `number` times two to the power of `shift`, with leading zeros.
 fn digits_of_shifted_left(number: u128, shift: u32) -> String {
-    /// One round shifts by so many bits, so that a shifted group still fits into 128 bits.
+    /// Each round shifts by at most this many bits, so that a shifted group still fits into 128 bits.
     const ROUND_BITS: u32 = 32;
 
-    // The product is a long number in groups of 17 digits, the lowest group first.
+    // The result is a big integer in base 10^17, with the least significant group first.
     let mut groups = vec![number % SCALE, number / SCALE % SCALE, number / SCALE / SCALE];
     for shifted in (0..shift).step_by(ROUND_BITS as usize) {
         let mut carry = 0;

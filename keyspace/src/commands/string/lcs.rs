@@ -16,8 +16,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[DataCommand {
     ..DEFAULTS
 }];
 
-/// The most cells of the table, which has one for each pair of prefixes of the two strings. All
-/// other commands wait while the table is filled.
+/// The maximum size of the table, which has one cell for each pair of prefixes of the two strings. It is limited
+/// because filling the table blocks all other commands.
 const CELLS_MAX: usize = 1 << 22;
 
 /// The positions of one common byte in the first and in the second string.

@@ -127,8 +127,8 @@ fn setrange(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::integer(context.data.get_or_empty(key)?.len()))
 }
 
-/// The positions from `first` to `last`, both included, among `len` items. A negative position counts
-/// from the end, and a position outside the items moves to the nearest item.
+/// The inclusive range from `first` to `last` among `len` items. A negative position counts from the end, and the range
+/// is clamped to the items.
 pub(crate) fn clamp_range(first: i64, last: i64, len: usize) -> Range<usize> {
     let resolve = |position: i64| {
         let distance = usize::try_from(position.unsigned_abs()).unwrap_or(usize::MAX);

@@ -12,7 +12,7 @@ use crate::bytes::Bytes;
 use crate::commands::spec::Spec;
 use crate::level::Level;
 
-/// A key is of the books if it has one of these parts. A library may put a prefix before its names.
+/// A key that contains one of these is a bookkeeping key. They match anywhere, because a library may add a prefix.
 const PARTS: &[&str] = &[
     // RQ.
     ":intermediate:first_seen:",
@@ -26,7 +26,7 @@ const PARTS: &[&str] = &[
     "stat:processed",
 ];
 
-/// So is a key that ends with one of these.
+/// A key that ends with one of these is a bookkeeping key.
 const ENDINGS: &[&str] = &[
     // Celery.
     "unacked",
@@ -34,33 +34,33 @@ const ENDINGS: &[&str] = &[
     ":stalled-check",
 ];
 
-/// So is each key of RQ, unless it holds waiting jobs and so goes on with one of these.
+/// Every key that begins with `rq:` is a bookkeeping key, unless one of these follows: those keys hold waiting jobs.
 const RQ_QUEUES: &[&str] = &["deferred:", "queue:", "rl:", "scheduled:"];
 
-/// No such key is longer.
+/// A longer key is never a bookkeeping key.
 const KEY_BYTES_MAX: usize = 1024;
 
-/// The token of a lock, the tag of a task and the name of a queue are no longer.
+/// The maximum length of a lock token, a task's delivery tag or a queue name.
 const TOKEN_BYTES_MAX: usize = 256;
 
-/// A process of Sidekiq is named `HOST:PID:NONCE`.
+/// The length of the nonce in the name of a Sidekiq process, which is `HOST:PID:NONCE`.
 const NONCE_DIGITS: usize = 12;
 
-/// A producer of Sidekiq pushes its job within this many seconds of making it.
+/// A Sidekiq producer pushes its job within this many seconds of creating it. An older job counts as already accepted.
 const NEW_JOB_SECONDS: f64 = 0.25;
 
 /// Sidekiq 8 counts in milliseconds, and earlier versions in seconds. A time above this is in milliseconds.
 const SECONDS_MAX: f64 = 1e11;
 
 impl Full {
-    /// Whether a store of `level` that is so full refuses a command.
+    /// Whether a full store at the feature level `level` refuses a command.
     pub(crate) fn refuses<H>(self, level: Level, command: &Spec<H>, arguments: &[Bytes]) -> bool {
         command.needs_room_at(level, arguments)
             && !may_add(self.reserve, command.keys_in(arguments), arguments)
     }
 }
 
-/// Whether a full store with this `reserve` takes the command with these `keys` and `words`.
+/// Whether a full store with this `reserve` accepts the command with these `keys` and `words`.
 fn may_add(
     reserve: Reserve,
     keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -77,7 +77,7 @@ fn may_add(
         || (reserve == Reserve::Left && is_of_worker())
 }
 
-/// Whether a full store with this `reserve` takes any write to `key`.
+/// Whether a full store with this `reserve` accepts every write to `key`.
 pub(super) fn may_add_to(reserve: Reserve, key: &[u8]) -> bool {
     let is_taken = |key: &str| match reserve {
         Reserve::Absent => false,
@@ -87,7 +87,7 @@ pub(super) fn may_add_to(reserve: Reserve, key: &[u8]) -> bool {
     key.len() <= KEY_BYTES_MAX && str::from_utf8(key).is_ok_and(is_taken)
 }
 
-/// The task that the command pushes for another task: a retry, a child, or the next of a chain.
+/// The Celery task that the command pushes, if another task sent it: a retry, a child, or the next task of a chain.
 fn task_sent_by_celery_task(words: &[impl AsRef<[u8]>]) -> Option<&str> {
     let [name, _, message] = words else { return None };
     let message = name.as_ref().eq_ignore_ascii_case(b"lpush").then_some(message.as_ref())?;
@@ -100,7 +100,8 @@ fn is_retry_of_celery(words: &[impl AsRef<[u8]>]) -> bool {
     retries.is_some_and(|(_, count)| count.starts_with(|digit| matches!(digit, '1'..='9')))
 }
 
-/// Sidekiq sends this command before each push. After a refusal it moves no further due job until its next poll.
+/// Whether this is the `SADD` with which Sidekiq registers a queue before each push. If it is refused, Sidekiq enqueues
+/// no more due jobs until its next poll.
 fn names_sidekiq_queue(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, queue] = words else { return false };
     name.as_ref().eq_ignore_ascii_case(b"sadd")
@@ -108,7 +109,7 @@ fn names_sidekiq_queue(words: &[impl AsRef<[u8]>]) -> bool {
         && queue.as_ref().len() <= TOKEN_BYTES_MAX
 }
 
-/// Whether a process of Sidekiq describes itself or its running jobs with this command.
+/// Whether this is a command with which a Sidekiq process reports itself or its running jobs.
 fn is_heartbeat_of_sidekiq(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, first, ..] = words else { return false };
     let key = key.as_ref();
@@ -123,8 +124,9 @@ fn is_heartbeat_of_sidekiq(words: &[impl AsRef<[u8]>]) -> bool {
     nonce.is_some_and(|it| it.len() == NONCE_DIGITS && it.iter().all(u8::is_ascii_hexdigit))
 }
 
-/// Whether the command with these `words` is one by which `BullMQ` renews a lock or describes a queue. Many other
-/// programs have keys with the same endings, so the arguments decide too.
+/// Whether this is a command with which `BullMQ` renews a lock or writes a queue's metadata.
+///
+/// Many other programs have keys with the same endings, so the arguments are checked too.
 fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
     let [_, key, first, rest @ ..] = words else { return false };
     let key = key.as_ref();
@@ -134,8 +136,8 @@ fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
         || (key.ends_with(b":meta") && first == b"opts.maxLenEvents")
 }
 
-/// Whether the command with these `words` moves a job that the store has taken already. The rest of its transaction
-/// may put that job, or those that depend on it, into a queue.
+/// Whether the command advances a job that the store has already accepted. The rest of its transaction may enqueue that
+/// job, or the jobs that depend on it.
 pub(super) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, .., element] = words else { return false };
     let key = key.as_ref();
@@ -156,13 +158,13 @@ pub(super) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
         // Sidekiq removes a due job with one command and pushes it with another, so a refusal would lose it.
         b"lpush" => words.len() == 3 && age().is_some_and(|seconds| seconds > NEW_JOB_SECONDS),
         b"zadd" => matches!(key, b"retry" | b"dead") && age_of_sidekiq_job(element).is_some(),
-        // A worker that stops gives its jobs back.
+        // A worker that shuts down returns its jobs to the queue.
         b"rpush" => age().is_some(),
         _ => false,
     }
 }
 
-/// How many seconds old a `job` of Sidekiq was when it was pushed.
+/// The age of a Sidekiq `job` when it was pushed, in seconds.
 fn age_of_sidekiq_job(job: &[u8]) -> Option<f64> {
     let job = str::from_utf8(job).ok()?;
     let seconds_after = |label: &str| {
@@ -173,7 +175,8 @@ fn age_of_sidekiq_job(job: &[u8]) -> Option<f64> {
     Some(seconds_after("\"enqueued_at\":")? - seconds_after("\"created_at\":")?)
 }
 
-/// Without these keys a worker of Celery can neither start nor send a retry. They do not grow with the jobs.
+/// Whether a Celery worker needs `key` to start or to send a retry. These keys do not grow with the number of jobs, so
+/// they stay writable when the reserve is used up.
 fn is_vital(key: &str) -> bool {
     key.contains("_kombu.binding.") || key.ends_with("unacked_mutex")
 }

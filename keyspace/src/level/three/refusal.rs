@@ -8,7 +8,8 @@ use super::reserve::{Full, Reserve};
 use crate::commands::{Context, Group, scripting};
 use crate::operation::{Op, OpError};
 
-/// The error for `unit`, a command or a transaction, if it is refused. Notes for its scripts how full the store is.
+/// The error for `unit`, a command or a transaction, if it is refused. It also records in `context` whether the store
+/// is full, for the commands that scripts call.
 pub(crate) fn refusal<B: AsRef<[u8]>>(
     context: &mut Context<'_>,
     unit: &[Op<B>],
@@ -20,7 +21,7 @@ pub(crate) fn refusal<B: AsRef<[u8]>>(
         return None;
     }
 
-    // A clerk of an earlier release knows only one of the errors.
+    // A Rust client of an earlier release knows only `OutOfMemory`.
     let error = if context.is_of_front_end { full.error } else { OpError::OutOfMemory };
     unit.iter().any(|op| lacks_room(context, op, full)).then_some(error)
 }

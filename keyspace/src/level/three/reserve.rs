@@ -6,33 +6,35 @@ use crate::key::FULL_SINCE;
 use crate::keyspace::Keyspace;
 use crate::operation::OpError;
 
-/// The reserve above `maxmemory` is this many times the data. A failed job with its error is far longer than a new one.
+/// The reserve above `maxmemory`, as a multiple of the size at which the store became full. A failed job with its error
+/// report is much larger than a new job.
 const RESERVE_FACTOR: u64 = 7;
 
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
 
-/// The data is above one of its limits.
+/// The state of a store whose data exceeds `maxmemory` or the disk limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Full {
-    /// The answer to a command that adds to the data.
+    /// The error for a command that adds data.
     pub(crate) error: OpError,
     pub(crate) reserve: Reserve,
 }
 
-/// Whether a full store has room in its reserve.
+/// Whether a full store has space left in its reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reserve {
-    /// The level has none.
+    /// The feature level has no reserve.
     Absent,
     Spent,
     Left,
 }
 
 impl Full {
-    /// How full `keyspace` is for the next command.
+    /// The fullness of `keyspace` for the next command; `None` if it does not count as full.
     ///
-    /// Deleted data must stop counting at once, but the size of the garbage is not known. So while there is garbage,
-    /// each command frees some, and may use the reserve until the data has doubled.
+    /// Deleted data must stop counting at once, but large collections are freed gradually, and the size of that garbage
+    /// is unknown. So while there is garbage, each command frees some of it. The store does not count as full then,
+    /// unless its size has doubled since it exceeded the limit, or the reserve is used up.
     pub(super) fn of(keyspace: &mut Keyspace) -> Option<Self> {
         if !keyspace.level().rules().can_be_emptied {
             return keyspace.exceeded_limit().map(|error| Self { error, reserve: Reserve::Absent });
@@ -59,7 +61,7 @@ impl Full {
 }
 
 impl Keyspace {
-    /// Whether the data may exceed the disk limit by half.
+    /// Whether this feature level's reserve lets the data exceed the disk limit by half.
     #[doc(hidden)]
     pub fn has_wide_reserve(&self) -> bool {
         let rules = self.level().rules();

@@ -1,4 +1,4 @@
-//! The server for which a file is written, and the form that each value gets for it.
+//! The server for which an RDB file is exported, which determines how each value is encoded.
 
 use std::str::FromStr;
 
@@ -11,14 +11,14 @@ use crate::rdb::listpack;
 #[derive(Clone, Copy, Debug)]
 pub struct Destination(pub(super) Dialect);
 
-/// The text names no server that loads an export.
+/// The text does not name a server that can load an export.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[error("name Redis 7.0 or later, or Valkey, with its version, such as redis-7.0 or valkey-9.1")]
 pub struct UnknownDestination;
 
 impl Destination {
-    /// Whether its file has types of Valkey's own, and so needs Valkey's header.
+    /// Whether a file for this server uses Valkey's own types, and therefore needs Valkey's header.
     pub fn has_types_of_valkey(self) -> bool {
         self.0.expiring_fields == ExpiringFields::OfValkey
     }
@@ -51,7 +51,7 @@ impl FromStr for Destination {
     }
 }
 
-/// The servers that cannot use a file which was written for no [`Destination`].
+/// The servers that cannot load a file that was exported without a [`Destination`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Misfits {
@@ -59,12 +59,12 @@ pub struct Misfits {
     pub redis_7_0: bool,
     /// Redis 8.8, Valkey 9.1 and later ones crash on a stream of the file.
     pub newest: bool,
-    /// Valkey, and Redis before 7.4, refuse the file, because fields of a hash expire.
+    /// Valkey, and Redis before 7.4, refuse the file, because it contains a hash with expiring fields.
     pub all_but_redis_7_4: bool,
 }
 
 impl Misfits {
-    /// The oldest form that holds all of `stream`. Notes the servers that cannot use it.
+    /// Chooses the oldest dialect that represents `stream` without loss, and records which servers cannot load it.
     pub(super) fn choose_dialect(&mut self, stream: &Stream<'_>) -> Result<Dialect, OpError> {
         for entry in stream.entries(0..stream.len()) {
             self.newest |= entry?.items().any(listpack::is_disputed);

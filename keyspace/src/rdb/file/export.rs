@@ -20,7 +20,7 @@ use crate::rdb::format::value_type;
 use crate::rdb::payload::{CRC, TRAILER_BYTES};
 use crate::rdb::writer::Writer;
 
-/// The format of Redis 7.0. A later server reads its own types under this header too.
+/// The header of Redis 7.0. Later versions also accept their own types under this header.
 const REDIS_HEADER: &[u8] = b"REDIS0010";
 const VALKEY_HEADER: &[u8] = b"VALKEY080";
 
@@ -60,14 +60,16 @@ impl<W: Write> RdbWriter<W> {
         Ok(Self { out, db: None, is_valkey, destination: None })
     }
 
-    /// The same writer, with which [`export`] writes streams as `destination` reads them.
+    /// The same writer, configured so that [`export`] encodes values for `destination`.
     #[must_use]
     pub fn for_server(self, destination: Option<Destination>) -> Self {
         Self { destination, ..self }
     }
 
-    /// Writes a key whose value is in `payload`, and reads all `payload_len` bytes of that. Of a value
-    /// with an unknown type, whose end a reader could not find, only that type is written.
+    /// Writes a key whose value is in the `DUMP` payload `payload`, and consumes all `payload_len` bytes.
+    ///
+    /// If the value's type is unknown, only the type number is written, because a reader of the file could not find the
+    /// value's end.
     pub fn copy_payload(
         &mut self,
         (db, key): (u64, &[u8]),
@@ -130,7 +132,7 @@ impl<W: Write> RdbWriter<W> {
         })
     }
 
-    /// Lends `encode` a writer whose bytes go to the file at once.
+    /// Calls `encode` with a writer that passes its bytes straight to the file.
     fn encode(
         &mut self,
         budget: &Budget,
@@ -156,17 +158,17 @@ impl<W: Write> RdbWriter<W> {
 pub struct Exported {
     /// How many keys the file has.
     pub keys: u64,
-    /// Whether pops had taken elements that no client had confirmed yet. The file lacks those.
+    /// Whether some popped elements were still under an unacknowledged lease. The file does not contain them.
     pub lacks_deliveries: bool,
     /// The servers that cannot use the file.
     pub misfits: Misfits,
     has_libraries: bool,
 }
 
-/// Writes the keys that `keyspace` has in `slots` to `file`, and adds them to `exported`. `on_key` is
-/// told the count after each key.
+/// Writes the keys that `keyspace` has in `slots` to `file`, and counts them in `exported`. `on_key` is called with the
+/// count after each key.
 ///
-/// Each group's keyspace has a clock of its own, by which its deadlines become Unix times.
+/// Each group has its own clock, so deadlines are converted to Unix times with the clock of `keyspace`.
 pub fn export(
     (keyspace, slots): (&Keyspace, &[Range<u16>]),
     file: &mut RdbWriter<impl Write>,

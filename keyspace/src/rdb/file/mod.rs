@@ -1,6 +1,6 @@
 //! Whole RDB files: reads those of Redis and Valkey, and writes a keyspace as one.
 //!
-//! Both take memory for one element at a time, however large the file and its values are.
+//! Both hold only one element in memory at a time, however large the file and its values are.
 //!
 //! ```text
 //! "REDIS" and four digits, or "VALKEY" and three

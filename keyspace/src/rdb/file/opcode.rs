@@ -1,6 +1,6 @@
 //! The opcodes that begin the records of an RDB file other than keys.
 
-/// Valkey's: a slot is being moved to this server. Redis uses the number for modules' data on keys.
+/// In Valkey, a slot that is being migrated to this server. Redis uses the same number for modules' metadata on keys.
 pub(super) const SLOT_IMPORT: u8 = 243;
 pub(super) const SLOT_SIZES: u8 = 244;
 pub(super) const FUNCTIONS: u8 = crate::rdb::format::LIBRARY;

@@ -31,7 +31,7 @@ pub enum Part<'a> {
     Scored(&'a [u8], f64),
     /// An entry of a stream: its id, and its fields and values in turn.
     Entry(EntryId, &'a [Cow<'a, [u8]>]),
-    /// What a stream knows of its former entries.
+    /// The stream's counters, which also cover deleted entries.
     History {
         /// The highest id that was ever added.
         last_id: EntryId,
@@ -44,7 +44,7 @@ pub enum Part<'a> {
     Group {
         /// Its name.
         name: &'a [u8],
-        /// The last entry that it was given.
+        /// The id of the last entry delivered to it.
         last_id: EntryId,
         /// How many entries it has read, if that is known.
         entries_read: Option<u64>,
@@ -79,22 +79,22 @@ pub enum Obstacle {
     /// A string, or a string in a collection, is over the limit.
     #[error("its value, or an element of it, is longer than {} MiB", .0 >> 20)]
     ValueTooLong(usize),
-    /// The value belongs to a module, which calls its type so.
+    /// The value has a module type with this name.
     #[error("it has the type {0} of a module")]
     Module(String),
     /// The value is an array.
     #[error("it is an array, a type that Oarlock does not have")]
     Array,
-    /// The reader takes zipmaps, and never returns this.
+    /// Never returned, because the reader supports zipmaps.
     #[error("it has an encoding of Redis 2.4; load and save the file with a later Redis")]
     Zipmap,
-    /// The reader takes hashes with expiring fields, and never returns this.
+    /// Never returned, because the reader supports hashes with expiring fields.
     #[error("fields of this hash expire, and in Oarlock only keys do; HPERSIST them at the source")]
     ExpiringFields,
     /// The value is a stream with pending entries that belong to no consumer.
     #[error("XNACK has left pending entries without a consumer; XAUTOCLAIM them at the source")]
     ReleasedEntries,
-    /// A running server has given a value with this number for its type.
+    /// A running server returned a value with this unknown type number.
     #[error(
         "it has the RDB type {0}, which this version of Oarlock does not know; copy it by commands"
     )]

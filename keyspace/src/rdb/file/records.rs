@@ -1,4 +1,5 @@
-//! Reads an RDB file record by record. A value stays in the file until its parts are asked for.
+//! Reads an RDB file record by record. A value is skipped at first, and only decoded when the caller asks for its
+//! parts.
 
 use std::io::{self, Cursor, Read, Seek};
 use std::ops::Range;
@@ -23,7 +24,8 @@ const HEADER_BYTES: usize = 9;
 /// Files end with a checksum from this version on.
 const CHECKSUM_VERSION: u32 = 5;
 
-/// A server ends a snapshot that it streams with so many random hexadecimal digits. `redis-cli --rdb -` passes them on.
+/// A server ends a streamed snapshot with this many random hexadecimal digits, and `redis-cli --rdb -` includes them in
+/// its output.
 const MARK_BYTES: usize = 40;
 
 /// Why a file cannot be read.
@@ -43,7 +45,7 @@ pub enum FileError {
         /// Where the last record begins.
         record: u64,
     },
-    /// A record is not what a server writes.
+    /// A record is malformed.
     #[error("it is damaged in the record at offset {record}, before offset {offset}")]
     Damaged {
         /// How far the record could be read.
@@ -61,7 +63,7 @@ pub enum FileError {
         /// Where the record begins.
         record: u64,
     },
-    /// The server was receiving slots, of which the file has only some keys.
+    /// Slots were being migrated to the server, so the file has only some of their keys.
     #[error(
         "the record at offset {0} says that slots were being moved to the server; save it again when the move has ended"
     )]
@@ -91,7 +93,7 @@ pub enum Record {
     ModuleData(String),
 }
 
-/// A key, and where its value is.
+/// A key, and the location of its value in the file.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct KeyRecord {
@@ -113,7 +115,7 @@ pub struct KeyRecord {
 }
 
 impl KeyRecord {
-    /// The value's kind, unless a store has no such kind.
+    /// The value's type; `None` if the store does not support it.
     pub fn kind(&self) -> Option<Kind> {
         kind_in_file(self.value_type)
     }
@@ -123,9 +125,9 @@ impl KeyRecord {
         expiring_hash::TYPES.contains(&self.value_type)
     }
 
-    /// Whether `RESTORE` knows the value's encoding, and takes a payload of its length.
+    /// Whether `RESTORE` supports the value's encoding and accepts a payload of its length.
     pub fn fits_restore(&self) -> bool {
-        /// The longest encoding of a string's length that fits, in front of the longest string.
+        /// The size of the length prefix of the longest string that the store accepts.
         const LENGTH_BYTES: usize = 5;
 
         let len = self.value.end - self.value.start;
@@ -133,7 +135,7 @@ impl KeyRecord {
     }
 }
 
-/// Reads an RDB file of Redis 2.6 to 8, or of Valkey. It trusts no byte.
+/// Reads an RDB file of Redis 2.6 to 8, or of Valkey. It treats the file as untrusted.
 pub struct RdbReader<R> {
     window: Window<R>,
     budget: Budget,
@@ -196,8 +198,8 @@ impl<R: Read + Seek> RdbReader<R> {
         self.next
     }
 
-    /// Whether a record so far has said that the file is the base of an append-only directory. Other files then
-    /// have the later writes.
+    /// Whether the records so far mark the file as the base file of an append-only directory. Later writes are then in
+    /// other files.
     pub fn is_append_only_base(&self) -> bool {
         self.is_append_only_base
     }
@@ -230,7 +232,8 @@ impl<R: Read + Seek> RdbReader<R> {
         }
     }
 
-    /// Takes the record that begins with the byte `first`. It may only tell of the next key.
+    /// Reads the record that begins with the byte `first`. Returns `None` for a record that holds only metadata, such
+    /// as the next key's expiry.
     fn take_record(
         &mut self,
         first: u8,
@@ -332,8 +335,10 @@ impl<R: Read + Seek> RdbReader<R> {
         Ok(digest.finalize())
     }
 
-    /// Calls `visit` with each part of the value, up to an error. Returns why a store cannot hold the
-    /// key, if it cannot; `visit` has then seen only some parts, or none.
+    /// Calls `visit` with each part of the value, and stops at the first error.
+    ///
+    /// If the store cannot hold the key, it returns the reason. `visit` may then have seen only some of the parts, or
+    /// none.
     pub fn visit<E: From<FileError>>(
         &mut self,
         record: &KeyRecord,
@@ -362,7 +367,8 @@ impl<R: Read + Seek> RdbReader<R> {
         }
     }
 
-    /// Why a store cannot hold the key, if it cannot. This reads only a value that may be such.
+    /// The reason why the store cannot hold the key, if there is one. The value is read only if its type or size does
+    /// not settle that.
     pub fn obstacle(&mut self, record: &KeyRecord) -> Result<Option<Obstacle>, FileError> {
         let is_plain = kind_of(record.value_type).is_some()
             && record.value_type != value_type::STREAM_5

@@ -29,10 +29,10 @@ struct Group {
 }
 
 impl StreamHead {
-    /// The head holds the first so many pending entries. They take at most 3.1 MiB.
+    /// The maximum number of pending entries in the payload. They take at most 3.1 MiB.
     pub const PENDING_MAX: usize = 65_536;
 
-    /// Takes the next part of the stream.
+    /// Adds the next part of the stream.
     pub fn add(&mut self, part: Part<'_>) {
         match (part, self.groups.last_mut()) {
             (Part::Group { name, last_id, entries_read }, _) => {

@@ -14,19 +14,20 @@ use crate::rdb::format::{DecodeError, require, value_type};
 use crate::rdb::reader::{Reader, Source as _};
 use crate::rdb::{expiring_hash, stream, stream_node};
 
-/// A function that takes the next part of a value.
+/// A callback that receives each part of a value.
 pub(super) type Visit<'f> = &'f mut dyn FnMut(Part<'_>) -> Result<(), DecodeError>;
 
-/// The types that files have, and that `RESTORE` does not take.
+/// Value types that occur in files, but that `RESTORE` does not accept.
 const MODULE: u8 = 7;
 const HASH_ZIPMAP: u8 = 9;
 const ARRAY: u8 = 28;
 
-/// Our own type, in the copy of a running server. Its value is one byte: a type that we do not know.
+/// A type of our own, used in files that are copied from a running server. It replaces a value of an unknown type, and
+/// consists of one byte: that type's number.
 pub(super) const STAND_IN: u8 = 200;
 
-/// Whether the end of such a value can be found. Valkey and Redis number their types differently from those of
-/// Redis 7.2 on.
+/// Whether the reader can find the end of a value of this type. Valkey and Redis use different numbers for the types
+/// added after Redis 7.2.
 pub(super) fn is_known(value_type: u8, is_valkey: bool) -> bool {
     let is_of_server =
         value_type <= value_type::STREAM_3 || (value_type == HASH_EXPIRING_VALKEY) == is_valkey;
@@ -42,7 +43,7 @@ pub(super) fn kind_in_file(value_type: u8) -> Option<Kind> {
 }
 
 impl<R: Read + Seek> Input<'_, R> {
-    /// Passes over a value, and decompresses nothing.
+    /// Skips a value without decompressing it.
     pub(super) fn skip_value(&mut self, value_type: u8) -> Result<(), DecodeError> {
         match value_type {
             value_type::STRING
@@ -86,7 +87,7 @@ impl<R: Read + Seek> Input<'_, R> {
         }
     }
 
-    /// Passes over the data of a module, and returns the name of its type.
+    /// Skips the data of a module, and returns the name of its type.
     pub(super) fn skip_module(&mut self) -> Result<String, DecodeError> {
         const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         const END: u64 = 0;
@@ -111,7 +112,7 @@ impl<R: Read + Seek> Input<'_, R> {
         }
     }
 
-    /// Takes a count, and calls `take` so many times.
+    /// Reads a count, and calls `take` that many times.
     fn repeat(
         &mut self,
         mut take: impl FnMut(&mut Self) -> Result<(), DecodeError>,
@@ -123,7 +124,7 @@ impl<R: Read + Seek> Input<'_, R> {
         (0..count).try_for_each(|_| self.skip_string().map(drop))
     }
 
-    /// Passes over a time or a score.
+    /// Skips a time or a score.
     fn skip_number(&mut self) -> Result<(), DecodeError> {
         self.window.skip(8)
     }
@@ -131,7 +132,7 @@ impl<R: Read + Seek> Input<'_, R> {
     fn skip_text_scored(&mut self) -> Result<(), DecodeError> {
         self.skip_strings(1)?;
         let [len] = self.array()?;
-        // The three highest lengths stand for scores that are no finite numbers.
+        // The three highest lengths stand for NaN and the infinities, which have no text.
         self.window.skip(if len < 253 { len.into() } else { 0 })
     }
 

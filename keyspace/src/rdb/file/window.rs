@@ -24,7 +24,7 @@ pub(super) struct Window<R> {
     /// The bytes of the file from the offset `start` on.
     bytes: Vec<u8>,
     start: u64,
-    /// Why the last read failed, if the bytes themselves are not to blame.
+    /// The cause of the last failure, if it was an I/O error or the end of the file rather than malformed data.
     pub(super) failure: Option<io::Error>,
     /// The sum of the skipped strings' lengths, after decompression.
     pub(super) skipped_bytes: u64,
@@ -53,7 +53,7 @@ impl<R: Read + Seek> Window<R> {
         Ok(())
     }
 
-    /// The `len` bytes at `offset`, which the file has.
+    /// The `len` bytes at `offset`, which must lie within the file.
     fn at(&mut self, offset: u64, len: usize) -> Result<&[u8], DecodeError> {
         if offset < self.start || offset + len as u64 > self.start + self.bytes.len() as u64 {
             let wanted = (len.max(WINDOW_BYTES) as u64).min(self.len - offset);
@@ -77,7 +77,7 @@ pub(super) struct Input<'b, R> {
 }
 
 impl<R: Read + Seek> Input<'_, R> {
-    /// Passes over a string of any length. Returns its length after decompression.
+    /// Skips a string of any length. Returns its length after decompression, or its stored length if that is greater.
     pub(super) fn skip_string(&mut self) -> Result<u64, DecodeError> {
         let (stored_len, len) = match self.array()? {
             [INTEGER_8_BITS] => (1, 1),
@@ -107,7 +107,8 @@ impl<'b, R: Read + Seek> Source<'b> for Input<'b, R> {
     fn length(&mut self) -> Result<u64, DecodeError> {
         let begin = self.window.position;
         let available = (self.window.len - begin).min(LENGTH_BYTES_MAX as u64) as usize;
-        // With padding, a length that is cut off fails as the end of the file, and not as damage.
+        // The bytes are padded with zeros, so that a truncated length is reported as the end of the file, not as
+        // corruption.
         let mut bytes = [0; LENGTH_BYTES_MAX];
         bytes[..available].copy_from_slice(self.window.at(begin, available)?);
 
@@ -117,7 +118,7 @@ impl<'b, R: Read + Seek> Source<'b> for Input<'b, R> {
         Ok(length)
     }
 
-    /// A string that is too long is an error, and is passed over.
+    /// If the string is too long, this skips it and returns an error.
     fn string(&mut self) -> Result<Cow<'_, [u8]>, DecodeError> {
         let begin = self.window.position;
         if self.skip_string()? > DECOMPRESSED_BYTES_MAX.max(self.budget.limits.value_bytes) as u64 {

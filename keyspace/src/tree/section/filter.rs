@@ -7,7 +7,7 @@
 const POSITIONS_PER_WORD: usize = 4;
 const BITS_PER_POSITION: u32 = 5;
 
-/// The filter of these positions.
+/// Builds the filter for these positions.
 pub(super) fn of(positions: &[u64]) -> Vec<u8> {
     let mut words = vec![0_u64; positions.len().div_ceil(POSITIONS_PER_WORD)];
     for position in positions {
@@ -17,7 +17,7 @@ pub(super) fn of(positions: &[u64]) -> Vec<u8> {
     words.into_iter().flat_map(u64::to_le_bytes).collect()
 }
 
-/// Whether `position` may be among those of `filter`. Without a filter, any may be.
+/// Whether `position` may be in `filter`. An empty filter matches every position.
 pub(super) fn may_hold(filter: &[u8], position: u64) -> bool {
     let words = filter.as_chunks().0;
     let (nth, bits) = place_of(position, words.len());

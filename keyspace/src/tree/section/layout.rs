@@ -1,4 +1,4 @@
-//! Finds a section and its blocks from the section's end.
+//! Locates a section and its blocks, starting from the trailer at the section's end.
 //!
 //! ```text
 //! the directory; for each block:
@@ -11,38 +11,38 @@
 //! u64  a bit for each space that was cleared since the section before
 //! ```
 //!
-//! Up to level 2 a section has its one index in the place of the directory, and the trailer begins with
-//! the number of index entries.
+//! Up to feature level 2, a section has a single index instead of the directory, and the trailer begins with the number
+//! of index entries.
 
 use std::ops::Range;
 
 use crate::key::space_of;
 use crate::tree::index::ENTRY_BYTES;
 
-/// The trailer has this many numbers of eight bytes.
+/// The number of `u64` fields in the trailer.
 pub(super) const TRAILER_NUMBERS: usize = 4;
 
-/// Is added to the trailer's first number if that counts blocks.
+/// A flag in the trailer's first field. It is set if that field counts blocks rather than index entries.
 pub(super) const HAS_BLOCKS: u64 = 1 << 63;
 
-/// The directory has this many numbers of eight bytes for each block.
+/// The number of `u64` fields in the directory for each block.
 pub(super) const BLOCK_NUMBERS: usize = 5;
 
-/// Where a section and its records lie in their part.
+/// The byte offsets of a section and its records in their snapshot file (*part*).
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// Where the section begins.
     pub begin: usize,
     /// Where its blocks are, or its records if it has no blocks.
     pub records: Range<usize>,
-    /// The directory, or else the index.
+    /// The directory, or the index if the section has no blocks.
     table: Range<usize>,
     pub(super) has_blocks: bool,
     /// The fourth number of the trailer. Its meaning depends on the version of the snapshot.
     pub fourth: u64,
 }
 
-/// Where some consecutive records, their index and their filter lie in their part.
+/// The byte ranges of a block's records, index and filter in their snapshot file.
 #[derive(Clone, Debug)]
 pub(super) struct Block {
     /// No record has a lower position.
@@ -55,7 +55,7 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// The space of all its records, if the directory tells.
+    /// The space of the block's records, if its first and last positions are in the same space.
     pub(super) fn space(&self) -> Option<u8> {
         Some(space_of(self.first)).filter(|space| *space == space_of(self.last))
     }
@@ -92,7 +92,8 @@ impl Layout {
         self.table.end + TRAILER_NUMBERS * size_of::<u64>()
     }
 
-    /// The blocks of this section of `part`; `None` if they are out of order or do not fill it.
+    /// Reads the directory of this section of `part`; `None` if the blocks are out of order or do not exactly fill the
+    /// section.
     pub(super) fn blocks(&self, part: &[u8]) -> Option<Vec<Block>> {
         if !self.has_blocks {
             let records = self.records.clone();

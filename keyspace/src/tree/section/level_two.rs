@@ -1,4 +1,5 @@
-//! Writes a section as levels 1 and 2 have it: all records, one index, and no filter or directory.
+//! Writes a section in the format of feature levels 1 and 2: all records, then one index, without filters or a
+//! directory.
 
 use std::io::{self, Write};
 
@@ -10,11 +11,11 @@ use crate::tree::index::{ENTRY_BYTES, IndexBuilder};
 /// An index that does not fit in memory is written in pieces of this size.
 const INDEX_PIECE_BYTES: usize = 4 << 10;
 
-/// Writes the rest of a section whose head of `head_len` bytes is written: `records`, which are in
-/// order, their index, and the trailer.
+/// Writes the sorted `records`, their index and the trailer. The caller has already written the header, which has
+/// `head_len` bytes.
 ///
-/// The index takes a 64th of the records' length. Up to `index_bytes_max` of it are kept in memory,
-/// and the rest is made by reading the later records a second time.
+/// The index is up to 1/64 of the size of the records. About `index_bytes_max` bytes of it are built in memory, and the
+/// rest is built in a second pass over the remaining records.
 pub fn write<'a>(
     out: &mut dyn Write,
     head_len: usize,

@@ -1,4 +1,5 @@
-//! A section of a snapshot: sorted records, which are read in place from mapped bytes or from memory.
+//! A section of a snapshot file, in a format like that of an SST file: sorted records, which are read in place from a
+//! memory mapping or a buffer.
 //!
 //! ```text
 //! the head (`snapshot`)
@@ -9,8 +10,8 @@
 //! the directory of the blocks, and the trailer (`layout`)
 //! ```
 //!
-//! A section is found from its trailer. Opening it reads the directory, and no record. A section of
-//! [level 1 or 2](write()) is read as one block without a filter.
+//! A section is located from its trailer. Opening it reads the directory, but no record. A section of [feature level 1
+//! or 2](write()) is read as one block without a filter.
 
 mod filter;
 mod layout;

@@ -25,16 +25,19 @@ const RECORD_BYTES_MAX: usize = 128 + KEY_BYTES_MAX + SizeLimits::CEILING.elemen
 /// one checksum covers.
 const VERIFIED_AT_ONCE_BYTES: usize = 1 << 20;
 
-/// A scan that has read this many bytes of a block asks the system for as many again.
+/// A scan starts prefetching once it has read this many bytes of a block. Each prefetch covers as many bytes as the
+/// scan has read so far, up to 1 MiB.
 const LONG_SCAN_BYTES: usize = 32 << 10;
 
-/// Where index entries are on average further apart, values are so large that reading ahead pays.
+/// A block keeps read-ahead on if its index entries are on average further apart than this, because its values are then
+/// large.
 const LOOKUP_BYTES_MAX: usize = 8 << 10;
 
-/// So it does in a block that its last value has made longer than this.
+/// A block also keeps read-ahead on if a large last value has made it longer than this.
 const LOOKUP_BLOCK_BYTES_MAX: usize = BLOCK_BYTES + (256 << 10);
 
-/// A process can have only so many mappings, and each range with other advice counts as one.
+/// The most ranges of a section for which read-ahead is turned off. Each range with its own `madvise` setting counts
+/// against the process's limit on memory mappings.
 const LOOKUP_RANGES_MAX: usize = 64;
 
 /// One section, open for reading.
@@ -45,18 +48,19 @@ pub struct Section {
     blocks: Arc<[Block]>,
 }
 
-/// How far a section has been read through.
+/// The progress of a sequential read that verifies checksums.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cursor {
     block: usize,
-    /// Where in the part the next record begins, unless its block begins later.
+    /// The file offset of the next record. If the current block begins after it, the read continues at the block's
+    /// start.
     pub(crate) offset: usize,
-    /// Where in the part the verified bytes end.
+    /// The file offset up to which checksums have been verified.
     verified_end: usize,
 }
 
 impl Cursor {
-    /// The same place, with the bytes verified that a `later` cursor has verified.
+    /// This cursor with the verified range of a `later` one, so that those bytes are not verified again.
     pub(crate) fn verified_as_far_as(self, later: Self) -> Self {
         Self { verified_end: later.verified_end, ..self }
     }
@@ -77,8 +81,8 @@ impl Section {
         Ok(section)
     }
 
-    /// Tells the system not to read ahead among short records. Beyond memory, a search would otherwise
-    /// read hundreds of KiB.
+    /// Turns off the kernel's read-ahead for blocks of short records. If the data exceeds memory, a single lookup would
+    /// otherwise read hundreds of KiB from disk.
     fn expect_lookups(&self) {
         let has_long_values = |block: &Block| {
             let len = block.records.len();
@@ -89,14 +93,14 @@ impl Section {
         ranges.take(LOOKUP_RANGES_MAX).for_each(|range| self.part.expect_lookups(range));
     }
 
-    /// Opens the one section of a part that this peer has written.
+    /// Opens a snapshot file that this replica has written, and that therefore consists of one section.
     pub fn of_whole(part: &Part) -> Self {
         let section = Self::last_of(part, part.len()).expect("storage verifies snapshots");
         assert_eq!(section.layout.begin, 0, "a part is written as one section");
         section
     }
 
-    /// The bytes in front of the records.
+    /// The section's header: the bytes before the first record.
     pub fn head(&self) -> &[u8] {
         &self.part[self.layout.begin..self.layout.records.start]
     }
@@ -106,7 +110,7 @@ impl Section {
         self.layout.fourth
     }
 
-    /// Whether it was written at level 3 or later.
+    /// Whether the section has the block format of feature level 3 and later.
     pub(crate) fn has_blocks(&self) -> bool {
         self.layout.has_blocks
     }
@@ -123,7 +127,8 @@ impl Section {
             .find(|record| record.key.bytes == key.bytes)
     }
 
-    /// The records of a block from shortly before `position` on, unless the section lacks that position.
+    /// The rest of the block that may contain `position`, starting shortly before that position; `None` if the
+    /// directory or the filter rules it out.
     #[inline]
     pub(crate) fn records_near(&self, position: u64) -> Option<&[u8]> {
         let block = self.blocks_from(position).first().filter(|block| block.first <= position)?;
@@ -142,7 +147,8 @@ impl Section {
             .map(|raw| raw.decode().expect(INTACT))
     }
 
-    /// The record that has the byte at this `offset` from the first record, or else the next one.
+    /// The record that contains the byte at `offset`, counted from the first record. If that byte is between the
+    /// records of two blocks, the next record.
     pub(crate) fn record_at(&self, offset: usize) -> Option<Record<'_>> {
         let wanted = self.layout.records.start + offset;
         let block = self.blocks.get(self.blocks.partition_point(|it| it.records.end <= wanted))?;
@@ -177,7 +183,7 @@ impl Section {
         &self.blocks[self.blocks.partition_point(|block| block.last < position)..]
     }
 
-    /// Where in the part a search of `block` for `position` begins.
+    /// The file offset at which a search of `block` for `position` begins.
     fn start_of(&self, block: &Block, position: u64) -> usize {
         block.records.start + self.index(block).start_of(position)
     }
@@ -191,12 +197,13 @@ impl Section {
     }
 }
 
-/// Checksums. They are verified before bytes are copied. Otherwise bytes that the disk has damaged
-/// would get a valid checksum in the copy.
+/// Checksum verification. Bytes must be verified before they are copied, because data that the disk has corrupted would
+/// otherwise get a valid checksum in the copy.
 impl Section {
     /// The next record that lies in none of the `hidden_spaces`.
     ///
-    /// At damage the records end, and `damage` gets an error of the kind [`ErrorKind::InvalidData`].
+    /// If a checksum is wrong, it returns `None` and stores an error of the kind [`ErrorKind::InvalidData`] in
+    /// `damage`.
     pub(crate) fn next_verified(
         &self,
         cursor: &mut Cursor,
@@ -213,7 +220,8 @@ impl Section {
                 continue;
             }
 
-            // The length may be damaged, but it lies within the bytes that are verified.
+            // The length field is not verified yet. It lies within the range that is verified next, so corruption is
+            // detected before the record is decoded.
             let mut rest = &self.part[offset..end];
             cursor.offset = offset + claimed_len(rest);
             if cursor.verified_end < cursor.offset {
@@ -250,7 +258,7 @@ impl Section {
         self.blocks.iter().try_for_each(|block| self.verify(block.index.start..block.filter.end))
     }
 
-    /// Verifies what stands before and after the blocks.
+    /// Verifies the header, the directory and the trailer.
     pub(crate) fn verify_ends(&self) -> io::Result<()> {
         self.verify(self.layout.begin..self.layout.records.start)?;
         self.verify(self.layout.records.end..self.layout.end())
@@ -261,7 +269,7 @@ impl Section {
     }
 }
 
-/// The check of a section that may hold any bytes.
+/// Validation of a section whose bytes are not trusted to be well-formed.
 impl Section {
     /// Reads every record, and checks it against the format and the index. An error says what is wrong.
     /// The first section of a snapshot may not delete anything, since there is nothing before it.

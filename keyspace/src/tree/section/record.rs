@@ -14,16 +14,16 @@ use std::ops::Range;
 use crate::encoding::{Input, length, put_varint};
 use crate::key::{KeyRef, Kind, Record, Value};
 
-/// Stands in the place of a value's kind.
+/// The value of the kind byte in a tombstone.
 const TOMBSTONE: u8 = 0;
 
-/// The bit that is added to the kind of a record with a deadline.
+/// The flag in the kind byte of a record that has a deadline.
 const HAS_DEADLINE: u8 = 0x80;
 
 /// Where the length stands in a record, after the position.
 const LENGTH_FIELD: Range<usize> = 8..12;
 
-/// The reason why a record that storage has verified can be decoded.
+/// The `expect` message for decoding a record whose bytes storage has verified.
 pub(super) const INTACT: &str = "records are as they were written";
 
 /// A record of which only the position is decoded. A search skips most records in this form.
@@ -64,7 +64,7 @@ impl<'a> RawRecord<'a> {
     }
 }
 
-/// Encodes a record into `prefix`, up to the bytes of its value. Returns these bytes, uncopied.
+/// Encodes everything except the bytes of the value into `prefix`. Returns the value's bytes without copying them.
 pub(super) fn encode_up_to_value<'a>(
     Record { key, value }: Record<'a>,
     prefix: &mut Vec<u8>,
@@ -91,14 +91,14 @@ pub(super) fn encode_up_to_value<'a>(
     value_bytes
 }
 
-/// How long the first record in `bytes` says that it is.
+/// The length of the first record in `bytes` according to its length field, which is not validated.
 #[inline]
 pub(super) fn claimed_len(bytes: &[u8]) -> usize {
     let field = bytes.get(LENGTH_FIELD).and_then(|field| field.try_into().ok());
     LENGTH_FIELD.end + field.map_or(0, u32::from_le_bytes) as usize
 }
 
-/// Writes a record, and returns its length. `prefix` is a buffer.
+/// Writes a record, and returns its length. `prefix` is a scratch buffer.
 pub(super) fn write_record(
     out: &mut dyn Write,
     record: Record<'_>,

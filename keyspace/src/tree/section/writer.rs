@@ -1,4 +1,5 @@
-//! Writes a section record by record. It holds only the directory, and the index and filter of one block.
+//! Writes a section one record at a time. Only the directory and the current block's index and filter are kept in
+//! memory.
 
 use std::io::{self, Write};
 use std::mem::take;
@@ -17,12 +18,12 @@ pub(super) const BLOCK_BYTES: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct SectionWriter {
     head_len: usize,
-    /// The length of the blocks that have ended.
+    /// The total length of the finished blocks.
     blocks_len: usize,
     directory: Vec<[u64; BLOCK_NUMBERS]>,
-    /// The positions in the present block.
+    /// The positions in the current block.
     positions: Vec<u64>,
-    /// The length of the present block's records.
+    /// The length of the current block's records.
     records_len: usize,
     index: IndexBuilder,
     /// A buffer for the beginning of a record.
@@ -30,12 +31,12 @@ pub struct SectionWriter {
 }
 
 impl SectionWriter {
-    /// Goes on with a section whose head of `head_len` bytes is written.
+    /// A writer for a section whose header of `head_len` bytes has already been written.
     pub fn after_head(head_len: usize) -> Self {
         Self { head_len, ..Self::default() }
     }
 
-    /// Writes a record, whose key is greater than all before it.
+    /// Writes a record. Its key must be greater than all earlier ones.
     pub fn push(&mut self, out: &mut dyn Write, record: Record<'_>) -> io::Result<()> {
         let position = record.key.position;
         if let Some(&last) = self.positions.last()
@@ -52,7 +53,7 @@ impl SectionWriter {
         Ok(())
     }
 
-    /// Writes all that follows the last record.
+    /// Finishes the last block, and writes the directory and the trailer.
     pub fn finish(mut self, out: &mut dyn Write, cleared_spaces: u64) -> io::Result<()> {
         self.end_block(out)?;
         let directory = self.directory.as_flattened();

@@ -10,10 +10,11 @@ use super::position::{
 /// Half the length of the equator.
 const HALF_WORLD_METRES: f64 = 20_037_726.37;
 
-/// The bounds of an area are this much wider, so that no rounding leaves a member out.
+/// The margin added to an area's bounds, so that rounding errors cannot exclude a member.
 const MARGIN_DEGREES: f64 = 1e-5;
 
-/// The steps east and north to the cells around the centre's, in the order in which Redis returns their members.
+/// The offsets (east, north) of the centre cell and its eight neighbours, in the order in which Redis returns their
+/// members.
 const NEIGHBOURS: [(i64, i64); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
@@ -85,7 +86,7 @@ impl Area {
         ranges
     }
 
-    /// The longitudes, which may pass 180 degrees, and the latitudes that the area can reach.
+    /// The bounding box of the area: its longitudes, which may extend beyond 180 degrees, and its latitudes.
     fn bounds(self) -> [RangeInclusive<f64>; 2] {
         let Position { longitude, latitude } = self.centre;
         let (half_width, half_height) = match self.shape {
@@ -106,7 +107,9 @@ impl Area {
         ]
     }
 
-    /// The bits of each axis for cells that are two to four times as wide as the area's radius. Cells narrow towards the poles.
+    /// The precision, in bits for each axis, at which a cell is two to four times as wide as the area's radius.
+    ///
+    /// It is reduced near the poles, where cells are narrower.
     fn finest_bits(self) -> u32 {
         let radius = match self.shape {
             Shape::Circle { radius } => radius,
@@ -121,7 +124,8 @@ impl Area {
     }
 }
 
-/// The parts of one axis around an area's centre.
+/// The intervals of one axis at some precision: the one that contains the area's centre, and those that the area
+/// overlaps.
 struct Axis {
     count: i64,
     centre: i64,
@@ -140,7 +144,7 @@ impl Axis {
         self.centre - self.reached.start() <= 1 && self.reached.end() - self.centre <= 1
     }
 
-    /// The part that is `step` from the centre's, if the area reaches it.
+    /// The interval at the offset `step` from the centre's, if the area overlaps it.
     fn part(&self, step: i64) -> Option<u64> {
         let part = self.centre + step;
         self.reached.contains(&part).then(|| part.rem_euclid(self.count).unsigned_abs())

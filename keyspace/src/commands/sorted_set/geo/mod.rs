@@ -1,6 +1,6 @@
 //! The `GEO` commands. They work on a sorted set whose scores are positions on the earth.
 //!
-//! All angles go through the crate `libm`, which computes the same bits on every processor.
+//! All trigonometry uses the crate `libm`, whose results are identical on every CPU, so that replicas cannot diverge.
 
 mod area;
 pub(crate) mod members;

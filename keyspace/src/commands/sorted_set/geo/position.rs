@@ -43,7 +43,8 @@ impl Position {
         Ok(Self { longitude, latitude })
     }
 
-    /// The middle of the smallest cell with this `score`. Any other number gives some position too.
+    /// The centre of the smallest cell with this `score`. A score that is not a valid geohash also yields some
+    /// position.
     pub(super) fn of_score(score: f64) -> Self {
         let middle = |part: u64, max: f64| {
             let edge = |part: u64| -max + part as f64 / f64::from(1 << AXIS_BITS) * (2.0 * max);
@@ -110,7 +111,8 @@ impl Position {
     }
 }
 
-/// In which of 2^`bits` parts from `-max` to `max` the `degrees` lie. Beyond those the count goes on.
+/// The index of the interval that contains `degrees`, if the range from `-max` to `max` is divided into 2^`bits`
+/// intervals. It is not clamped to that range.
 pub(super) fn part_of(degrees: f64, max: f64, bits: u32) -> i64 {
     ((degrees + max) / (2.0 * max) * f64::from(1 << bits)).floor() as i64
 }
@@ -122,12 +124,12 @@ pub(super) fn cell_at(column: u64, row: u64) -> u64 {
     spread(column) << 1 | spread(row)
 }
 
-/// Every second one of `bits`, from the lowest on.
+/// Extracts the bits at even positions, which undoes the interleaving for one axis.
 fn gather(bits: u64) -> u64 {
     (0..u32::BITS).fold(0, |part, nth| part | ((bits >> (2 * nth)) & 1) << nth)
 }
 
-/// The metres of one `unit`.
+/// The length of one `unit` in metres.
 pub(super) fn parse_unit(unit: &[u8]) -> CommandResult<f64> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
     let found = units.into_iter().find(|(name, _)| unit.eq_ignore_ascii_case(name.as_bytes()));

@@ -11,13 +11,13 @@ use crate::commands::sorted_set::value::{End, SortedSet};
 /// The command whose arguments are read.
 #[derive(Clone, Copy)]
 pub(super) enum Form<'a> {
-    /// `GEORADIUS` and its kin, whose centre and radius come first.
+    /// `GEORADIUS` and its variants, whose centre and radius come first.
     Radius { by_member: bool, may_store: bool },
     /// `GEOSEARCH`, or `GEOSEARCHSTORE` with its destination.
     Search(Option<&'a Bytes>),
 }
 
-/// What the reply tells of each member.
+/// The details that the reply includes for each member.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Details {
     pub(super) distance: bool,
@@ -37,7 +37,7 @@ pub(super) struct Query<'a> {
     centre: Option<Centre>,
     shape: Option<Shape>,
     pub(super) unit_metres: f64,
-    /// The distance with which the result begins, if it is sorted.
+    /// Whether the nearest or the farthest member comes first; `None` if the result is unsorted.
     pub(super) order: Option<End>,
     pub(super) count: Option<usize>,
     /// Whether the search ends with the first `count` members that it finds.
@@ -58,7 +58,7 @@ impl<'a> Query<'a> {
         let mut query = Self::default();
         match form {
             Form::Search(destination) => query.destination = destination,
-            // Redis does not look at the radius then.
+            // If the key does not exist, Redis does not validate the radius.
             Form::Radius { by_member: true, .. } if set.is_none() => _ = args.take_many(3)?,
             Form::Radius { by_member, .. } => {
                 query.take_centre(budget, set, &mut args, by_member)?;

@@ -79,7 +79,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// The memory of a [`Found`] in a vector that doubles, and while it is sorted.
+/// The memory of a [`Found`], allowing for the vector's growth and for sorting.
 const FOUND_BYTES: usize = 96;
 
 struct Found<'s> {
@@ -152,7 +152,7 @@ fn find<'s>(
         }
     }
 
-    // The sort is stable, so members at the same distance have one order in every build.
+    // The sort is stable, so that members at the same distance have the same order in every build.
     if let Some(first) = query.order {
         budget.charge(Work::Sort { count: found.len(), len: 0 })?;
         found.sort_by_key(|it| {
