@@ -16,17 +16,17 @@ use crate::options::Options;
 
 const SCHEME: &str = "s3://";
 
-/// How long a request is repeated, unless the caller says otherwise.
+/// How long a request is retried by default.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// S3 deletes no more objects in one request.
+/// The maximum number of objects that S3 deletes in one request.
 const DELETIONS_MAX: usize = 1000;
 
 /// A folder of a bucket: the objects whose names begin with one prefix. Clones share their connections.
 #[derive(Clone)]
 pub struct Bucket {
     client: Arc<Client>,
-    /// Empty, or with a slash at its end.
+    /// Either empty, or ends with a slash.
     prefix: String,
     patience: Duration,
 }
@@ -81,25 +81,27 @@ impl Bucket {
         Self { prefix: format!("{}{name}/", self.prefix), ..self.clone() }
     }
 
-    /// The folder around this one, and this one's name there.
+    /// Returns the parent folder, and this folder's name within it.
     pub fn parent(&self) -> Option<(Self, &str)> {
         let path = self.prefix.strip_suffix('/')?;
         let (prefix, name) = path.split_at(path.rfind('/').map_or(0, |slash| slash + 1));
         Some((Self { prefix: prefix.to_owned(), ..self.clone() }, name))
     }
 
-    /// The same folder, whose requests are repeated for this long while the server is down or asks to slow down.
+    /// Returns the same folder with a different retry period. Requests are retried for `patience` while the server is
+    /// down or throttles them.
     #[must_use]
     pub fn with_patience(&self, patience: Duration) -> Self {
         Self { patience, ..self.clone() }
     }
 
-    /// The address of the object `name`, for a person.
+    /// The address of the object `name`, for use in messages.
     pub fn address_of(&self, name: &str) -> String {
         format!("{self}/{name}")
     }
 
-    /// Writes an object, and returns its [tag](Object::tag). A reader finds all of it or nothing.
+    /// Writes an object, and returns its [tag](Object::tag). The write is atomic: a reader never sees part of the
+    /// object.
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<String, Error> {
         let key = format!("{}{name}", self.prefix);
         let md5 = &base64::engine::general_purpose::STANDARD.encode(Md5::digest(bytes));
@@ -148,7 +150,7 @@ impl Bucket {
         Ok(())
     }
 
-    /// The objects whose names come `after` that text, in the order of their names.
+    /// Lists the objects whose names sort after the string `after`, in name order.
     pub fn list(&self, after: &str) -> Listing {
         Listing { folder: self.clone(), after: after.to_owned(), token: None, has_ended: false }
     }

@@ -21,17 +21,18 @@ use crate::keys;
 use crate::options::Options;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A request fails when no byte has gone either way for this long.
+/// A request fails if no byte is sent or received for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 const CONNECTIONS_MAX: usize = 32;
 
-/// S3 takes no more in one request.
+/// The largest object that S3 accepts in one request.
 const OBJECT_BYTES_MAX: u64 = 5 << 30;
 
 /// A signature is valid from this long before its request until this long after it.
 const SIGNATURE_MARGIN: Duration = Duration::from_secs(300);
 
-/// The server may have closed a connection that was kept, so even a caller without patience gets a second attempt.
+/// The server may have closed a pooled connection, so a transient failure is retried once even if the retry period is
+/// zero.
 const ATTEMPTS_MIN: u32 = 2;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -42,7 +43,8 @@ pub(crate) struct Client {
     agent: Agent,
     /// How many seconds the server's clock is ahead of this machine's.
     skew_seconds: AtomicI64,
-    /// Until the server has answered once, its address may be wrong, and no caller should wait for it.
+    /// Whether the server has ever responded. Until it has, the endpoint may be wrong, so requests fail after
+    /// `ATTEMPTS_MIN` attempts instead of using the whole retry period.
     has_answered: AtomicBool,
 }
 
@@ -65,7 +67,7 @@ impl Signature<'_> {
     }
 }
 
-/// What a request sends, with the Base64 of its MD5, by which the server checks it.
+/// A request body with its Base64-encoded MD5 digest, which the server uses to verify it.
 #[derive(Clone, Copy)]
 pub(crate) struct Body<'a> {
     pub(crate) bytes: &'a [u8],
@@ -80,7 +82,7 @@ pub(crate) struct Answer {
 /// Why one attempt has failed.
 enum Failure {
     Missing,
-    /// The same request may succeed later.
+    /// A transient failure: the same request may succeed later.
     Passing(String),
     Lasting(String),
 }
@@ -110,8 +112,9 @@ impl Client {
         })
     }
 
-    /// Sends the request that `sign` makes, and repeats it for the time of `patience` while it fails in a way that may
-    /// pass. An error says that the caller could not do `what` to the object at `address`.
+    /// Sends the request that `sign` builds, and retries transient failures with back-off for up to `patience`.
+    ///
+    /// `what` and `address` are used only in errors, as in "cannot read ADDRESS".
     pub(crate) fn send(
         &self,
         (what, address): (&str, &str),
@@ -163,7 +166,7 @@ impl Client {
         let content = content.with_config().limit(OBJECT_BYTES_MAX).read_to_vec();
         let content = content.map_err(|error| self.unanswered(&error))?;
 
-        // A server that has begun its answer with 200 reports a later error in the body.
+        // A server that has already sent status 200 reports a later error in the response body.
         let refusal = Refusal::of(&content).filter(|_| body.is_some() || !head.status.is_success());
         if head.status.is_success() && refusal.is_none() {
             return Ok(Answer { headers: head.headers, body: content });
@@ -189,7 +192,8 @@ impl Client {
         })
     }
 
-    /// Returns whether the signatures so far may have been invalid at the time in `headers`.
+    /// Updates the clock skew from the `Date` header. Returns whether it changed so much that earlier signatures may
+    /// have been invalid at the server.
     fn learn_time(&self, headers: &HeaderMap) -> bool {
         let date = headers.get("date").map(http::HeaderValue::as_bytes);
         let Some(Ok(time)) = date.map(|date| DateTimeParser::new().parse_timestamp(date)) else {
@@ -215,7 +219,7 @@ impl Client {
             (_, ureq::Error::Io(error)) => {
                 Failure::Passing(format!("no answer from {host}: {error}"))
             }
-            // These have the signed address in them.
+            // The texts of these errors contain the signed URL, so they must not be shown.
             (_, ureq::Error::BadUri(_) | ureq::Error::RequireHttpsOnly(_)) => {
                 Failure::Lasting(format!("{host} is no address of a server"))
             }
@@ -228,7 +232,7 @@ impl Client {
     }
 }
 
-/// The first error in the XML of an answer.
+/// The first error in an XML response.
 #[derive(Default)]
 struct Refusal {
     code: String,

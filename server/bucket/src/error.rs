@@ -1,6 +1,6 @@
 //! Why a request to a bucket failed.
 
-/// Why a bucket has not done what it was asked. Each text names the object or the setting.
+/// Why a bucket operation failed. Each message names the object or the setting concerned.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -8,7 +8,8 @@ use crate::options::{read_text, variable};
 
 const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
-/// The keys in the `named` file, or else in the variables, or else in the usual file.
+/// Looks up the keys: in the `named` file if there is one, otherwise in the environment variables, and finally in the
+/// standard AWS credentials file.
 pub(crate) fn find(named: Option<&Path>) -> Result<Credentials, String> {
     if let Some(path) = named {
         return of_file(path);
@@ -41,7 +42,7 @@ fn of_file(path: &Path) -> Result<Credentials, String> {
     })
 }
 
-/// Takes the form of `~/.aws/credentials`, and that of a file with variables.
+/// Parses the format of `~/.aws/credentials`, and also a file of environment variable assignments.
 fn parse(text: &str, profile: &str) -> Option<Credentials> {
     let mut values = [None, None, None];
     let mut is_wanted = true;
@@ -50,7 +51,7 @@ fn parse(text: &str, profile: &str) -> Option<Credentials> {
             is_wanted = section.trim() == profile;
         } else if let Some((name, value)) = line.split_once('=').filter(|_| is_wanted) {
             let name = name.trim_start_matches("export ").trim();
-            // No key has a blank, so a comment may follow it.
+            // Keys contain no whitespace, so anything after the first word, such as a comment, is ignored.
             let value = value.split_whitespace().next().map(|it| it.trim_matches(['"', '\'']));
             if let Some(at) = NAMES.iter().position(|known| known.eq_ignore_ascii_case(name)) {
                 values[at] = value.filter(|value| !value.is_empty()).map(str::to_owned);
@@ -67,7 +68,7 @@ fn of_values([id, secret, token]: [Option<String>; 3]) -> Option<Credentials> {
     })
 }
 
-/// `text` without any of the `keys`. Some servers repeat them in their errors.
+/// Redacts the `keys` in `text`. Some servers echo them in their error messages.
 pub(crate) fn hidden_in(text: &str, keys: &Credentials) -> String {
     let parts = [keys.secret(), keys.key()].into_iter().chain(keys.token());
     parts.fold(text.to_owned(), |text, part| text.replace(part, "(key)"))

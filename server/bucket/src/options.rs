@@ -13,7 +13,7 @@ use crate::error::Error;
 
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// How a bucket is reached.
+/// The connection options for a bucket.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {
@@ -21,7 +21,8 @@ pub struct Options {
     pub endpoint: Option<String>,
     /// Default: `AWS_REGION`, `AWS_DEFAULT_REGION`, or `us-east-1`.
     pub region: Option<String>,
-    /// A PEM file with the authorities of the server's certificate. Default: `AWS_CA_BUNDLE`, or those of the system.
+    /// A PEM file with the CA certificates for verifying the server. Default: `AWS_CA_BUNDLE`, or the system's trust
+    /// store.
     pub authorities: Option<PathBuf>,
     /// A file with the lines `aws_access_key_id = …` and `aws_secret_access_key = …`, which is read for each request.
     /// Default: the variables of those names in capitals, `AWS_SHARED_CREDENTIALS_FILE`, or `~/.aws/credentials`.
@@ -34,15 +35,15 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     Ok(bytes.into_iter().filter(|byte| (1..0x80).contains(byte)).map(char::from).collect())
 }
 
-/// The value of the first of the variables `names` that has one.
+/// The value of the first environment variable in `names` that is set and not empty.
 pub(crate) fn variable(names: &[&str]) -> Option<String> {
     let values = names.iter().filter_map(|name| env::var(name).ok());
     values.map(|value| value.trim().to_owned()).find(|value| !value.is_empty())
 }
 
 impl Options {
-    /// The flags of `oarlock` that give these options, for a command that the user is to type next. An endpoint
-    /// that may have a password in it is left out.
+    /// Returns the `oarlock` flags that correspond to these options, for suggesting a command to the user. An endpoint
+    /// that may contain a password is omitted.
     pub fn flags(&self) -> Vec<String> {
         let shown = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let values = [
@@ -55,7 +56,7 @@ impl Options {
         named.filter_map(|(name, value)| Some([format!("--s3-{name}"), value?])).flatten().collect()
     }
 
-    /// What signs the requests for the bucket `name`.
+    /// Creates the request signer for the bucket `name`.
     pub(crate) fn signer(&self, name: &str) -> Result<rusty_s3::Bucket, Error> {
         let region =
             self.region.clone().or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
@@ -63,7 +64,8 @@ impl Options {
         let named = self.endpoint.clone();
         let named = named.or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
 
-        // Amazon's certificate covers one label before its host, and other servers may have no names for their buckets.
+        // Virtual-hosted style is used only with Amazon, and only for a name without dots. Amazon's certificate covers
+        // just one label before its host, and other servers may have no DNS names for their buckets.
         let is_host = named.is_none() && !name.contains('.');
         let style = if is_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
         let endpoint = named.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));

@@ -7,7 +7,7 @@ use oarlock_storage::StorageError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// This node could not make sure that it has all answered commands. Try again, or at another node.
+    /// This node could not confirm that it has all acknowledged commands. Try again, or use another node.
     #[error("no backup was made: {0}")]
     Read(#[from] ReadError),
     /// The directory is not empty or cannot be written, or a file of this node is damaged.
@@ -15,7 +15,8 @@ pub enum BackupError {
     Storage(#[from] StorageError),
 }
 
-/// The `error` without its advice for a node's own files. A backup that fails neither stops the node nor goes on later.
+/// Formats `error` without its usual advice, which is meant for a node's own files. A failed backup neither stops the
+/// node nor resumes later.
 fn cause_of(error: &StorageError) -> String {
     match error {
         StorageError::Io { operation, path, source }

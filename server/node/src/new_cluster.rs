@@ -14,8 +14,10 @@ use crate::site::cluster_id_of;
 /// The node id of a backup. No running node has it.
 pub const BACKUP_NODE_ID: u64 = 0;
 
-/// Makes `first` at `address` the only member in the `snapshot` and the `entries` of the directory `former`,
-/// whose term is `current_term`. Returns the identity and the term of the directory that is to hold them.
+/// Rewrites the `snapshot` and `entries` of an existing directory so that `first`, at `address`, is the only member.
+///
+/// `former` and `current_term` are that directory's identity and term. Returns the identity and the term for the new
+/// directory.
 pub fn begin_new_cluster(
     (former, current_term): (Identity, Term),
     snapshot: Option<&mut Snapshot>,

@@ -52,11 +52,11 @@ use stated_level::StatedLevel;
 /// an [`Arc`], and give callbacks a [`Weak`](std::sync::Weak).
 pub struct Node<M: StateMachine> {
     id: PeerId,
-    /// `None` on a transport of the program's own.
+    /// `None` if the embedding program supplies the transport.
     cluster_id: Option<u64>,
     replicated: Replicated<M>,
     service: Arc<dyn Service>,
-    /// `None` on a transport of the program's own.
+    /// `None` if the embedding program supplies the transport.
     server: Option<TcpServer>,
     timeout: Duration,
     /// Hands out the sequence numbers by which `Once` deduplicates commands.
@@ -73,7 +73,8 @@ impl<M: StateMachine> fmt::Debug for Node<M> {
     }
 }
 
-// Released programs call the methods of `Replicated` on a node. New ones have `Node::replicated`.
+// For compatibility with programs that call the methods of `Replicated` directly on a node. New code should use
+// `Node::replicated`.
 #[doc(hidden)]
 impl<M: StateMachine> Deref for Node<M> {
     type Target = Replicated<M>;

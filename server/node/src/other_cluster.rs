@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use oarlock_raft::{HealthIssue, PeerId, Raft};
 
-/// The health issue of a node that dials nodes of another cluster as members of its `raft`, or that refuses
-/// such `dialers` itself.
+/// Returns a health issue if some configured members of `raft` belong to another cluster, or if this node has rejected
+/// connections from such nodes (`dialers`).
 pub fn other_cluster(raft: &Raft, dialers: BTreeSet<u64>) -> Option<HealthIssue> {
     let mut nodes = raft.foreign_members();
     nodes.extend(dialers.into_iter().map(PeerId));

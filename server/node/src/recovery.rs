@@ -52,7 +52,7 @@ pub enum RecoveryError {
          to go on with this one"
     )]
     Diverged {
-        /// The file that says so.
+        /// The marker file that records the divergence.
         mark: PathBuf,
     },
     /// A directory cannot be read or written, or a node runs on it.

@@ -28,9 +28,9 @@ pub struct SiteOptions {
     /// The address of every member, including this node: `host:port` for its peers, optionally
     /// followed by a slash and the `host:port` for its clients.
     ///
-    /// These members bootstrap the cluster. From then on the log says who the members are and where
-    /// they are, so a longer list adds no node. An address given here is the fallback if no node answers at the address in the
-    /// log.
+    /// These members bootstrap the cluster. After that, the log determines the members and their addresses, so
+    /// extending this list does not add a node. An address given here is used as a fallback if no node answers at the
+    /// address in the log.
     pub members: BTreeMap<PeerId, String>,
     /// This node's data directory, which is created if it does not exist.
     ///

@@ -29,7 +29,7 @@ pub const ADMIT: Method = Method::urgent("Node.Admit");
 /// How long a new node may take to answer. A follower that has forwarded the change waits longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why the change's new nodes are refused, or `None` if no node is known to be behind.
+/// Why the change's new nodes are refused, or `None` if none is known to lack the feature level or the memory.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AdmitReply(pub Option<String>);
 

@@ -22,7 +22,8 @@ use crate::backup;
 use crate::health::calls::HEALTH;
 use crate::health::gateways::GATEWAYS;
 
-/// The calls that only tell how the cluster is. A node that joins makes them too, and has no user.
+/// The calls that only report the cluster's state, and need no login. A joining node makes them too, and has no ACL
+/// user.
 const OPEN_CALLS: [Method; 9] = [
     CLUSTER,
     CLUSTER_LEVELS,
@@ -49,7 +50,7 @@ const ADMIN_CALLS: [(Method, AdminRight); 11] = [
     (VERIFY, AdminRight::Verify),
 ];
 
-/// Decides what `caller` gets of `all` calls.
+/// Authenticates a new connection, and returns a service that passes on to `all` only the calls that `caller` may make.
 pub(crate) fn admit(
     caller: &Caller,
     front: &Arc<FrontEnd>,
@@ -88,15 +89,17 @@ pub(super) fn claim_of(caller: &Caller) -> Claim<'_> {
     }
 }
 
-/// Passes on the calls of one connection that its user may make.
+/// Checks each call of one connection against its user's permissions, and passes on those that are allowed.
 struct Guarded {
     all: Arc<dyn Service>,
     writes: Arc<WriteCounter>,
     visitor: Visitor,
     front: Arc<FrontEnd>,
-    /// `--password-file` alone does not protect a node from its own machine.
+    /// Whether the caller is on this machine and gave no credentials. As long as the cluster has no ACL users, such a
+    /// caller needs no password, even with `--password-file`.
     is_trusted_without_users: bool,
-    /// A tool repeats its request until the change is done.
+    /// The arguments of the last change that was logged. A tool repeats its request until the change is done, and the
+    /// repetitions are not logged.
     last_change: Mutex<Vec<u8>>,
 }
 
@@ -129,7 +132,7 @@ impl Guarded {
         self.is_trusted_without_users && !self.front.has_users()
     }
 
-    /// Returns the arguments to pass on.
+    /// Checks that the user may make this call, and returns the arguments to pass on.
     fn check<'a>(&self, method: &str, args: &'a [u8]) -> Result<Cow<'a, [u8]>, NotAllowed> {
         let lists_groups =
             method == GROUPS_CALL.name && matches!(codec::decode(args), Ok(GroupsCall(None)));
@@ -144,7 +147,7 @@ impl Guarded {
     }
 }
 
-/// What a call is to do, if it changes members or groups, or copies all data.
+/// Describes a call for the audit log, if it changes the membership or the groups, or copies all data.
 fn change_in(method: &str, args: &[u8]) -> Option<String> {
     if method == CHANGE.name {
         let ChangeRequest { change, .. } = codec::decode(args).ok()?;
@@ -194,7 +197,7 @@ fn reply_without_leader(method: &str) -> Option<Vec<u8>> {
     reply.ok()
 }
 
-/// Adds what to type.
+/// Converts a refusal into a denial whose message also tells the user how to fix it.
 pub(super) fn explain(refusal: &NotAllowed) -> Denial {
     let cure = match refusal {
         NotAllowed::NeedsPassword => {

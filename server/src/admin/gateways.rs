@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 
 use super::gate::{claim_of, explain};
 
-/// Gateways leave this fraction of the connections to the tools, so that `oarlock status` always answers.
+/// This fraction of the RPC connections is reserved for tools, so that gateways cannot lock out `oarlock status`.
 const TOOLS_DIVISOR: usize = 8;
 
-/// The id of a connection's gateway, and its service, which ends with the connection.
+/// A connection's gateway id, and its service. The service is dropped when the connection closes.
 type Connection = (Option<u64>, Weak<dyn Service>);
 
 pub(crate) struct GatewayGate {
@@ -31,10 +31,10 @@ impl GatewayGate {
         Self { cluster_id, front, groups, connections: Mutex::default() }
     }
 
-    /// Admits `caller`, at a node that takes `connections_max` connections of gateways and tools together.
+    /// Decides whether to admit `caller`. `connections_max` is the node's limit for gateways and tools together.
     ///
-    /// A gateway opens its second connection only when it needs the bulk lane, and must not be refused then. So that
-    /// connection does not count against the limit.
+    /// A gateway opens its second connection only when it has bulk traffic, and must not be refused at that point. That
+    /// connection therefore does not count against the limit.
     pub(crate) fn admit(
         &self,
         caller: &Caller,
@@ -54,7 +54,7 @@ impl GatewayGate {
             return Ok(Admission::as_guest_to(service));
         }
 
-        // A gateway of 0.4.0 has no id, so each of its connections is admitted by itself.
+        // A gateway of 0.4.0 has no id, so each of its connections counts against the limit.
         let id = caller.gateway_details.map(|it| it.id);
         let mut connections = self.connections.lock();
         connections.retain(|(_, service)| service.strong_count() > 0);

@@ -33,7 +33,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// A node whose client address takes only TLS expects the same of the others.
+    /// If this node's client address accepts only TLS, it assumes the same of the other nodes, and connects with TLS.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let tls = config.tls.as_ref().filter(|tls| tls.addr.is_none());
         let tls = tls.map(|tls| TlsClient::load(tls.files())).transpose();
@@ -64,7 +64,8 @@ impl Caller {
             Err(denial) => denial,
         };
 
-        // The other node's password may differ from this node's, so it is given only where it is needed.
+        // The other node's password may differ from this node's, so it is sent only after an anonymous attempt was
+        // denied.
         ask_status(self.options(addr))?.map_err(|denial| {
             // A connection that is denied both with and without a password fails because of TLS. The fix is
             // often `--tls-ca`, but that flag alone would shut out this node's own clients that have no certificate.
@@ -138,7 +139,7 @@ pub(crate) fn cluster_to_join(
     Ok(Some(cluster.cluster_id))
 }
 
-/// The inner result is the answer of the node that is asked.
+/// The outer error is a local failure. The inner result is the other node's reply or denial.
 fn ask_status(mut options: EndOptions) -> Result<Result<Option<ClusterStatus>, Denial>, Error> {
     options.call_timeout = STATUS_TIMEOUT;
     let end = TcpEnd::connect(options).map_err(StartError::Thread)?;

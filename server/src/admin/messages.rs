@@ -34,7 +34,7 @@ pub const CLUSTER_LEVELS: Method = Method::urgent("Node.ClusterLevels");
 /// Advances a membership change by one step at the leader.
 pub const CHANGE: Method = Method::urgent("Node.Change");
 
-/// The copy of one replica counts as stalled after this long.
+/// Copying one replica is considered stalled after this long.
 pub const COPY_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// How long [`ping`] waits for a connection, and then for a reply.
@@ -72,14 +72,14 @@ impl ClusterStatus {
     }
 }
 
-/// A node's version, and the level of each of its groups.
+/// A node's version, and the feature level of each of its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeLevels {
     pub report: LevelReport,
     pub groups: BTreeMap<GroupId, Level>,
 }
 
-/// The levels of the node that was asked, and of every member that has told that node its own.
+/// The feature levels of the node that was asked, and of every member that replied to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterLevels(pub BTreeMap<u64, NodeLevels>);
 
@@ -110,8 +110,10 @@ impl Wire for ChangeRequest {}
 impl Wire for ChangeReply {}
 impl Wire for Ask {}
 
-/// A sentence on why a call to `addr` has got no answer. It asks the address once more, as a Redis
-/// client, because a node that is full, or a Sentinel, says so in that protocol.
+/// Returns a sentence with the likely reason why a call to `addr` got no reply.
+///
+/// It contacts the address again as a Redis client, because a Sentinel address, a gateway, or a node at its client
+/// limit explains itself only in that protocol.
 pub fn likely_cause(addr: &str) -> &'static str {
     let reply = reply_to(b"TIME\r\n", addr).unwrap_or_default();
     if reply.starts_with(b"-ERR unknown command 'time' at a Sentinel address") {
@@ -143,7 +145,7 @@ fn reply_to(command: &[u8], addr: &str) -> Option<Vec<u8>> {
     let mut addresses = addr.to_socket_addrs().ok()?;
     let mut stream = addresses.find_map(|it| TcpStream::connect_timeout(&it, PING_TIMEOUT).ok())?;
     stream.set_read_timeout(Some(PING_TIMEOUT)).ok()?;
-    // A full node may have sent its error and closed the connection already.
+    // A node at its client limit may already have sent its error and closed the connection.
     let _ = stream.write_all(command);
     let mut reply = [0; REPLY_BYTES_MAX];
     let len = stream.read(&mut reply).ok()?;
@@ -167,14 +169,14 @@ pub fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<ClusterStatu
     ask(end, CLUSTER, &Ask, deadline)
 }
 
-/// Asks the node at `end` where the replicas are. A node of the first release does not say.
+/// Asks the node at `end` where the replicas are. A node of the first release does not support this call.
 pub fn ask_overview(end: &dyn End, deadline: Instant) -> Option<Overview> {
     let bytes = end.call(GROUPS_OVERVIEW, Vec::new()).wait_until(deadline).ok()??;
     codec::decode(&bytes).ok()
 }
 
-/// Whether a replica is being copied. That counts as progress: the controller gives a copy up when its node
-/// falls silent or has no room.
+/// Whether a replica is being copied. That counts as progress, because the controller abandons a copy if its node
+/// becomes unreachable or runs out of space.
 pub fn is_copying(overview: &Overview) -> bool {
     overview.nodes_of.iter().any(|(group, nodes)| {
         nodes.iter().any(|node| overview.waits.contains(&Wait::Copy(*group, *node).to_string()))

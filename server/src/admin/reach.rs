@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// Asks whether members are at their new addresses.
 pub const REACH: Method = Method::urgent("Node.Reach");
 
-/// How long connecting and the handshake may take, each.
+/// The timeout for connecting, and separately for the handshake.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The new addresses of moved members. A follower forwards the request to the leader, once.
@@ -38,7 +38,7 @@ pub struct Unreachable {
 }
 
 impl Unreachable {
-    /// Only a leader probes.
+    /// The result when there is no leader to run the check.
     pub(crate) fn without_leader() -> Self {
         Self { why: "no node leads".to_owned(), is_taken: false }
     }

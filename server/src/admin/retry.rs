@@ -11,7 +11,7 @@ const DEFAULT_PAUSE: Duration = Duration::from_millis(100);
 /// A longer time from the command line could overflow an `Instant`.
 const TIME_MAX: Duration = Duration::from_secs(30 * 365 * 86_400);
 
-/// The time for a series of attempts. It is over once no attempt has made progress for `time_max`.
+/// The time limit for a series of attempts. It expires once no attempt has made progress for `time_max`.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
     time_max: Duration,
@@ -20,7 +20,7 @@ pub struct Retry {
 }
 
 impl Retry {
-    /// A series whose time runs from now.
+    /// Starts the time limit now.
     pub fn new(time_max: Duration) -> Self {
         Self { time_max: time_max.min(TIME_MAX), pause: DEFAULT_PAUSE, progress_at: Instant::now() }
     }
@@ -31,12 +31,12 @@ impl Retry {
         Self { pause, ..self }
     }
 
-    /// Lets the time begin again `now`.
+    /// Records progress at `now`, which restarts the time limit.
     pub fn note_progress(&mut self, now: Instant) {
         self.progress_at = now;
     }
 
-    /// When the time is over, unless an attempt makes progress.
+    /// When the time limit expires, unless an attempt makes progress before then.
     pub fn end(&self) -> Instant {
         self.progress_at + self.time_max
     }

@@ -65,7 +65,7 @@ impl Service for NodeService {
         } else if method == CHANGE.name {
             match codec::decode(args) {
                 Ok(request) => self.change(request, reply),
-                // The sender is of another release, and gets no answer.
+                // The sender runs a different release. It gets no reply.
                 Err(error) => {
                     log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}");
                 }
@@ -149,8 +149,8 @@ impl NodeService {
         Ok(())
     }
 
-    /// Advances a membership change by one step, if its new nodes have the cluster's level. The
-    /// command repeats its request for the next step.
+    /// Advances a membership change by one step, if the new nodes support the cluster's feature level. The
+    /// `oarlock member` command repeats its request for each step.
     fn change(&self, request: ChangeRequest, reply: ReplySlot) {
         let leads = self.server.replicated().leader().1 == Some(self.me);
         let Some(admission) = MemberCheck::of(&self.server, &request.change).filter(|_| leads)
@@ -168,7 +168,7 @@ impl NodeService {
         });
     }
 
-    /// Says why `change` may not add its nodes, if their levels are the reason.
+    /// Replies with the reason why `change` may not add its nodes, if that reason is their feature level.
     fn explain_admission(&self, change: &Change, reply: ReplySlot) {
         let answer = |why| reply.complete(codec::encode(&AdmitReply(why)).ok());
         match MemberCheck::of(&self.server, change) {
@@ -216,10 +216,10 @@ impl NodeService {
         });
     }
 
-    /// Like [`gather`](Self::gather), for a `group` of which this node may have no replica, or an
-    /// outdated one. The members are those of the replica that is furthest.
+    /// Like [`gather`](Self::gather), for a `group` of which this node may have no replica, or a stale one. The
+    /// membership is taken from the most up-to-date replica.
     fn gather_group(&self, group: GroupId, reply: ReplySlot) {
-        // At level 1 every node has a replica, and other nodes may not know the call.
+        // At feature level 1, every node has a replica of every group, and other nodes may not support `Node.Replica`.
         if (group == FIRST || self.server.level() < Level::TWO)
             && let Some(member) = self.groups.member_of(group)
         {
@@ -227,7 +227,7 @@ impl NodeService {
         }
         let Some(nodes) = self.groups.overview().nodes_of.remove(&group) else { return };
 
-        // A replica that is no longer wanted votes until its group has removed it.
+        // All nodes are asked, because a replica that is being moved away still votes until its group has removed it.
         let own = self.replica_status(group);
         let cluster = self.cluster_without_members();
         ask_all(&self.raft().ends(), REPLICA, &AskGroup(group), move |mut statuses| {
@@ -329,12 +329,13 @@ pub(super) fn ask_all<T: Wire + Send + 'static>(
 
 type OnAnswers<T> = Box<dyn FnOnce(BTreeMap<u64, T>) + Send>;
 
-/// The answers so far. Each call in flight holds a reference, and the last one passes the answers on
-/// by dropping it.
+/// The replies collected so far. Each call in flight holds a reference. When the last reference is dropped, `done` is
+/// called with the replies.
 struct Gathering<T> {
     answers: BTreeMap<u64, T>,
     done: Option<OnAnswers<T>>,
-    /// Raft drops the end to a member that gets a new address, which would fail the call on it.
+    /// Keeps the connections open. Raft drops its own `End` when a member's address changes, which would fail the call
+    /// in flight.
     _ends: Peers,
 }
 

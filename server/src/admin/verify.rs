@@ -16,7 +16,7 @@ pub const VERIFY: Method = Method::urgent("Node.Verify");
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct VerifyRequest {
     pub group: GroupId,
-    /// The ticket of the last answer; `None` asks for a new comparison.
+    /// The ticket from the previous reply, to poll that comparison. `None` starts a new comparison.
     pub ticket: Option<RoundId>,
     pub forwarded: bool,
 }
@@ -31,9 +31,11 @@ pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: ReplySlo
     reply_or_forward(request, &state, node.leader_of(request.group), first, reply);
 }
 
-/// A function that asks for a comparison of `group`, of which this node has the `member`, and waits for nothing.
+/// Returns a non-blocking function that requests a comparison of the replicas of `group`. `member` is this node's
+/// replica.
 ///
-/// A replica that has met damage may be answering from it, so it does not wait for the next round.
+/// A replica that has detected damage may be serving wrong data, so it uses this instead of waiting for the next
+/// periodic comparison.
 pub(crate) fn comparison_of(
     node: &ShardedNode,
     group: GroupId,
@@ -49,8 +51,8 @@ pub(crate) fn comparison_of(
     }
 }
 
-/// Replies with the `state` that this node has for `request`, unless the node that is the `leader` must
-/// be asked. The peer of the `first` group has the ends to the nodes.
+/// Replies with this node's `state` for `request`, or forwards the request to `leader`. Forwarding uses the connections
+/// of `first`, this node's peer in group 1.
 fn reply_or_forward(
     request: VerifyRequest,
     state: &VerifyState,

@@ -27,18 +27,19 @@ const NODE_WRITES: Method = Method::urgent("Writes.Node");
 
 /// Tells a node to close the connections with some [`ConnectionNames`]. The reply names those that are still open.
 ///
-/// The call needs no right: it closes only connections of an import, whose random names the caller must know.
+/// The call needs no permission, because it closes only an import's connections, whose random names the caller must
+/// know.
 pub const CLOSE_CONNECTIONS: Method = Method::urgent("Writes.Close");
 
 /// The name of each connection of an import begins with this.
 pub const IMPORT_NAME_PREFIX: &str = "oarlock-import-connection-";
 
-/// These commands may change keys, although their own rows lack the flag for that.
+/// These commands may change keys, although their rows in the command table do not have the write flag.
 const INDIRECT_WRITES: [&str; 4] = ["eval", "evalsha", "fcall", "xgroup"];
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct NodeWrites {
-    /// A random number that lasts until the node restarts.
+    /// A random number that changes when the node restarts.
     pub run_id: u64,
     pub count: u64,
 }
@@ -75,7 +76,7 @@ pub(crate) struct WriteCounter {
     raft: Raft,
     run_id: u64,
     of_clerks: AtomicU64,
-    /// The requests of clerks are decoded only once the count has been asked for.
+    /// Whether the count has ever been requested. Until then, the requests of clerks are neither decoded nor counted.
     is_wanted: AtomicBool,
 }
 

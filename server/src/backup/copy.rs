@@ -14,11 +14,11 @@ use super::incomplete::{Incomplete, rename_durably};
 use super::source::{BREAKS_MAX, Source};
 use super::target::{Directory, NO_NODE, Target};
 
-/// What a backup has.
+/// A summary of a backup's contents.
 pub struct Summary {
-    /// For the user.
+    /// A description for the user.
     pub description: String,
-    /// Set if its groups are not of one moment.
+    /// Set if the groups could not be copied at one consistent point in time.
     pub no_cut: Option<NoCut>,
 }
 
@@ -36,10 +36,10 @@ pub fn copy(source: &Source<'_>, incomplete: &Incomplete) -> Result<Copied, Erro
     Ok(Copied { dir, summary })
 }
 
-/// Copies all groups to `target`. The states that nodes have pinned for it are noted in `pins`.
+/// Copies all groups to `target`. The states that nodes pin for this backup are recorded in `pins`.
 ///
-/// A slot that moves meanwhile could be in the middle of its move, or missing from both groups. The
-/// backup begins again in that case, for as long as its time limit allows.
+/// A slot that migrates during the copy could be captured in mid-migration, or be missing from both groups. In that
+/// case the backup starts over, for as long as its time limit allows.
 pub(super) fn copy_to(
     source: &Source<'_>,
     target: &dyn Target,
@@ -75,8 +75,8 @@ pub(super) fn copy_to(
     }
 }
 
-/// Copies `groups` to `target` as they are at one moment. If that is not possible, copies one after the
-/// other, and returns the reason.
+/// Copies `groups` to `target` at one consistent point in time. If that is not possible, copies them one after another,
+/// and returns the reason.
 fn copy_groups(
     source: &Source<'_>,
     groups: &[GroupId],
@@ -103,8 +103,8 @@ fn copy_groups(
     Ok(Some(no_cut))
 }
 
-/// Runs the final steps on an empty backup. A file system that cannot lock, read or rename as needed
-/// then fails now, and not after everything was copied.
+/// Runs the final steps on an empty backup, so that a file system that cannot lock, read or rename as required fails
+/// now, and not after all data has been copied.
 fn rehearse(incomplete: &Incomplete) -> Result<(), Error> {
     let [trial, named] = ["trial", "trial-named"].map(|name| incomplete.join(name));
     drop(Copy::begin_for(&trial, Identity { cluster_id: 0, node_id: NO_NODE }, 1, 0)?);
@@ -114,7 +114,7 @@ fn rehearse(incomplete: &Incomplete) -> Result<(), Error> {
     Ok(fs::remove_dir_all(&named)?)
 }
 
-/// Reads all files of the backup in `dir` again.
+/// Verifies the backup in `dir` by rereading all of its files.
 pub fn verify(dir: &Path) -> Result<(), Error> {
     for part in group_dirs(dir).values().map(PathBuf::as_path).chain([dir]) {
         let report = inspect::verify(part)?;

@@ -6,15 +6,15 @@
 use std::error::Error;
 use std::iter::successors;
 
-/// What the engine puts behind the cause.
+/// The advice that the storage engine appends to its error messages.
 const ADVICE_FOR_NODES: [&str; 3] = [
     "; fix the cause and start the node again",
     "; free some space, and it goes on by itself",
     "; start the node again",
 ];
 
-/// The text of `error` without advice for a node, and with the cure if a disk is full. `None` if it needs
-/// no change.
+/// The text of `error` without the advice meant for nodes, and with other advice if a disk is full. `None` if the text
+/// needs no change.
 pub fn for_tool(error: &(dyn Error + 'static)) -> Option<String> {
     let mut links = Vec::new();
     let mut has_advice = false;

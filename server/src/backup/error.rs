@@ -22,10 +22,11 @@ pub enum Error {
     /// The node whose schedule makes the backup has stopped.
     #[error("the node has stopped")]
     Stopped,
-    /// A source or a place cannot be used now. Unlike damage, that is no reason to turn to another backup.
+    /// A source or destination is currently unavailable. Unlike damage, this is not a reason to fall back to another
+    /// backup.
     #[error("{0}")]
     Unavailable(String),
-    /// Any other failure, of the node or of the maker's disk.
+    /// Any other failure, of the node or of the disk to which the backup is written.
     #[error("{0}")]
     Failed(String),
 }

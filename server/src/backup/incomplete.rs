@@ -13,8 +13,8 @@ use super::message::Pin;
 
 pub(super) const SUFFIX: &str = ".incomplete";
 
-/// The locked file. For each node that has pinned a state, it holds the number of that pin, and then the
-/// node's id if it is a donor, or else 0.
+/// The lock file. For each pinned state it holds two numbers: the pin's number, and the id of the node if that is a
+/// donor, or 0 otherwise.
 const LOCK: &str = "oarlock-backup.lock";
 
 /// Dropping this value removes the directory.
@@ -25,7 +25,7 @@ pub struct Incomplete {
 }
 
 impl Incomplete {
-    /// Makes or empties the directory for `destination`, which must not exist.
+    /// Creates or empties the staging directory for `destination`. `destination` itself must not exist.
     pub fn begin(destination: &Path) -> Result<Self, Error> {
         let shown = destination.display();
         if destination.exists() {
@@ -83,7 +83,7 @@ impl Incomplete {
         self.path.join(name)
     }
 
-    /// The states that a killed maker has left pinned at nodes.
+    /// The states that a killed backup process has left pinned on nodes.
     pub fn pinned(&self) -> impl Iterator<Item = Pin> {
         let word_at = |position: u64| {
             let mut bytes = [0; size_of::<u64>()];
@@ -120,7 +120,8 @@ impl Incomplete {
         }
     }
 
-    /// Removes all but the lock's file, by which the next maker recognises what a kill leaves here.
+    /// Removes everything except the lock file. If this process is killed, the next backup recognises the leftovers by
+    /// that file.
     fn empty(&self) {
         for entry in fs::read_dir(&self.path).into_iter().flatten().flatten() {
             if entry.file_name() != LOCK {
@@ -141,7 +142,7 @@ impl Drop for Incomplete {
     }
 }
 
-/// Notes `pins` in the directory of a maker that has one, so that they can be released if it is killed.
+/// Records `pins` in the staging directory, if there is one, so that they can be released if this process is killed.
 pub(super) fn note_pinned(incomplete: Option<&Incomplete>, pins: &[Pin]) -> Result<(), Error> {
     Ok(incomplete.map_or(Ok(()), |incomplete| incomplete.note_pinned(pins))?)
 }

@@ -24,7 +24,8 @@ const SET_GROUP_ID: u32 = 0o2000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Readers {
     pub(super) group: u32,
-    /// Whether a file that is created in the directory gets this group, also from a user who is no member.
+    /// Whether new files in the directory inherit this group (set-group-ID), even if their creator is not a member of
+    /// it.
     pub(super) is_inherited: bool,
 }
 
@@ -37,7 +38,8 @@ impl Readers {
         may_read.then_some(Self { group: metadata.gid(), is_inherited })
     }
 
-    /// Lets the group read `path` and all below it. Goes on after an error, and returns the first, with its cure.
+    /// Grants the group read access to `path` and everything below it. Continues after errors, and returns the first
+    /// one, with advice on fixing it.
     pub fn admit(self, path: &Path) -> Result<(), String> {
         self.admit_at(CWD, path).map_err(|error| {
             format!(
@@ -78,11 +80,12 @@ impl Readers {
         if is_of_group && before.mode() & rights == rights {
             return Ok(());
         }
-        // A file has one group, and a job may depend on the rights of the present one.
+        // A file has only one group. Changing it would take access away from the current group, on which some job may
+        // depend.
         if !is_of_group && before.mode() & GROUP != 0 {
             return Err(io::Error::other(format!("the group {} reads it", before.gid())));
         }
-        // Its other name may lie anywhere, and need not be that of a backup.
+        // The file's other hard link could be anywhere, and need not belong to a backup.
         if !before.is_dir() && before.nlink() > 1 {
             return Err(io::Error::other("a file has a further hard link"));
         }
@@ -94,24 +97,28 @@ impl Readers {
         if file.metadata()?.gid() != self.group {
             return Err(ErrorKind::Unsupported.into());
         }
-        // The mode has no set-group-ID bit, since systemd's `RestrictSUIDSGID` refuses every mode with one.
+        // The set-group-ID bit is left out, because systemd's `RestrictSUIDSGID` rejects every mode that has it.
         file.set_permissions(Permissions::from_mode((before.mode() & ALL_USERS) | rights))
     }
 }
 
-/// Lets the group of its directory read a backup that a user has asked for, unless that user's umask keeps new files
-/// from the group. The backup lies in `built`, and will be renamed to `destination`.
+/// Grants the directory's group read access to a manual backup, unless the user's umask denies that group access to new
+/// files.
+///
+/// The backup is in `built`, and will be renamed to `destination`.
 pub fn admit_within_umask(built: &Path, destination: &Path) -> Result<(), String> {
     const OTHERS_WRITE: u32 = 0o002;
 
     let dir = destination.parent().filter(|parent| !parent.as_os_str().is_empty());
     let dir = dir.unwrap_or(Path::new("."));
-    // A new file shows the umask, or the default ACL that takes its place. The umask itself can only be read by setting it.
+    // The mode of a new file reveals the umask, or the default ACL that overrides it. The umask itself can be read only
+    // by setting it.
     let probe = File::create_new(built.with_file_name("umask")).and_then(|file| file.metadata());
     let is_allowed = probe.is_ok_and(|probe| probe.mode() & GROUP_READS_FILE != 0);
     let Some(readers) = Readers::of(dir).filter(|_| is_allowed) else { return Ok(()) };
 
-    // The group of a directory such as /tmp was not chosen for the backup, so a failure there is no news.
+    // The group of a world-writable directory such as /tmp was not chosen for the backup, so a failure there is not
+    // reported.
     let is_public = fs::metadata(dir).is_ok_and(|dir| dir.mode() & OTHERS_WRITE != 0);
     readers.admit(built).or_else(|warning| if is_public { Ok(()) } else { Err(warning) })
 }

@@ -39,19 +39,19 @@ struct PinnedState {
     /// The id of the backup, if that has several parts.
     backup: Option<u64>,
     group: GroupId,
-    /// A random id, so that a request cannot fit another state at any node.
+    /// A random id, so that a request cannot accidentally match another pinned state on any node.
     number: u64,
-    /// Requests for pieces, to the state's thread. That ends when this sender is dropped.
+    /// Sends requests for pieces to the state's thread, which exits when this sender is dropped.
     piece_requests: Sender<(Position, ReplySlot)>,
     sender_thread: Thread,
 }
 
-/// What a maker asks a node to pin.
+/// What a backup client asks a node to pin.
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted {
     /// The id of the backup, if that has several parts.
     pub(crate) backup: Option<u64>,
-    /// `None` stands for the node's only group.
+    /// `None` means the node's only group.
     pub(crate) group: Option<GroupId>,
     pub(crate) at_least: u64,
 }
@@ -76,7 +76,8 @@ impl Backups {
         let mut pinned = self.0.lock();
         pinned.retain(|state| !state.sender_thread.is_finished());
         if pinned.iter().any(|state| backup.is_none() || state.backup != backup) {
-            // A node that is only the donor of another backup lets the maker go on, and wait there.
+            // If this node only supplies other groups to the running backup (it is a *donor*), reply `SeveralGroups`
+            // instead of `Busy`. The client then proceeds, and waits later if it needs this node.
             let is_donor = pinned.iter().all(|state| state.group != FIRST);
             let may_wait = is_donor && group.is_none() && node.has_other_groups();
             return Some(if may_wait { BeginReply::SeveralGroups } else { BeginReply::Busy });
@@ -88,7 +89,7 @@ impl Backups {
         let committed = match member.replicated().raft().committed_state(at_least) {
             Ok(Some(committed)) => committed,
             Err(_) if group.is_none_or(|group| group == FIRST) => return None,
-            // A replica that its group has removed has stopped, too.
+            // A replica also stops when its group removes it.
             _ => return Some(BeginReply::Behind),
         };
         if group.is_none() && node.has_other_groups() {
@@ -125,7 +126,7 @@ impl Backups {
             }
             None => Some(reply),
         };
-        // The next backup may begin before the threads of this one have ended.
+        // Remove the states now, because the next backup may start before the threads of this one have exited.
         if position == Position::End {
             pinned.retain(|state| state.number != number && state.backup != Some(number));
         }
@@ -138,7 +139,7 @@ impl Backups {
     }
 }
 
-/// Holds or releases the commits of a group, or forwards that call to the group's leader.
+/// Freezes or releases the commit index of a group, or forwards that call to the group's leader.
 pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySlot) {
     let Some(member) = node.member_of(call.group) else { return };
     let replicated = member.replicated();
@@ -149,7 +150,8 @@ pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySl
 
     match (last, call.step) {
         (Some(last), CommitsStep::Hold) => answer(reply, &CommitIndex(last.index)),
-        // If this peer still leads the same term, no later leader had committed anything.
+        // Confirm the leadership. If this peer still leads in the same term, no later leader can have committed
+        // anything while the commit index was frozen.
         (Some(last), CommitsStep::Release) => replicated.ask_read_index(move |confirmed| {
             if confirmed.is_ok_and(|confirmed| confirmed.term == last.term) {
                 answer(reply, &CommitIndex(last.index));
@@ -164,7 +166,7 @@ pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySl
     }
 }
 
-/// Passes a call on to its donor. This node keeps nothing of it.
+/// Forwards a call to the node that supplies the data (the *donor*). This node keeps no state about it.
 pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: ReplySlot) {
     if let Some(end) = node.first().replicated().raft().end_to(PeerId(*donor)) {
         let (method, args) = call.encode();
@@ -172,8 +174,10 @@ pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: Re
     }
 }
 
-/// The thread of a pinned state: sends pieces until the state is released, or its maker falls silent.
-/// A replica that has diverged gives no state, and refuses each piece: no reply to the first call can say why.
+/// The thread of a pinned state. It sends pieces until the state is released, or the client stops asking.
+///
+/// For a diverged replica, `committed` is `None` and every piece is refused. The refusal is sent here because the reply
+/// to the first call has no way to give that reason.
 fn send_pieces(
     committed: Option<&CommittedState>,
     requests: &Receiver<(Position, ReplySlot)>,
@@ -232,7 +236,7 @@ fn content(committed: &CommittedState, at: u64) -> Result<Piece, String> {
     Ok(Piece::Content(snapshot.copy(at, PIECE_BYTES).into()))
 }
 
-/// The piece with `entries`, unless the disk has corrupted one that was spilled.
+/// Builds a piece from `entries`. Fails if an entry that was spilled to disk has been corrupted.
 fn verified(entries: Vec<Entry>) -> Result<Piece, String> {
     entries.iter().try_for_each(|entry| entry.data.check()).map_err(|error| error.to_string())?;
     Ok(Piece::Entries(entries))

@@ -15,14 +15,14 @@ use super::message::{Contents, SnapshotHead};
 pub const NO_NODE: u64 = oarlock_node::BACKUP_NODE_ID;
 
 pub(super) trait Target {
-    /// Begins the copy of `group`. The first group comes first, and a further one may be begun again.
+    /// Starts the copy of `group`. Group 1 comes first. The copy of any other group may be restarted.
     fn begin(
         &self,
         group: GroupId,
         contents: &Contents,
     ) -> Result<Box<dyn GroupWriter + '_>, Error>;
 
-    /// Forgets all groups.
+    /// Discards everything that has been copied.
     fn discard(&self) -> Result<(), Error>;
 }
 

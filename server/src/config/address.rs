@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 
 use oarlock_rpc::tcp::Address;
 
-/// The port of a listed member that has none.
+/// The default port for an entry in a member list.
 pub(crate) const PEER_PORT: u16 = 7101;
 
 pub(super) fn log_warning(warning: String) {
@@ -28,7 +28,7 @@ pub(crate) fn address_for_others(text: &str) -> Result<String, String> {
     parse_for_others(text, log_warning)
 }
 
-/// What a node tells of an address that it listens on: `host:port`, or `:port` for a wildcard host.
+/// The form in which a node advertises a listening address: `host:port`, or `:port` for a wildcard host.
 pub(crate) fn address_or_port(text: &str) -> Option<String> {
     let address: Address = text.parse().ok()?;
     Some(if address.is_unspecified() {
@@ -44,7 +44,7 @@ pub(super) fn parse_for_others(text: &str, warn: fn(String)) -> Result<String, S
     Ok(address.to_string())
 }
 
-/// The entries in the `text` of a file of members, each after the number of its line.
+/// Returns the entries in the `text` of a member list file, each paired with its line number.
 pub fn list_entries_in(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines()).flat_map(|(number, line)| {
         let line = line.split('#').next().unwrap_or_default();

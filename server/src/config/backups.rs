@@ -5,23 +5,26 @@ use std::time::Duration;
 
 use oarlock_bucket::{Bucket, Options as BucketOptions};
 
-/// Backups on a schedule. Give all nodes the same: they agree on who makes each backup.
+/// Settings for scheduled backups. Give all nodes the same settings: they agree among themselves which node makes each
+/// backup.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct BackupConfig {
-    /// The directory for the backups. It must exist, and lie outside the node's own. Or a place in S3-compatible storage,
-    /// as `s3://BUCKET/PREFIX`.
+    /// The directory for the backups, which must exist and be outside the node's data directory. Alternatively, a
+    /// location in S3-compatible storage, written as `s3://BUCKET/PREFIX`.
     pub dir: PathBuf,
-    /// How such a bucket is reached.
+    /// The connection options for the bucket, if `dir` names one.
     pub bucket: BucketOptions,
     /// The time between two backups, in whole seconds from one to a year. Default: one hour.
     pub every: Duration,
-    /// How many scheduled backups stay in the directory, from 1. Default: 24.
+    /// How many scheduled backups are retained, at least 1. Default: 24.
     pub keep: u32,
-    /// Whether the log is archived in the directory too, so that any moment can be restored. Default: `true`.
+    /// Whether the log is also archived there, which enables point-in-time recovery. Default: `true`.
     pub archives_log: bool,
-    /// The program `oarlock`, which then verifies each backup in a process of its own. Without it the node
-    /// verifies them itself. That maps their files, so a failing disk for backups can end the node's process.
+    /// The path of the `oarlock` program. If set, each backup is verified in a separate process.
+    ///
+    /// Otherwise the node verifies backups itself. Verification memory-maps their files, so a failing backup disk can
+    /// then crash the node's process.
     pub verifier: Option<PathBuf>,
 }
 

@@ -9,7 +9,7 @@ use super::address::{log_warning, parse_for_others};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
-    /// The node's id, from 1.
+    /// The node's id. Ids start at 1.
     pub id: u64,
     /// The `host:port` for the other members.
     pub peer_addr: String,
@@ -23,7 +23,7 @@ impl Member {
         Self { id, peer_addr: peer_addr.into(), client_addr }
     }
 
-    /// Parses a member, and calls `warn` for an address that it has to complete.
+    /// Parses a member. Calls `warn` for an address in a short form, such as `127.1`, that it has to expand.
     #[doc(hidden)]
     pub fn parse(text: &str, warn: fn(String)) -> Result<Self, String> {
         let form = "expected ID=HOST:PORT, such as 2=10.0.0.2:7101";

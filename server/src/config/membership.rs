@@ -8,21 +8,22 @@ use std::time::Duration;
 use super::address::{log_warning, normalise, parse_list_entry};
 use super::member::Member;
 
-/// Who a node is, and how it finds the others.
+/// How a node gets its id and finds the other nodes.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Membership {
-    /// The node is told its id and the other members. An operator changes the members.
+    /// The node's id and the other members are configured explicitly. An operator makes membership changes.
     Fixed(FixedMembers),
-    /// The nodes choose their ids, bootstrap, join and replace their former selves by themselves.
+    /// The nodes discover each other from a list of addresses. They choose their ids, bootstrap or join the cluster,
+    /// and replace a member that has lost its data, all automatically.
     Listed(ListedMembers),
 }
 
-/// A node that is told its id and the other members.
+/// An explicitly configured node id and set of members.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FixedMembers {
-    /// This node's id, from 1. No other node of the cluster may ever have it.
+    /// This node's id, at least 1. No other node of the cluster may ever use the same id.
     pub id: u64,
     /// The `host:port` for the other nodes.
     pub peer_addr: String,
@@ -36,14 +37,16 @@ pub struct FixedMembers {
     pub cluster_id: Option<u64>,
 }
 
-/// A node that finds its id and its cluster from a list of peer addresses, the same at every node.
+/// Settings for discovery: the node determines its id and its cluster from a list of peer addresses, which is the same
+/// on every node.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ListedMembers {
-    /// The list.
+    /// Where the list comes from.
     pub source: MemberSource,
-    /// How many nodes a new cluster waits for, within [`EXPECT`](Self::EXPECT). A file and a lone name
-    /// need it. Default: the length of the list.
+    /// How many nodes a new cluster waits for, within [`EXPECT`](Self::EXPECT).
+    ///
+    /// Required if the list is a file, or a single name that resolves to all nodes. Default: the length of the list.
     pub expect: Option<u8>,
     /// A member that is no longer listed is removed once it has not answered for this long. Default: 60 s.
     pub remove_after: Duration,
@@ -59,7 +62,7 @@ pub struct ListedMembers {
 pub enum MemberSource {
     /// One `host` or `host:port` for each node, or one name that resolves to all nodes.
     Addresses(Vec<String>),
-    /// A file with one address a line, which the node reads every second.
+    /// A file with one address per line, which the node rereads every second.
     File(PathBuf),
 }
 
@@ -76,7 +79,7 @@ impl From<ListedMembers> for Membership {
 }
 
 impl Membership {
-    /// Normalises the addresses, and fails at the first mistake.
+    /// Normalises the addresses, and returns an error for the first invalid setting.
     pub(super) fn check(&mut self) -> Result<(), String> {
         match self {
             Self::Fixed(fixed) => fixed.check(),
@@ -86,7 +89,7 @@ impl Membership {
 }
 
 impl FixedMembers {
-    /// Node `id` with these addresses. It is a cluster of one until it gets `peers`, or a cluster to `join`.
+    /// Node `id` with these addresses. It forms a single-node cluster unless `peers` or `join` is set.
     pub fn new(id: u64, peer_addr: impl Into<String>, client_addr: impl Into<String>) -> Self {
         Self {
             id,

@@ -25,55 +25,58 @@ pub use self::membership::{FixedMembers, ListedMembers, MemberSource, Membership
 pub use self::tls::TlsConfig;
 use crate::error::Error;
 
-/// All that a node is told. Make one with [`Config::new`], and set the fields that you need.
+/// The configuration of a node. Create one with [`Config::new`], and set the fields that you need.
 ///
-/// The memory of a node is not among them, because all nodes of a process share one limit: see
-/// [`oarlock_raft::memory`]. Each node also accepts as many connections as the process's limit of open files
-/// allows, so a process with several busy nodes needs a high limit.
+/// The memory limit is not a field, because all nodes in a process share one limit: see [`oarlock_raft::memory`]. Each
+/// node also accepts as many connections as the process's limit on open files allows, so a process with several busy
+/// nodes needs a high limit.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Config {
     /// The node's data directory, which is created if it does not exist.
     pub dir: PathBuf,
-    /// Who the node is, and how it finds the others.
+    /// How the node gets its id and finds the other nodes.
     pub membership: Membership,
-    /// The host to listen on, if the machine does not have the hosts of the node's addresses itself:
-    /// `0.0.0.0` in a container, for example.
+    /// The host to listen on, if the hosts in the node's addresses are not local to this machine. In a container, for
+    /// example, use `0.0.0.0`.
     pub listen_host: Option<String>,
     /// The `host:port` for the console, `/metrics`, `/livez` and `/readyz`.
     pub http_addr: Option<String>,
-    /// The `host:port` at which the node is a Redis Sentinel and nothing else. It has the users and the TLS of
-    /// the client address.
+    /// The `host:port` at which the node acts only as a Redis Sentinel. It uses the same users and TLS settings as the
+    /// client address.
     pub sentinel_addr: Option<String>,
-    /// Whether cluster clients are told of one master for all slots, however many groups there are.
+    /// Whether Redis Cluster clients see a single master for all slots, regardless of the number of groups.
     pub shows_one_master: bool,
     /// Whether a node with an empty directory may bootstrap a new cluster. Default: `true`.
     pub may_bootstrap: bool,
-    /// Keeps the cluster from rising above this level.
+    /// Prevents the cluster from upgrading beyond this feature level.
     pub hold_level: Option<Level>,
-    /// The password that clients must give, until `ACL SETUSER` gives the default user others.
+    /// The password that clients must give, until `ACL SETUSER` sets other passwords for the default user.
     pub password: Option<String>,
-    /// The text of a file like Redis's `aclfile`. A cluster without users gets these, and the node serves no client before.
+    /// The initial users, in the format of Redis's `aclfile`. They are created if the cluster has no users. The node
+    /// serves no clients until users exist.
     pub first_users: Option<String>,
-    /// A password for the user `oarlock-rescue`, which then has all rights at this node.
+    /// A password for the user `oarlock-rescue`, which then has all permissions on this node.
     pub rescue_password: Option<String>,
     /// The nodes' shared secret. With it they encrypt their connections, and reject nodes without it.
     pub secret: Option<Secret>,
     /// TLS for clients.
     pub tls: Option<TlsConfig>,
-    /// Backups on a schedule.
+    /// Scheduled backups.
     pub backups: Option<BackupConfig>,
-    /// The node's zone, and when the replicas of a silent node are made anew.
+    /// The node's zone, and how long a node may be unreachable before its replicas are recreated on other nodes.
     pub placement: PlacementOptions,
     /// The length of a log segment, within [`SEGMENT_BYTES`](Self::SEGMENT_BYTES). Default: 16 MiB.
     pub segment_bytes: u64,
     /// A snapshot is due when the log since the last one is longer than this, and longer than four times that
     /// snapshot (less on a nearly full disk). It is within [`SNAPSHOT_LOG_BYTES`](Self::SNAPSHOT_LOG_BYTES). Default: 8 MiB.
     pub snapshot_log_bytes: u64,
-    /// The time from one comparison of a group's replicas to the next, which is a second or more. That of
-    /// the group's leader counts. With `None` they are compared only on request. Default: 5 minutes.
+    /// The interval between consistency checks, which compare the replicas of a group. Default: 5 minutes.
+    ///
+    /// It must be at least one second. The value on the group's leader applies. With `None`, replicas are compared only
+    /// on request.
     pub verify_every: Option<Duration>,
-    /// How the commands that the node suggests call the program. Default: `oarlock`.
+    /// The program name to use in the commands that the node suggests in its messages. Default: `oarlock`.
     pub program: String,
 }
 
@@ -112,7 +115,8 @@ impl Config {
         }
     }
 
-    /// Returns the configuration with its addresses and its zone normalised, or its first mistake.
+    /// Validates the configuration, and normalises its addresses and zone. Returns an error for the first invalid
+    /// setting.
     #[doc(hidden)]
     pub fn checked(mut self) -> Result<Self, Error> {
         self.check().map_err(Error::Config)?;
@@ -180,7 +184,7 @@ impl Config {
             .map_err(|why| format!("--users-file: {why}"))
     }
 
-    /// Whether the node finds its id and its cluster by itself.
+    /// Whether the node uses discovery to determine its id and its cluster.
     pub(crate) fn has_listed_members(&self) -> bool {
         matches!(self.membership, Membership::Listed(_))
     }

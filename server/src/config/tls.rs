@@ -4,19 +4,20 @@ use std::path::PathBuf;
 
 use oarlock_rpc::tcp::{ClientCertificates, TlsError, TlsFiles, TlsServer};
 
-/// TLS for a node's clients. The node takes renewed files within three seconds.
+/// TLS settings for a node's clients. The node reloads renewed files within three seconds.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TlsConfig {
-    /// A certificate in PEM format, followed by those of any intermediate authorities.
+    /// A certificate in PEM format, followed by any intermediate CA certificates.
     pub certificate: PathBuf,
     /// The private key of the certificate, without a pass phrase.
     pub key: PathBuf,
-    /// The certificates of the authorities that sign those of clients and nodes.
+    /// The certificates of the certificate authorities (CAs) that sign client and node certificates.
     pub authorities: Option<PathBuf>,
-    /// Whether clients must show a certificate, if there are `authorities`. Default: they must.
+    /// Whether clients must present a certificate when `authorities` is set. Default: required.
     pub client_certificates: ClientCertificates,
-    /// A second `host:port` for clients, which takes only TLS. The client address then takes plaintext too.
+    /// An additional `host:port` for clients, which accepts only TLS. If it is set, the client address also accepts
+    /// plaintext.
     pub addr: Option<String>,
 }
 

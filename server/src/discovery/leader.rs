@@ -38,7 +38,7 @@ use oarlock_rpc::SILENT_AFTER;
 
 use super::report::{Answers, DirectoryId, Place, Report, peer_of};
 
-/// A member of the committed configuration.
+/// A member of the committed configuration, as the leader sees it.
 #[derive(Clone, Debug)]
 pub(super) struct Seat {
     pub(super) address: String,
@@ -48,22 +48,22 @@ pub(super) struct Seat {
     pub(super) match_index: u64,
 }
 
-/// All that a leader's decision depends on.
+/// All inputs of the leader's decision.
 #[derive(Debug)]
 pub(super) struct Situation<'a> {
     pub(super) cluster: u64,
     pub(super) seats: &'a BTreeMap<u64, Seat>,
     pub(super) retired: &'a BTreeSet<u64>,
-    /// The learners that this leader has added in this term, by their directories.
+    /// The node ids of the learners that this leader has added in this term, by directory id.
     pub(super) numbers: &'a BTreeMap<DirectoryId, u64>,
-    /// The answers of this round, the leader's own among them.
+    /// The reports received in this round, including the leader's own.
     pub(super) answers: &'a Answers,
     pub(super) level: u32,
     pub(super) have_all_groups_leaders: bool,
     pub(super) remove_after: Duration,
 }
 
-/// A change of members.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Move { node: u64, address: String },
@@ -95,7 +95,8 @@ impl Situation<'_> {
         let is_abandoned = |&(&node, seat): &(&u64, &Seat)| {
             let is_overdue = seat.silence >= self.remove_after;
             let is_found = self.reports_of(node).next().is_some();
-            // An empty directory at the learner's address may be about to take the learner's number.
+            // Only a directory that already has an id displaces the learner. An empty one at the learner's address may
+            // be about to take the learner's id.
             let is_displaced = self.occupant_of(node).is_some_and(|it| it.standing.place.is_some());
             !seat.is_voter && !is_found && (is_displaced || is_overdue)
         };
@@ -112,14 +113,16 @@ impl Situation<'_> {
             let node = match report.standing.place {
                 None if self.numbers.contains_key(&directory) => return None,
                 None => unused,
-                // An operator has made this directory with `--join`, or has removed it as a learner.
+                // The directory already has an id: an operator created it with `--join`, or removed it while it was a
+                // learner.
                 Some(Place { node, .. }) => node,
             };
             let is_new = !self.seats.contains_key(&node) && !self.retired.contains(&node);
             let is_fit =
                 report.standing.cluster() == Some(self.cluster) && report.level >= self.level;
             let address = report.address.clone();
-            // A directory that has asked for its number was a learner, so an operator has removed it.
+            // A directory that got its id through discovery was a learner. If it is not a member now, an operator
+            // removed it.
             let was_removed = report.standing.place.is_some() && report.standing.wants.is_some();
             let stays_out = report.stays_out || (was_removed && !self.is_listed_by_seat(directory));
             let is_admitted = is_new && is_fit && !stays_out;
@@ -127,7 +130,7 @@ impl Situation<'_> {
         })
     }
 
-    /// Promotes the learner that has come furthest, so that a slow one delays no other.
+    /// Promotes the most up-to-date learner first, so that a slow learner does not delay the others.
     fn promotion(&self) -> Option<Decision> {
         let is_ready = |&(&node, seat): &(&u64, &Seat)| {
             !seat.is_voter && self.reports_of(node).any(|report| report.level >= self.level)
@@ -141,7 +144,8 @@ impl Situation<'_> {
         let former = absent.clone().find(is_former_self);
         let replaces = former.or_else(|| absent.find(|&voter| self.is_gone(voter)));
 
-        // Adding a voter beside one that is about to leave would enlarge the majority for nothing.
+        // If the voter to be replaced cannot be removed yet but soon will be, wait. Adding a voter in the meantime
+        // would needlessly enlarge the quorum.
         let may_leave = |voter| self.is_silent(voter) && self.have_all_groups_leaders;
         let will_leave =
             |voter| former.is_some() || self.is_displaced(voter) || self.is_silent(voter);
@@ -168,7 +172,7 @@ impl Situation<'_> {
         self.seats.iter().filter(|(_, seat)| seat.is_voter).map(|(&node, _)| node)
     }
 
-    /// The answers of the nodes that have a directory of this cluster, and were not removed.
+    /// The reports of the nodes whose directory belongs to this cluster, except those that were removed.
     fn members(&self) -> impl Iterator<Item = &Report> {
         let is_ours =
             |place: Place| place.cluster == self.cluster && !self.retired.contains(&place.node);
@@ -184,7 +188,8 @@ impl Situation<'_> {
         self.seats[&node].silence >= SILENT_AFTER && self.reports_of(node).next().is_none()
     }
 
-    /// Whether `node`, if it is silent, is not expected back.
+    /// Whether `node` is not expected to return if it is unreachable: another directory has its address, or no member
+    /// lists it.
     fn is_gone(&self, node: u64) -> bool {
         let is_displaced = self.is_displaced(node) && !NodeMistake::KeepsDisplacedVoter.is_made();
         is_displaced || self.is_unlisted(node)
@@ -201,7 +206,7 @@ impl Situation<'_> {
         self.answers.get(peer_of(&self.seats[&node].address))
     }
 
-    /// Whether a node that has a seat lists an address at which `directory` answers.
+    /// Whether some current member lists an address at which `directory` responds.
     fn is_listed_by_seat(&self, directory: DirectoryId) -> bool {
         let seated = self.seats.keys().flat_map(|&node| self.reports_of(node));
         let listed = seated.filter_map(|report| report.listed.as_ref()).flatten();

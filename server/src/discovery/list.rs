@@ -11,13 +11,13 @@ use crate::config::{ListedMembers, MemberSource, PEER_PORT, list_entries_in, par
 use crate::error::Error;
 use crate::text;
 
-/// A node's client port is so much lower than its peer port, unless `--client-addr` is given.
+/// The default client port is the peer port minus this offset. `--client-addr` overrides it.
 const CLIENT_PORT_OFFSET: u16 = 100;
 /// The usual ports for clients: Oarlock's, with several nodes on one machine, and that of Redis.
 const CLIENT_PORTS: [RangeInclusive<u16>; 2] = [7001..=7009, 6379..=6379];
 
 impl ListedMembers {
-    /// Fails if this can never give a list.
+    /// Fails if these settings can never produce a usable member list.
     pub(super) fn check_entries(&self) -> Result<(), Error> {
         let entries = self.entries()?;
         match (lone_name(&entries), self.expect) {
@@ -39,8 +39,8 @@ impl ListedMembers {
         self.is_file() || self.entries().is_ok_and(|it| lone_name(&it).is_some())
     }
 
-    /// How many nodes are expected. Only a fixed list may go without `--expect`: a name or a file may
-    /// be incomplete for a moment.
+    /// How many nodes are expected. Only a fixed list may omit `--expect`, because a DNS name or a file may be
+    /// temporarily incomplete.
     pub(super) fn expected(&self) -> usize {
         match (self.expect, &self.source) {
             (Some(expect), _) => expect.into(),
@@ -49,7 +49,7 @@ impl ListedMembers {
         }
     }
 
-    /// Reads the file and looks the name up, which may take seconds.
+    /// Reads the file, and resolves the list if it is a single DNS name. This may take seconds.
     pub(super) fn look_up(&self) -> Result<BTreeSet<String>, Error> {
         let entries = self.entries()?;
         let Some(name) = lone_name(&entries) else { return Ok(entries) };
@@ -58,7 +58,7 @@ impl ListedMembers {
             .to_socket_addrs()
             .map_err(|reason| Error::io(format!("cannot look up {name}"), reason))?;
         let mut found: Vec<SocketAddr> = found.collect();
-        // A machine with both kinds of address must not count twice.
+        // A machine with both an IPv4 and an IPv6 address must not count twice.
         if found.iter().any(SocketAddr::is_ipv4) {
             found.retain(SocketAddr::is_ipv4);
         }
@@ -77,7 +77,8 @@ impl ListedMembers {
     }
 }
 
-/// The only entry, if it is a name. In a longer list each name stands for one node.
+/// The list's only entry, if it is a DNS name. Such a name stands for all nodes, whereas in a longer list each name
+/// stands for one node.
 fn lone_name(entries: &BTreeSet<String>) -> Option<&String> {
     entries.first().filter(|only| entries.len() == 1 && only.parse::<SocketAddr>().is_err())
 }
@@ -111,15 +112,19 @@ pub(super) fn own_among(addresses: &BTreeSet<String>) -> Result<Option<String>, 
     Ok(own.first().map(|&address| address.to_owned()))
 }
 
-/// Whether this machine has `address`. A machine may be allowed to bind any address, but it chooses
-/// only its own as the source of a route. Connecting a UDP socket sends nothing.
+/// Whether `address` belongs to this machine.
+///
+/// A successful `bind` is not proof, because a machine may be configured to allow binding any address. But the kernel
+/// chooses only local addresses as the source of a route, so this connects a UDP socket, which sends nothing, and
+/// checks its source address.
 fn is_own(address: &str) -> bool {
     let is_source = |target: SocketAddr| {
         let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = UdpSocket::bind(any).ok()?;
         socket.connect(target).ok()?;
         let source = socket.local_addr().ok()?.ip();
-        // The source for a secondary address is the interface's primary one.
+        // The route to a secondary address has the interface's primary address as its source. So also accept a
+        // successful `bind`, unless non-local binds are allowed.
         let is_near = UdpSocket::bind((target.ip(), 0)).is_ok() && !allows_foreign_binds(target);
         Some(source == target.ip() || is_near)
     };
@@ -134,8 +139,10 @@ fn allows_foreign_binds(target: SocketAddr) -> bool {
     setting.is_ok_and(|setting| setting.trim() != "0")
 }
 
-/// The client address of a node that has no `--client-addr`. Fails if `peer_addr` looks like a client
-/// address itself: the node would start, and no client would find it.
+/// Derives the client address of a node that has no `--client-addr`.
+///
+/// Fails if `peer_addr` itself looks like a client address, because the node would then start, but no client would find
+/// it.
 pub(super) fn client_addr_beside(peer_addr: &str) -> Result<String, Error> {
     let peer_port =
         peer_addr.parse::<Address>().map_err(|why| Error::Config(why.to_string()))?.port();

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::http::Startup;
 
-/// The pause between two rounds at first, and once the node has waited for `EAGER_FOR`.
+/// The pause between rounds while the node has waited for less than `EAGER_FOR`. After that it is `PAUSE`.
 const PAUSE_EAGER: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(500);
 const EAGER_FOR: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ pub(super) struct Newcomer<'a> {
 }
 
 impl Newcomer<'_> {
-    /// Returns the node's place once it is on disk, or `None` if the node was asked to stop.
+    /// Returns the node's cluster id and node id once they are on disk, or `None` if the node was asked to stop.
     pub(super) fn find_place(mut self) -> Result<Option<Place>, Error> {
         let mut notice = Notice::default();
         let mut stepped_at = Instant::now();
@@ -87,7 +87,8 @@ impl Newcomer<'_> {
         }
     }
 
-    /// The listed nodes, the founders of the latest plan, and the members that have called.
+    /// The addresses to poll: the listed nodes, the founders in the latest plan, and the members that recently
+    /// contacted this node.
     fn addresses(&self, own: &Report) -> BTreeSet<String> {
         let founders = own.standing.agreed.last().into_iter().flat_map(|plan| &plan.founders);
         let founders = founders.map(|(address, _)| peer_of(address).to_owned());

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-/// Most conditions pass sooner than this, and are not logged.
+/// A condition is logged only after it has lasted this long. Most conditions are resolved sooner.
 const DELAY: Duration = Duration::from_secs(1);
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
@@ -16,7 +16,8 @@ impl<T> Default for Notice<T> {
 }
 
 impl<T: PartialEq> Notice<T> {
-    /// Notes the condition of one round; `None` if all is well. Returns it if it is to be logged now.
+    /// Records the condition found in one round, or `None` if there is no problem. Returns the condition if it should
+    /// be logged now.
     pub(super) fn due(&mut self, condition: Option<T>) -> Option<&T> {
         let now = Instant::now();
         if self.0.as_ref().map(|(known, _)| known) != condition.as_ref() {

@@ -96,7 +96,7 @@ impl Record {
         &self.content.standing
     }
 
-    /// Changes the standing durably.
+    /// Applies `change` to the discovery state, and writes it to disk.
     pub(super) fn change(&mut self, change: impl FnOnce(&mut Standing)) -> Result<(), Error> {
         change(&mut self.content.standing);
         self.save()

@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 
 use super::report::peer_of;
 
-/// Makes connections that can be pointed at another address.
+/// Creates connections that can later be redirected to another address.
 pub(super) struct Redirects {
     dialer: Arc<dyn Connect>,
-    /// Each member's latest connection, with the peer address that it dials first.
+    /// Each member's latest connection, with the peer address that it tries first.
     ends: Mutex<BTreeMap<PeerId, (Weak<MovableEnd>, String)>>,
 }
 
@@ -26,7 +26,7 @@ impl Redirects {
         Arc::new(Self { dialer, ends: Mutex::default() })
     }
 
-    /// Dials `peer` at `peer_addr` from now on, if this node has a connection to that member.
+    /// Redirects this node's connection to `peer`, if it has one, to `peer_addr`.
     pub(super) fn point(&self, peer: PeerId, peer_addr: &str) {
         let mut ends = self.ends.lock();
         let Some((end, dialed)) = ends.get_mut(&peer).filter(|(_, at)| at != peer_addr) else {

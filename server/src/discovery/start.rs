@@ -32,7 +32,7 @@ use crate::http::Startup;
 /// How often a node looks for its own address while the list lacks it.
 const LOOK_UP_PAUSE: Duration = Duration::from_millis(500);
 
-/// A node that knows who it is, and has not started to serve.
+/// A node that has determined its identity, and is not serving yet.
 pub(crate) struct Discovery {
     pub(crate) id: u64,
     pub(crate) cluster_id: u64,
@@ -44,13 +44,14 @@ pub(crate) struct Discovery {
     record: Record,
     reports: Arc<ReportService>,
     redirects: Option<Arc<Redirects>>,
-    /// When the node has got its place, unless its directory had one.
+    /// When the node got its id, or `None` if its directory already had one at startup.
     placed_at: Option<Instant>,
 }
 
-/// The thread `discovery` of a running node. Dropping this value ends it, and unlocks the directory.
+/// A handle to the `discovery` thread, through which that thread tells the node to exit. Dropping this value stops the
+/// thread, and unlocks the directory.
 pub(crate) struct Dismissals {
-    /// Gets a message if the node must end.
+    /// Receives a message if the node must exit.
     pub(crate) received: Receiver<Dismissal>,
     place: Place,
     dir: PathBuf,
@@ -59,8 +60,8 @@ pub(crate) struct Dismissals {
 }
 
 impl Discovery {
-    /// Finds this node's addresses and its place. An empty node waits here until it has one.
-    /// Returns `None` if it was asked to stop meanwhile.
+    /// Determines this node's addresses, cluster id and node id. An empty node blocks here until it has an id. Returns
+    /// `None` if it was asked to stop in the meantime.
     pub(crate) fn settle(
         config: &Config,
         members: &ListedMembers,
@@ -84,11 +85,13 @@ impl Discovery {
             None => client_addr_beside(&peer_addr)?,
         };
 
-        // If an address is in use, nothing on disk is touched, and no other node counts on this one.
+        // Bind first: if an address is in use, the node fails before it touches the disk, and before other nodes rely
+        // on it.
         let for_clients = oarlock_node::listen_on_all(&client_addr, listen_host)?;
         let listener = oarlock_node::listen_on_all(&peer_addr, listen_host)?;
         let mut record = Record::open(dir)?;
-        // An empty node may wait for long. A client that is refused tries another node, and one that is accepted would hang.
+        // Release the client address, because an empty node may wait for a long time. A client whose connection is
+        // refused tries another node, whereas one whose connection is accepted would hang.
         drop(for_clients);
 
         let advertised = address_for_others(&client_addr).ok();
@@ -137,8 +140,8 @@ impl Discovery {
         }))
     }
 
-    /// Gives the `cluster` of the opened store its founders, and connections that follow members.
-    /// Call this before Raft starts.
+    /// Sets the initial members of `cluster` to the founders, and makes its connections redirectable. Call this after
+    /// the store is opened and before Raft starts.
     pub(crate) fn complete(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         self.record.mark(Store::Used)?;
 
@@ -188,7 +191,7 @@ impl Discovery {
                 _ = sender.send(dismissal);
             }
         };
-        // The thread may hang in the look-up of a name, so nothing waits for it.
+        // The thread may hang in a DNS lookup, so it is never joined.
         let thread = Thread::needed("discovery").spawn_detached(body);
         thread.map_err(|reason| Error::io("cannot start the thread for discovery", reason))?;
         Ok((server, dismissals))
@@ -196,7 +199,7 @@ impl Discovery {
 }
 
 impl Dismissals {
-    /// Prepares the directory for the node's next start, and returns the error with which the node ends.
+    /// Prepares the directory for the node's next start, and returns the error with which the node exits.
     pub(crate) fn accept(&mut self, dismissal: Dismissal) -> Error {
         let Place { cluster: own_cluster, node } = self.place;
         match dismissal {
@@ -221,8 +224,10 @@ impl Dismissals {
     }
 }
 
-/// This machine's address in the list. A name or a file may get it later than the node starts.
-/// Returns `None` if the node was asked to stop meanwhile.
+/// Finds this machine's address in the list, and waits for it if the list can change.
+///
+/// A DNS name or a file may include the address only after the node has started. Returns `None` if the node was asked
+/// to stop in the meantime.
 fn find_own_address(
     members: &ListedMembers,
     startup: &Startup,

@@ -21,11 +21,11 @@ const MEET: Method = Method::urgent("Discovery.Meet");
 
 /// A round ends after this time at the latest.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest pause between two dials of a silent address.
+/// The longest back-off between connection attempts to an unresponsive address.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// For how long a node that has called is asked in return.
+/// After another node has called, this node polls it in return for this long.
 const CALLER_KEPT: Duration = Duration::from_secs(3);
-/// Limits on what callers can make a node hold.
+/// These two limits bound the memory that callers can make a node use.
 const CALLERS_MAX: usize = 64;
 const REPORT_BYTES_MAX: usize = 1 << 20;
 
@@ -55,7 +55,8 @@ impl ReportService {
         change(&mut self.report.lock());
     }
 
-    /// Looks the list up for this node's report. Returns the error if that fails.
+    /// Resolves the member list again, and stores the result in this node's report. Returns the error message if that
+    /// fails.
     pub(super) fn refresh_list(&self, members: &ListedMembers) -> Option<String> {
         let listed = members.look_up();
         self.report.lock().listed = listed.as_ref().ok().cloned();
@@ -78,7 +79,8 @@ impl ReportService {
         callers.keys().cloned().collect()
     }
 
-    /// An empty node cares for any caller that has a cluster. A member cares for those of its own.
+    /// Remembers `caller`, so that it is polled in return. An empty node remembers every caller that has a cluster. A
+    /// member remembers only callers of its own cluster.
     fn note(&self, own: &Report, caller: &Report) {
         let matters = match own.standing.place {
             None => caller.standing.place.is_some(),
@@ -110,7 +112,7 @@ fn decode(bytes: &[u8]) -> Option<Report> {
     (bytes.len() <= REPORT_BYTES_MAX).then(|| serde_json::from_slice(bytes).ok())?
 }
 
-/// The asking side. It keeps a connection to each address of the last round.
+/// The client side of the exchange. It keeps a connection to each address of the last round.
 pub(super) struct Survey {
     secret: Option<Secret>,
     ends: BTreeMap<String, TcpEnd>,
@@ -123,7 +125,7 @@ impl Survey {
         Self { secret, ends: BTreeMap::new(), silent: BTreeSet::new() }
     }
 
-    /// Tells `own` to all `addresses` at once, and returns the answers, with `own` among them.
+    /// Sends `own` to all `addresses` in parallel, and returns their reports together with `own`.
     pub(super) fn round(&mut self, own: &Report, mut addresses: BTreeSet<String>) -> Answers {
         let own_address = peer_of(&own.address);
         addresses.remove(own_address);
@@ -151,7 +153,8 @@ impl Survey {
         answers
     }
 
-    /// Why `address` does not answer. An end does not say that, so this dials once more.
+    /// Explains why `address` does not respond. An `End` does not report the reason, so this makes another connection
+    /// attempt.
     pub(super) fn diagnose(&self, address: &str) -> String {
         match try_connect(&self.options(address)) {
             Err(error @ (DialError::LookUp(_) | DialError::Connect(_))) => error.to_string(),

@@ -16,13 +16,14 @@ pub struct GatewayConfig {
     pub join: Vec<String>,
     /// The `host:port` for Redis clients.
     pub client_addr: String,
-    /// The user as which the gateway acts, with its password. Default: none, which is the default user.
+    /// The user and password with which the gateway authenticates to the nodes. Default: none, which means the default
+    /// user.
     pub credentials: Option<Credentials>,
     /// If set, the connections to the nodes use TLS.
     pub tls: Option<TlsFiles>,
     /// The password that Redis clients must give. It is required unless `client_addr` is on loopback.
     pub client_password: Option<String>,
-    /// The name under which the nodes list the gateway. Default: that of the machine.
+    /// The name under which the nodes list the gateway. Default: the machine's host name.
     pub name: String,
     /// The `host:port` for `/livez`, `/readyz` and `/metrics`.
     pub http_addr: Option<String>,
@@ -31,10 +32,11 @@ pub struct GatewayConfig {
 }
 
 impl GatewayConfig {
-    /// The default of [`wait`](Self::wait). Few libraries time out sooner.
+    /// The default of [`wait`](Self::wait). Few client libraries have a shorter timeout.
     pub const WAIT_DEFAULT: Duration = Duration::from_secs(2);
 
-    /// A shorter wait would fail at every election, and a longer one would outlast the store's memory of a request.
+    /// The allowed values of `wait`. With a shorter wait, commands would fail at every election. With a longer one,
+    /// retries could outlast the store's deduplication state.
     const WAITS: std::ops::RangeInclusive<Duration> =
         Duration::from_secs(1)..=Duration::from_secs(300);
 
@@ -55,7 +57,7 @@ impl GatewayConfig {
         }
     }
 
-    /// The configuration with its addresses in their normal form.
+    /// Validates the configuration, and normalises its addresses.
     pub(super) fn checked(mut self) -> Result<Self, Error> {
         if self.join.is_empty() {
             return Err(Error::Config(

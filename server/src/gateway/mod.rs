@@ -18,13 +18,15 @@ use crate::handle::{Handle, Stage};
 use crate::http;
 use crate::lifecycle::open_files;
 
-/// The clients' buffers may take this fraction of the memory. Their requests and the answers are copied on their way.
+/// The clients' buffers may use this fraction of the memory. Requests and replies are also copied as they pass through
+/// the gateway.
 const CLIENTS_FRACTION: u64 = 4;
 
 /// One running gateway. Dropping it is a [`shutdown`](Self::shutdown) whose error is only logged.
 ///
-/// It serves Redis clients as a node does, but has no disk and no vote. It repeats a command at the next leader, and
-/// the command still takes effect once. So its clients notice the death of a node only as a short pause.
+/// A gateway serves Redis clients like a node, but stores no data and does not vote. After a failover it retries a
+/// command at the new leader, and deduplication ensures that the command takes effect only once. Its clients therefore
+/// notice a node failure only as a short pause.
 ///
 /// ```
 /// use oarlock_server::{Config, FixedMembers, Gateway, GatewayConfig, Server};
@@ -49,8 +51,10 @@ pub struct Gateway {
     thread: Option<Thread>,
 }
 
-/// The parts of a gateway, in the order in which they stop. The port settles its deliveries as it closes, and needs the
-/// nodes for that.
+/// The components of a gateway, in the order in which they are dropped.
+///
+/// The client listener must stop before `_running`. As it closes, it acks or nacks the leases on popped elements, and
+/// needs the connections to the nodes for that.
 struct Parts {
     _http: Option<Accepting>,
     _port: RespListener,
@@ -59,7 +63,8 @@ struct Parts {
 }
 
 impl Gateway {
-    /// Starts a gateway, and returns once it listens. It does not wait for the nodes, and serves as soon as one answers.
+    /// Starts a gateway, and returns once it is listening. It does not wait for the nodes, and serves commands as soon
+    /// as one of them responds.
     pub fn start(config: GatewayConfig) -> Result<Self, Error> {
         Self::start_with(config, Handle::default())
     }
@@ -93,12 +98,13 @@ impl Gateway {
         self.handle.clone()
     }
 
-    /// Waits until the gateway has ended. That is a success if a [`Handle`] has stopped it.
+    /// Waits until the gateway has stopped. Returns `Ok` if it was stopped through a [`Handle`].
     pub fn wait(mut self) -> Result<(), Error> {
         self.join()
     }
 
-    /// Answers the commands that have arrived, settles the jobs that were handed out, and closes all connections.
+    /// Replies to the commands that have already arrived, acks or nacks the leases on popped elements, and closes all
+    /// connections.
     pub fn shutdown(self) -> Result<(), Error> {
         self.handle.stop();
         self.wait()
@@ -106,7 +112,7 @@ impl Gateway {
 
     fn join(&mut self) -> Result<(), Error> {
         let Some(thread) = self.thread.take() else { return Ok(()) };
-        // The supervisor knows of a panic.
+        // A panic is reported through the supervisor, below.
         drop(thread.finish());
         self.handle.thread_supervisor().lost().map_or(Ok(()), |lost| Err(Error::ThreadLost(lost)))
     }
@@ -169,7 +175,8 @@ impl Parts {
     }
 }
 
-/// The options of a front end with the present memory. One event loop makes the largest batches.
+/// Computes the front end's options from the current memory limit. A single event loop is used, because that produces
+/// the largest batches.
 fn limits(clients_max: usize) -> RespOptions {
     let defaults = RespOptions::default();
     let share = usize::try_from(memory::limit().bytes / CLIENTS_FRACTION).unwrap_or(usize::MAX);

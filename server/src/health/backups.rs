@@ -6,14 +6,15 @@ use super::finding::{Finding, Kind, listed};
 use super::monitor::{Gauge, Notes};
 use crate::backup::schedule::Schedule;
 
-/// An archive that is further behind hangs at its disk.
+/// If the archive lags by more than this, its disk is assumed to hang.
 const ARCHIVE_LAG_MAX: Duration = Duration::from_secs(30);
 
-/// A bucket should have a write within 5 s, and a follower learns of that some seconds later.
+/// The same threshold for a bucket. A write should reach the bucket within 5 s, and a follower learns of that a few
+/// seconds later.
 const BUCKET_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// A backup may take this long beyond two periods. A node that has just started gets this time too, to hear of the
-/// others' backups.
+/// A backup is overdue after two periods plus this grace time. A node that has just started also waits this long, so
+/// that it can learn about the other nodes' backups.
 const BACKUP_GRACE: Duration = Duration::from_secs(60);
 
 /// Adds what node `me` knows of its `schedule`, if it makes backups.

@@ -12,11 +12,11 @@ use oarlock_rpc::{Denial, End, Method};
 
 use super::assessment::Health;
 
-/// Asks a node for the [`Health`]. The node first asks all other nodes anew.
+/// Asks a node for the [`Health`]. The node first polls all other nodes again.
 pub const HEALTH: Method = Method::urgent("Node.Health");
 
-/// A node finishes the round of questions that is under way, and then makes another. Each takes less
-/// than a second.
+/// The timeout for a health request. The node finishes its current round of reports, and then runs a new one. Each
+/// round takes less than a second.
 pub const HEALTH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Asks the node at `end` for the health of its cluster. `None` if no valid answer comes in time.
@@ -38,8 +38,10 @@ pub struct StopAnswer {
     pub sentence: String,
 }
 
-/// Tells the node at `http_addr` that it is about to be stopped. Repeat the call until the node may stop.
-/// A refusal has the kind [`ErrorKind::InvalidInput`].
+/// Asks the node at `http_addr` for permission to stop it.
+///
+/// Repeat the call until the node may stop. If the node rejects the request itself, the error has the kind
+/// [`ErrorKind::InvalidInput`].
 pub fn ask_stop_turn(http_addr: &str) -> io::Result<StopAnswer> {
     let mut socket = TcpStream::connect(http_addr)?;
     socket.set_read_timeout(Some(HEALTH_TIMEOUT))?;

@@ -7,10 +7,10 @@ use oarlock_rpc::tcp::TlsError;
 use super::finding::{Finding, Kind, Severity, capitalized};
 use super::monitor::{Gauge, Notes};
 
-/// From this long before an [`Expiry`], the health and the log warn of it.
+/// The health report and the log start warning this long before an [`Expiry`].
 pub(crate) const WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
 
-/// The first end among the certificates that a node's TLS needs.
+/// The earliest expiry among the certificates that a node's TLS depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Expiry {
     pub(crate) at: SystemTime,
@@ -21,11 +21,11 @@ pub(crate) struct Expiry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holder {
     Node,
-    /// An authority that follows the node's certificate in `--tls-cert`.
+    /// An intermediate CA certificate that follows the node's certificate in `--tls-cert`.
     Intermediate,
-    /// Such an authority that clients may do without, as a cross-signed root.
+    /// An intermediate CA certificate that clients may not need, such as a cross-signed root.
     Spare,
-    /// An authority in `--tls-ca`.
+    /// A CA certificate in `--tls-ca`.
     Authority,
 }
 
@@ -38,7 +38,7 @@ impl Holder {
         }
     }
 
-    /// What to do, as a clause.
+    /// The advice for the operator, as part of a sentence.
     pub(crate) fn cure(self) -> &'static str {
         match self {
             Self::Node | Self::Intermediate | Self::Spare => {
@@ -52,7 +52,7 @@ impl Holder {
     }
 }
 
-/// Adds to the `notes` of node `me`, whose TLS has this `expiry`.
+/// Adds the expiry gauge to the `notes` of node `me`, and a finding if `expiry` is near or has passed.
 pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) {
     let expires_at = expiry.at;
     notes.resources.certificate_expires_at =
@@ -90,7 +90,7 @@ pub(crate) fn renewal_refused(me: u64, error: &TlsError) -> Finding {
     )
 }
 
-/// The finding that the certificate of node `me` does not name the `host` that its clients are told.
+/// The finding that the certificate of node `me` does not name the `host` that is advertised to clients.
 pub(crate) fn lacks_host(me: u64, host: &str) -> Finding {
     let sentence = format!(
         "The certificate of node {me} does not name {host}, by which clients are told to reach it."

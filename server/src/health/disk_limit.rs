@@ -4,11 +4,11 @@ use super::finding::{Finding, Kind};
 use super::monitor::{Gauge, Monitor, Notes};
 use crate::capacity::Meter;
 
-/// The finding begins at this percentage of the limit. From about there on, the disk has no room for a leader's
-/// snapshot beside the node's own.
+/// The finding appears above this percentage of the limit. From about that size, the disk has no space for a snapshot
+/// from the leader in addition to the node's own.
 const NEAR_PERCENT: u64 = 66;
 
-/// Measures the machine in each of the `monitor`'s rounds, and tells the store.
+/// Measures the machine's capacity in each of the `monitor`'s rounds, and passes it to the store.
 pub(crate) fn watch(monitor: &Monitor, meter: Meter) {
     let me = monitor.node();
     let first = monitor.first();

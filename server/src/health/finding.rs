@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What is wrong. Nodes send these names to each other, and alerts select by them, so a name never
-/// changes.
+/// The kind of problem. Nodes exchange these names, and alerting rules match on them, so a name must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -51,7 +50,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether this is about data that is wrong, and not about service.
+    /// Whether the finding is about corrupt or diverged data, as opposed to availability.
     pub fn is_damage(self) -> bool {
         matches!(self, Self::DivergedReplica | Self::ReplicasDisagree | Self::DamagedFile)
     }
@@ -75,7 +74,7 @@ pub struct Finding {
     /// The groups that are affected.
     pub groups: Vec<u64>,
     pub sentence: String,
-    /// What to do, in sentences.
+    /// Advice on how to fix the problem, in full sentences.
     pub cure: String,
     /// The command that `cure` ends with, if there is one to type.
     pub command: Option<String>,
@@ -103,7 +102,7 @@ impl Finding {
         )
     }
 
-    /// The same finding, with a command to type.
+    /// Returns the same finding with a command for the operator to run.
     #[must_use]
     pub fn typing(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
@@ -116,7 +115,7 @@ pub fn name_of(variant: impl Serialize) -> String {
     json.as_str().unwrap_or_default().to_owned()
 }
 
-/// Names some numbers in a sentence: `node 1`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
+/// Formats a list of numbers for a sentence: `node 1`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
 pub fn listed(noun: &str, numbers: &[u64]) -> String {
     let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
     match texts.split_last() {

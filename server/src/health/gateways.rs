@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// Asks a node for its [`Gateway`]s, as JSON.
 pub const GATEWAYS: Method = Method::urgent("Node.Gateways");
 
-/// One gateway, by its own word.
+/// One gateway, as it describes itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Gateway {
     pub name: String,

@@ -6,8 +6,8 @@ use oarlock_rpc::tcp::ForeignPeers;
 use super::finding::{Finding, Kind, capitalized};
 use super::monitor::Monitor;
 
-/// Lets the health of a node show the other cluster. `raft` is its peer of the first group, and its peer address
-/// refuses the `dialers`.
+/// Adds a health check for nodes of another cluster. `raft` is this node's peer in group 1, and `dialers` are the
+/// foreign nodes whose connections it has rejected.
 pub(crate) fn watch(monitor: &Monitor, raft: Raft, dialers: ForeignPeers) {
     let me = monitor.me;
     monitor.add_source(move |notes| {

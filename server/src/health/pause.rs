@@ -7,10 +7,10 @@ use oarlock_kvserver::resp::FrontEnd;
 use super::finding::{Finding, Kind};
 use super::monitor::Monitor;
 
-/// Lets the health of a node show a pause of its `front`.
+/// Adds a health check that reports when `front` is paused by `CLIENT PAUSE`.
 pub(crate) fn watch(monitor: &Monitor, front: &Arc<FrontEnd>) {
     let me = monitor.me;
-    // The front end holds the monitor.
+    // The front end holds the monitor, so a strong reference would create a cycle.
     let front = Arc::downgrade(front);
     monitor.add_source(move |notes| {
         if front.upgrade().is_some_and(|front| front.is_paused()) {

@@ -10,26 +10,27 @@ use parking_lot::Mutex;
 
 use super::picture::{Contact, MemberReport, NodeReport};
 
-/// The latest answers of the other nodes. An answer counts whenever it comes, also after its round.
+/// The latest replies of the other nodes. A reply is used whenever it arrives, even after its round has ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peers(Arc<Mutex<BTreeMap<u64, Peer>>>);
 
 #[derive(Debug)]
 struct Peer {
-    /// When the node answered last, or else when it was asked first.
+    /// When the node last replied, or when it was first polled if it never has.
     heard_at: Instant,
     /// Whether a whole round has passed since then.
     has_missed_round: bool,
-    /// When it answered last, or was last seen exchanging a long message with this node. Its silence counts from then.
+    /// When the node last replied, or was last seen exchanging a long message with this node. The time for which it has
+    /// been unreachable is measured from then.
     alive_at: Instant,
     report: Option<Arc<NodeReport>>,
-    /// Without a report: the status of its member of each group.
+    /// For a node that sends no report: the status of its replica of each group.
     statuses: BTreeMap<u64, NodeStatus>,
 }
 
 impl Peers {
-    /// Expects answers from the `nodes` that share a group with this one, and forgets all others. Only the
-    /// `members` of the first group are asked for reports.
+    /// Sets the nodes to track, which are those that share a group with this node, and forgets all others. Only the
+    /// `members` of group 1 are asked for reports.
     pub(crate) fn expect(&self, members: &BTreeSet<u64>, nodes: &BTreeSet<u64>) {
         let mut peers = self.0.lock();
         peers.retain(|node, _| nodes.contains(node));
@@ -43,7 +44,7 @@ impl Peers {
         self.0.lock().get(&node).is_some_and(|peer| peer.report.is_some())
     }
 
-    /// Takes the `report` that has come from `node` `at` that time, or notes that the call has failed.
+    /// Records the `report` that arrived from `node` at time `at`. `None` means that the call failed.
     pub(crate) fn take_report(&self, node: u64, report: Option<NodeReport>, at: Instant) {
         if let Some(peer) = self.0.lock().get_mut(&node) {
             peer.take_report(report, at);
@@ -71,14 +72,14 @@ impl Peers {
         }
     }
 
-    /// Ends the round of questions that `began` then.
+    /// Ends the round that started at `began`, and marks the nodes that have not replied since then.
     pub(super) fn end_round(&self, began: Instant) {
         for peer in self.0.lock().values_mut() {
             peer.has_missed_round = peer.heard_at < began;
         }
     }
 
-    /// The outcome of the latest question to each node.
+    /// The result of the latest request to each node.
     pub(crate) fn contacts(&self, now: Instant) -> BTreeMap<u64, Contact> {
         self.0.lock().iter().map(|(node, peer)| (*node, peer.contact(now))).collect()
     }
@@ -107,7 +108,8 @@ impl Peer {
     fn take_status(&mut self, group: u64, status: Option<NodeStatus>, at: Instant) {
         match status {
             Some(mut status) if self.report.is_none() => {
-                // A lost member goes on naming a leader that is long gone.
+                // A member that has lost contact with its group keeps naming a leader that is long gone, so ignore the
+                // leader of a member that reports a problem.
                 status.leader = status.leader.filter(|_| status.trouble.is_none());
                 self.statuses.insert(group, status);
                 self.note_answer(at);

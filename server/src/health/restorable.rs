@@ -6,17 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::listed;
 
-/// The times are Unix times in seconds.
+/// The window for point-in-time recovery, and where the backups are. All times are Unix times in seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Restorable {
-    /// Any moment after this one can be restored, up to `until`. `None` if only the backups' own moments can.
+    /// Any point in time after this one can be restored, up to `until`. `None` if only the backups themselves can be
+    /// restored.
     pub from: Option<u64>,
     pub until: Option<u64>,
-    /// The places of the nodes that answer.
+    /// The backup locations of the nodes that respond.
     pub places: Vec<BackupPlace>,
 }
 
-/// A bucket, or the directory of one node.
+/// A backup location: a bucket, or the directory of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupPlace {
     /// `None` for a bucket.
@@ -24,11 +25,11 @@ pub struct BackupPlace {
     /// That node's address for clients.
     pub address: Option<String>,
     pub place: String,
-    /// Whether it is on the disk of the node's data.
+    /// Whether it is on the same disk as the node's data.
     pub is_beside_data: bool,
     pub backups: usize,
     pub newest: Option<u64>,
-    /// The groups whose log it has.
+    /// The groups whose log is archived there.
     pub logged_groups: Vec<u64>,
 }
 
@@ -56,7 +57,7 @@ impl Restorable {
 }
 
 impl BackupPlace {
-    /// The place, and what it has, in one line.
+    /// Describes the location and its contents in one line.
     pub fn line(&self) -> String {
         let machine = match (self.node, &self.address) {
             (Some(node), Some(address)) => format!(" at node {node} ({address})"),

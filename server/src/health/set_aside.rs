@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use oarlock_storage::SET_ASIDE_PREFIX;
 
-/// Tells of the copies in the directory `dir` of node `me`. None is added while the node runs.
+/// Returns a function that gives advice on the old copies in the directory `dir` of node `me`. The directory is listed
+/// only once, because no copy is added while the node runs.
 pub(super) fn advice(me: u64, dir: &Path) -> impl Fn() -> Option<String> + use<> {
     let entries = dir.read_dir().into_iter().flatten().flatten();
     let copies =

@@ -17,11 +17,11 @@ const LAG_ENTRIES_MAX: u64 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Trends {
     groups: BTreeMap<u64, GroupPast>,
-    /// While slots move: the slots of each group, and since when they have been so.
+    /// During a slot migration: the number of slots of each group, and since when those numbers have not changed.
     moving: Option<(BTreeMap<u64, usize>, Instant)>,
-    /// The releases that were open in the last round, and since when.
+    /// The slot ranges that had been released but not yet taken over in the last round, and since when.
     open_releases: Vec<(Release, Instant)>,
-    /// The controller's latest overview, and since when it has had these waits.
+    /// The controller's latest overview, and since when it has been waiting for the same things.
     reconciliation: Option<(Overview, Instant)>,
 }
 
@@ -36,7 +36,7 @@ struct GroupPast {
 }
 
 impl Trends {
-    /// Takes the picture of the round of questions that `began` then.
+    /// Records the cluster view from the round of reports that started at `began`.
     pub(super) fn observe(&mut self, picture: &Picture, is_moving: bool, began: Instant) {
         let slots = picture.slots();
         self.groups.retain(|group, _| slots.contains_key(group));
@@ -58,7 +58,8 @@ impl Trends {
         self.open_releases.iter().find(|(open, _)| open == release).map(|(_, since)| *since)
     }
 
-    /// Takes the `overview` of the round that `began` then, if the controller looks after any replica.
+    /// Records the `overview` from the round that started at `began`. It is `None` if the controller manages no
+    /// replicas.
     pub(super) fn observe_reconciliation(&mut self, overview: Option<Overview>, began: Instant) {
         let earlier = self.reconciliation.take();
         self.reconciliation = overview.map(|overview| {
@@ -91,7 +92,7 @@ impl GroupPast {
         let statuses = || picture.statuses(group);
         let is_old = |(at, _): &(Instant, u64)| began.saturating_duration_since(*at) >= LAG_MAX;
         let applied = statuses().map(|status| status.last_applied).max().unwrap_or(0);
-        // A round in which no other member has answered says nothing about how far the group is.
+        // A round in which no other member replied says nothing about the group's progress.
         if statuses().count() > 1 {
             self.applied.push_back((began, applied));
         }
@@ -109,8 +110,8 @@ impl GroupPast {
             leader.is_some_and(|it| it.members.iter().any(|it| it.role != MemberRole::Voter));
         self.changing_since = is_changing.then(|| self.changing_since.unwrap_or(began));
 
-        // Behind a cut link, a node learns of the leader only from the other voters. A learner may go on
-        // naming one that is gone.
+        // If this node cannot reach the leader, it learns about it only from the other voters. Learners are ignored,
+        // because they may keep naming a leader that is gone.
         let has_leader = leader.is_some()
             || statuses().any(|status| {
                 let own = status.members.iter().find(|member| member.id == status.id);

@@ -12,8 +12,8 @@ struct Login {
     password: Vec<u8>,
 }
 
-/// Fails unless a request of `client` with this header `Authorization` may see the console. A
-/// password counts before the name in the client's certificate.
+/// Checks that this request of `client` may see the console. A password in the `Authorization` header takes precedence
+/// over the name in the client's certificate.
 pub(super) fn check(
     front: &Arc<FrontEnd>,
     authorization: Option<&[u8]>,
@@ -29,8 +29,11 @@ pub(super) fn check(
     Visitor::new(Arc::clone(front), claim, client.to_string()).check(AdminRight::Console)
 }
 
-/// Whether `host` may be the name of another's website, which its owner has pointed at this node so that the site's
-/// script can read the console. The node's `own` addresses are not, nor are names that cannot be registered.
+/// Whether `host` may be the domain of a third party's website.
+///
+/// This guards against DNS rebinding, in which a site's owner points its domain at this node so that the site's script
+/// can read the console. The node's `own` addresses, IP addresses, and names that cannot be registered publicly are not
+/// foreign.
 pub(super) fn is_foreign<'a>(host: &str, mut own: impl Iterator<Item = &'a str>) -> bool {
     const PRIVATE_ENDINGS: [&str; 5] = ["localhost", "local", "internal", "svc", "arpa"];
 

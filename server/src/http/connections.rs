@@ -18,7 +18,7 @@ const CONNECTIONS_MAX: usize = 32;
 /// A client has this long to send its request and to read the response.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// After the response, the node discards at most this many bytes while it waits for the client's end.
+/// After the response, the node discards at most this many bytes while it waits for the client to close its side.
 const DISCARDED_BYTES_MAX: u64 = 64 << 10;
 
 const STACK_BYTES: usize = 256 << 10;
@@ -36,8 +36,7 @@ pub(super) struct TimedSocket {
 /// Admits connections. Dropping this value closes those that are still open.
 struct Connections(Arc<Open>);
 
-/// Calls `serve` for each connection to `listener`. Dropping the result closes the address and the
-/// connections.
+/// Calls `serve` for each connection to `listener`. Dropping the result closes the listener and all connections.
 pub(super) fn accept(
     listener: Listener,
     serve: impl Fn(&mut TimedSocket) -> io::Result<()> + Send + Sync + 'static,
@@ -48,7 +47,8 @@ pub(super) fn accept(
         let mut socket = connections.admit(socket);
         let serve = Arc::clone(&serve);
         let thread = Thread::optional("http").stack_bytes(STACK_BYTES);
-        // Without a thread the connection is closed. A client's errors concern only that client.
+        // If the thread cannot be started, the connection is closed. I/O errors affect only this client, and are
+        // ignored.
         _ = thread.spawn_detached(move || _ = serve(&mut socket).and_then(|()| socket.close()));
     })
 }
@@ -61,7 +61,7 @@ impl Connections {
         if sockets.len() > CONNECTIONS_MAX
             && let Some(oldest) = sockets.pop_front()
         {
-            // That ends the wait of its thread.
+            // This unblocks the thread that serves the connection.
             _ = oldest.shutdown(Shutdown::Both);
         }
         let deadline = Instant::now() + CONNECTION_TIME_MAX;
@@ -83,7 +83,7 @@ impl TimedSocket {
         self.socket.peer_addr()
     }
 
-    /// The next byte, which the next read gets again. 0 if the client has ended.
+    /// Returns the next byte without consuming it, or 0 if the client has closed its side.
     pub(super) fn peek_byte(&self) -> io::Result<u8> {
         let mut byte = [0];
         self.socket.set_read_timeout(self.time_left()?)?;
@@ -91,8 +91,8 @@ impl TimedSocket {
         Ok(byte[0])
     }
 
-    /// Closing a socket with unread bytes would reset the connection, and the client could miss the
-    /// response. So this waits for the client's end.
+    /// Closes the sending side, and waits for the client to close its own. Closing a socket with unread bytes would
+    /// reset the connection, and the client could miss the response.
     fn close(&mut self) -> io::Result<()> {
         self.socket.shutdown(Shutdown::Write)?;
         io::copy(&mut self.take(DISCARDED_BYTES_MAX), &mut io::sink()).map(drop)

@@ -16,7 +16,7 @@ use super::queues::Longest;
 use crate::health::finding::capitalized;
 use crate::health::monitor::Monitor;
 
-/// The page shows this many requests, out of this many entries of the slow log.
+/// The page shows at most this many slow requests, taken from `SLOW_COMMANDS_MAX` entries of the slow log.
 const SLOW_REQUESTS_MAX: usize = 10;
 const SLOW_COMMANDS_MAX: usize = 128;
 
@@ -35,7 +35,8 @@ pub(super) fn file(path: &str) -> Option<Response> {
     Some(Response::ok(content_type, text.as_bytes()))
 }
 
-/// All that the page shows, except for the queues. `front` is the reason if the visitor may see no key and no user.
+/// Returns everything that the page shows, except the queues. If the visitor may not see keys and user names, `front`
+/// is an `Err` with the reason.
 pub(super) fn state(
     monitor: &Monitor,
     history: &History,
@@ -76,7 +77,8 @@ fn slow_requests(front: &FrontEnd) -> Value {
     requests.filter_map(<[_]>::last).take(SLOW_REQUESTS_MAX).map(describe).collect()
 }
 
-/// The `longest` queues of this node's groups. Those of the groups `elsewhere` are not known here.
+/// Returns the `longest` queues of this node's groups. `elsewhere` lists the groups that have no replica on this node,
+/// whose queues are therefore missing.
 pub(super) fn queues(longest: &Longest, elsewhere: &[u64]) -> Response {
     let describe = |queue: &Queue| json!({ "db": queue.db, "key": delimited(&queue.key), "type": queue.kind.name(), "len": queue.len });
     let queues: Value = longest.queues.iter().map(describe).collect();
@@ -89,7 +91,7 @@ fn json_response(value: &Value) -> Response {
     Response::ok("application/json", value.to_string().into_bytes())
 }
 
-/// A key or an argument as text. It is in quotes if its ends would not be clear otherwise.
+/// Formats a key or an argument, in quotes if it is empty, contains a space or starts with a quote.
 fn delimited(bytes: &[u8]) -> String {
     let text = readable(bytes);
     if text.is_empty() || text.contains(' ') || text.starts_with('"') {
@@ -98,8 +100,8 @@ fn delimited(bytes: &[u8]) -> String {
     text
 }
 
-/// Any bytes as text. Bytes that are no UTF-8, and characters that are invisible or reorder their
-/// neighbours, are written as escapes.
+/// Formats arbitrary bytes as text. Invalid UTF-8, invisible characters and characters that change the text direction
+/// are escaped.
 fn readable(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes[..bytes.len().min(TEXT_BYTES_MAX)].utf8_chunks() {

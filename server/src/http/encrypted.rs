@@ -36,13 +36,14 @@ impl<'a> Encrypted<'a> {
         self.session.certificate_name()
     }
 
-    /// Tells the client that the response is whole.
+    /// Ends the TLS session, so that the client knows that the response is complete.
     pub(super) fn end(mut self) -> io::Result<()> {
         self.session.end();
         self.flush()
     }
 
-    /// Reads from the socket once, and sends what TLS has to reply. Returns false at the client's end.
+    /// Reads from the socket once, and sends any TLS messages that result. Returns `false` if the client has closed its
+    /// side.
     fn receive(&mut self) -> io::Result<bool> {
         let mut received = [0; READ_BYTES];
         let len = self.socket.read(&mut received)?;

@@ -15,12 +15,12 @@ pub(super) struct Events {
     /// The last leader of each group, and the last version of each node.
     leaders: BTreeMap<u64, u64>,
     versions: BTreeMap<u64, String>,
-    /// The present findings with their first sentences.
+    /// The current findings, each with the text that it had when it first appeared.
     findings: BTreeMap<(Kind, Option<u64>), String>,
 }
 
 impl Events {
-    /// Notes how `health` differs from the last one.
+    /// Records an event for each difference between `health` and the previous observation.
     pub(super) fn observe(&mut self, health: &Health) {
         let mut sentences = Vec::new();
         for (id, version) in

@@ -11,7 +11,7 @@ use super::{connections, listen, metrics};
 use crate::error::Error;
 use crate::health::finding::capitalized;
 
-/// Begins to answer at `address`, until the result is dropped.
+/// Serves HTTP at `address` until the result is dropped.
 pub(crate) fn open(address: &str, gateway: &RunningGateway) -> Result<Accepting, Error> {
     let (listener, bound) = listen(address)?;
     log::info!("the metrics are at http://{bound}/metrics");

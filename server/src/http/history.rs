@@ -23,7 +23,7 @@ pub(super) struct History {
     pub(super) events: Mutex<Events>,
 }
 
-/// What has happened between two readings. A quantile is `None` if nothing has.
+/// The rates and latencies between two readings. A quantile is `None` if no duration was recorded in that interval.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Sample {
     /// The seconds since the sample was taken.
@@ -86,7 +86,8 @@ impl Reading {
         Self { at: Instant::now(), front: front.figures(), log_writes: log_writes.collect() }
     }
 
-    /// `CONFIG RESETSTAT` may have lowered a counter since the `earlier` reading.
+    /// Computes the sample for the interval since `earlier`. The subtractions saturate, because `CONFIG RESETSTAT` may
+    /// have reset a counter in between.
     fn since(&self, earlier: &Self) -> Sample {
         let seconds = (self.at - earlier.at).as_secs_f32();
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f32 / seconds;
@@ -118,8 +119,10 @@ fn add_growth(sums: &mut Counts, now: &Histogram, before: &Histogram) {
     }
 }
 
-/// The duration in seconds that this `share` of the counted ones does not exceed. As in Prometheus, the
-/// durations of a bucket are taken to be evenly spread, and the last bucket counts as its lower bound.
+/// Estimates the quantile `share` of a histogram, in seconds.
+///
+/// As in Prometheus, the estimate interpolates linearly within a bucket. A quantile in the last, unbounded bucket is
+/// reported as that bucket's lower bound.
 #[expect(clippy::cast_precision_loss, reason = "a chart needs few digits")]
 fn quantile(counts: &Counts, share: f32) -> Option<f32> {
     let mut rank = share * counts.iter().sum::<u64>() as f32;

@@ -12,7 +12,8 @@ const HEADERS_MAX: usize = 100;
 
 const PROBE_PATHS: [&str; 2] = ["/livez", "/readyz"];
 
-/// The page may load only its own script, style and data, and no string can become markup.
+/// The page may load only its own script, styles and data. Trusted Types prevent the script from inserting a string as
+/// HTML.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'";
@@ -31,10 +32,10 @@ pub(super) struct Request {
 
 #[derive(Debug)]
 pub(super) struct Response {
-    /// The code and its phrase.
+    /// The status code and its reason phrase.
     status: &'static str,
     content_type: &'static str,
-    /// A further header line.
+    /// An additional header line.
     header: Option<&'static str>,
     body: Cow<'static, [u8]>,
 }
@@ -84,7 +85,7 @@ pub(super) fn exchange(
     }
 }
 
-/// The next request, or the response that refuses it.
+/// Reads the request. The inner `Err` is the error response for a request that is invalid or not allowed.
 fn read_request(stream: &mut impl Read) -> io::Result<Result<Request, Response>> {
     let mut head = vec![0; HEAD_BYTES_MAX];
     let mut len = 0;
@@ -120,7 +121,7 @@ fn request_of(parsed: &httparse::Request<'_, '_>) -> Result<Request, Response> {
     let target = parsed.path.unwrap_or_default();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let asks_stop_turn = parsed.method == Some("PUT") && parsed.path == Some(STOP_TURN_PATH);
-    // HAProxy checks with `OPTIONS` unless it is told otherwise.
+    // HAProxy's health checks use `OPTIONS` by default.
     let is_probe = parsed.method == Some("OPTIONS") && PROBE_PATHS.contains(&path);
     if !asks_stop_turn && !is_probe && !matches!(parsed.method, Some("GET" | "HEAD")) {
         let refusal = Response::text("405 Method Not Allowed", "This address only reads: use GET.");

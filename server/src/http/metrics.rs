@@ -24,7 +24,7 @@ const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 type Labels = Vec<(&'static str, String)>;
 
-/// All numbers of one moment.
+/// A snapshot of all values that one scrape reports.
 #[derive(Debug)]
 struct Scrape {
     health: Health,
@@ -34,22 +34,22 @@ struct Scrape {
     members: Vec<LocalMember>,
 }
 
-/// The numbers of a node that does not serve yet, for this reason.
+/// The metrics of a node that is not serving yet. The field says what the node is waiting for.
 #[derive(Debug)]
 struct Starting(&'static str);
 
-/// The numbers of a gateway.
+/// The metrics of a gateway.
 #[derive(Debug)]
 struct OfGateway(GatewayFigures, FrontEndFigures);
 
-/// This node's member of one group.
+/// This node's replica of one group.
 #[derive(Debug)]
 struct LocalMember {
     group: u64,
     status: NodeStatus,
     counters: Counters,
     level: Level,
-    /// The index of the latest comparison, if this member has agreed with a majority in it.
+    /// The log index of the latest digest comparison, if this replica agreed with the majority in it.
     verified_index: Option<u64>,
 }
 
@@ -63,7 +63,7 @@ enum Value<'a> {
 /// Writes metrics.
 struct Output<'a>(DescriptorEncoder<'a>);
 
-/// The response with all metrics of this moment.
+/// Builds the `/metrics` response of a running node.
 pub(super) fn scrape(monitor: &Monitor, front: FrontEndFigures) -> Response {
     let members = monitor.local_members().into_iter().map(|(group, server)| LocalMember {
         group,
@@ -88,12 +88,12 @@ fn verified_index(server: &KvServer) -> Option<u64> {
     (latest.verdict_of(me) == Verdict::Agrees).then_some(latest.index)
 }
 
-/// The response of a node that does not serve yet, for this `reason`.
+/// Builds the `/metrics` response of a node that is not serving yet. `reason` says what it is waiting for.
 pub(super) fn of_starting_node(reason: &'static str) -> Response {
     respond(Starting(reason))
 }
 
-/// The response of a gateway.
+/// Builds the `/metrics` response of a gateway.
 pub(super) fn of_gateway(gateway: GatewayFigures, front: FrontEndFigures) -> Response {
     respond(OfGateway(gateway, front))
 }
@@ -106,8 +106,10 @@ fn respond(collector: impl Collector) -> Response {
     Response::ok(CONTENT_TYPE, with_full_counter_names(&body).into_bytes())
 }
 
-/// The encoder writes `OpenMetrics`, whose comments name a counter without its `_total`. The older format
-/// has the full name there, and every tool reads it, also `promtool check metrics`.
+/// Appends `_total` to the counter names in the `# HELP` and `# TYPE` lines.
+///
+/// The encoder writes `OpenMetrics`, which omits the suffix in those lines. The older Prometheus text format has the
+/// full name there, and all tools accept it, including `promtool check metrics`.
 fn with_full_counter_names(encoded: &str) -> String {
     let mut text = String::with_capacity(encoded.len());
     for family in encoded.split("# HELP ").skip(1) {
@@ -237,7 +239,7 @@ impl Scrape {
         )
     }
 
-    /// This node's own member of each group.
+    /// Writes the metrics of this node's own replica of each group.
     fn write_members(&self, out: &mut Output<'_>) -> fmt::Result {
         use Value::{Counter, Durations, Gauge};
 
@@ -309,7 +311,7 @@ fn of_group(group: u64) -> Labels {
 }
 
 impl Output<'_> {
-    /// The metrics that a node has before it serves too. `starting` is the reason why it does not yet.
+    /// Writes the metrics that also exist during startup. `starting` is the reason why the node is not serving yet.
     fn readiness(&mut self, is_ready: bool, starting: Option<&str>) -> fmt::Result {
         self.gauge("ready", "1 if this node should get clients", is_ready.into())?;
         let series = starting.map(|reason| (vec![("reason", reason.to_owned())], 1));
@@ -370,7 +372,7 @@ impl Output<'_> {
         self.family(name, help, series.into_iter().map(|(labels, it)| (labels, Value::Gauge(it))))
     }
 
-    /// Writes a metric with labels. Only a gauge may have no series.
+    /// Writes a metric with labels. The type is taken from the first series, so an empty metric is declared as a gauge.
     fn family<'v>(
         &mut self,
         name: &str,
@@ -395,7 +397,7 @@ impl Value<'_> {
 
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         match self {
-            // The encoder fails for a number that is no `i64`.
+            // The encoder fails for a value that does not fit in an `i64`.
             Self::Gauge(value) => encoder.encode_gauge(&i64::try_from(*value).unwrap_or(i64::MAX)),
             Self::Fraction(value) => encoder.encode_gauge(value),
             Self::Counter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),

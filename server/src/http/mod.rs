@@ -53,7 +53,7 @@ pub(crate) struct HttpServer {
     history_thread: Option<Thread>,
 }
 
-/// Binds `address`, and also returns the address that it has got.
+/// Binds `address`. Returns the listener and the address that was actually bound.
 fn listen(address: &str) -> Result<(Listener, SocketAddr), Error> {
     let listener = Listener::bind(address).map_err(|error| {
         Error::Config(format!(
@@ -68,10 +68,10 @@ fn listen(address: &str) -> Result<(Listener, SocketAddr), Error> {
     ))
 }
 
-/// Answers the one request of a connection. A node with a certificate takes plaintext too, so that
-/// probes and Prometheus need none.
+/// Serves the single request of a connection. A node with a certificate also accepts plaintext, so that health probes
+/// and Prometheus do not need TLS.
 fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> io::Result<()> {
-    /// The first byte of a handshake of TLS.
+    /// The first byte of a TLS handshake.
     const HANDSHAKE: u8 = 0x16;
 
     let client = socket.client_addr()?;
@@ -88,8 +88,8 @@ fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> 
     stream.end()
 }
 
-/// Answers the request in `stream` as a node does that is starting, for the fuzzer. Returns whether the
-/// users of `front` would let that request see the console.
+/// An entry point for the fuzzer: handles the request in `stream` like a node that is still starting. Returns whether
+/// the ACL of `front` would let that request see the console.
 pub fn answer_http_while_starting(
     stream: &mut (impl Read + Write),
     front: &Arc<FrontEnd>,
@@ -104,7 +104,7 @@ pub fn answer_http_while_starting(
 }
 
 impl HttpServer {
-    /// Begins to answer at `address`. With `tls` the console needs HTTPS.
+    /// Starts serving at `address`. With `tls`, the console is available only over HTTPS.
     pub(crate) fn open(
         address: &str,
         tls: Option<Arc<TlsServer>>,
@@ -127,7 +127,8 @@ impl HttpServer {
         Ok(Self { routes, _accepting: accepting, history_thread: None })
     }
 
-    /// From now on the address shows the node, which has started.
+    /// Attaches the node once it has started, and starts sampling for the charts. Until then, the server reports that
+    /// the node is starting.
     pub(crate) fn show(
         &mut self,
         monitor: &Arc<Monitor>,

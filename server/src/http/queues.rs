@@ -18,20 +18,20 @@ use serde::Serialize;
 
 const QUEUES_MAX: usize = 10;
 
-/// One step holds the applier for the work of this many keys, which is below a millisecond.
+/// One step occupies the applier for the work of this many keys, which takes less than a millisecond.
 const STEP_KEYS: usize = 1000;
 
-/// A look takes this many steps, or two in each group if that is more.
+/// A pass takes up to this many steps in total, or up to two per group if that is more.
 const LOOK_STEPS: usize = 64;
 const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// However many pages ask, there is at most one look in this time.
+/// Passes start at least this far apart, however many browsers request them.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(900);
 
-/// After a pause of this length, the searches begin anew.
+/// If no pass has run for this long, the scans discard their results and start over.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
-/// How much of the keys the searches have seen, the least first.
+/// How much of the keyspace the scans have covered. The variants are ordered from least to most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Coverage {
@@ -52,7 +52,7 @@ pub(super) struct Longest {
 
 #[derive(Default)]
 pub(super) struct QueueFinder {
-    /// Held during a look. No thread waits for this lock.
+    /// Held during a pass. It is only taken with `try_lock`: a concurrent request gets `latest` instead of waiting.
     searches: Mutex<Searches>,
     latest: Mutex<Longest>,
 }
@@ -61,18 +61,19 @@ pub(super) struct QueueFinder {
 struct Searches {
     by_group: BTreeMap<u64, GroupSearch>,
     looked_at: Option<Instant>,
-    /// The number of looks. Each begins with another group, in case its time runs out.
+    /// The number of passes so far. Each pass starts with a different group, so that every group is scanned even if
+    /// passes run out of time.
     looks: usize,
 }
 
 struct GroupSearch {
-    /// Each search, with the coverage that its end brings.
+    /// Each scan, with the coverage that is reached when it completes.
     searches: [(QueueSearch, Coverage); 2],
     found: Longest,
 }
 
 impl QueueFinder {
-    /// Takes a look at these `members`, unless another has just been taken, and returns the result.
+    /// Runs a pass over the replicas in `members`, unless one is running or ran recently. Returns the latest result.
     pub(super) fn longest(&self, mut members: Vec<(u64, KvServer)>) -> Longest {
         if let Some(mut searches) = self.searches.try_lock()
             && searches.looked_at.is_none_or(|at| at.elapsed() >= LOOK_INTERVAL_MIN)
@@ -115,7 +116,7 @@ impl GroupSearch {
         Self { searches, found: Longest::default() }
     }
 
-    /// Takes up to `steps_each` steps of each search. A search that has ended begins anew in the next look.
+    /// Advances each scan by up to `steps_each` steps. A completed scan starts over in the next pass.
     fn look(&mut self, server: &KvServer, steps_each: usize, deadline: Instant) -> Option<()> {
         let known = self.found.queues.clone();
         self.found.queues = on_applier(server, deadline, move |keyspace| {
@@ -143,7 +144,7 @@ impl GroupSearch {
     }
 }
 
-/// Runs `read` on the state of `server`, however far that is. `None` if the `deadline` passes first.
+/// Runs `read` on the local state of `server`, however stale that is. Returns `None` if `deadline` passes first.
 fn on_applier<T: Send + 'static>(
     server: &KvServer,
     deadline: Instant,
@@ -156,7 +157,8 @@ fn on_applier<T: Send + 'static>(
     server.replicated().read_from_until(EntryId::default(), read, deadline).ok()
 }
 
-/// A queue may be found twice: by both searches, or in two groups while its slot moves.
+/// Keeps the longest queues, without duplicates. A queue may be found twice: by both scans, or in two groups while its
+/// slot migrates.
 fn keep_longest(queues: &mut Vec<Queue>) {
     queues.sort_by(|left, right| (left.db, &left.key).cmp(&(right.db, &right.key)));
     queues.dedup_by(|left, right| left.db == right.db && left.key == right.key);

@@ -20,11 +20,11 @@ pub(super) struct Routes {
     /// Empty while the node starts.
     pub(super) node: OnceLock<Arc<RunningNode>>,
     pub(super) startup: Arc<Startup>,
-    /// The HTTP address, as the operator has given it.
+    /// The HTTP address as the operator configured it.
     pub(super) address: String,
 }
 
-/// All that the paths show.
+/// The components of a running node from which the responses are built.
 pub(super) struct RunningNode {
     pub(super) monitor: Arc<Monitor>,
     pub(super) front: Arc<FrontEnd>,
@@ -57,7 +57,10 @@ impl Routes {
         })
     }
 
-    /// For a node without a certificate. If it needs no password either, it shows keys only under its own names.
+    /// Handles a request to a node without a certificate.
+    ///
+    /// If the node requires no password either, it withholds keys when the `Host` header may name a third party's
+    /// website. This protects against DNS rebinding (see `access::is_foreign`).
     pub(super) fn respond_in_plaintext(&self, request: &Request, client: SocketAddr) -> Response {
         let is_foreign = |node: &Arc<RunningNode>| {
             let is_foreign_to = |nodes: &[Node]| {
@@ -77,7 +80,8 @@ impl Routes {
         self.respond_with(request, client, |node| node.console_without_keys(&request.path, why))
     }
 
-    /// For a request in plaintext to a node with a certificate. It makes no browser send a password.
+    /// Handles a plaintext request to a node that has a certificate. The console gets 403 instead of a login prompt, so
+    /// that no browser is asked to send a password in plaintext.
     pub(super) fn respond_without_console(
         &self,
         request: &Request,
@@ -88,7 +92,7 @@ impl Routes {
         self.respond_with(request, client, |_| Response::text("403 Forbidden", why))
     }
 
-    /// Answers the open paths, and leaves all others to `console`.
+    /// Handles the paths that need no login, and passes all others to `console`.
     fn respond_with(
         &self,
         request: &Request,
@@ -113,7 +117,7 @@ impl Routes {
                 "Ask on the node's machine, at a loopback address.",
             );
         }
-        // No majority counts on a node that does not serve yet.
+        // A node that is not serving yet may stop at once, because no majority depends on it.
         let Some(node) = self.node.get().filter(|node| !node.monitor.ask_stop_turn()) else {
             return Response::text("200 OK", "This node may be stopped now.");
         };
@@ -151,8 +155,11 @@ impl RunningNode {
         }
     }
 
-    /// A node that has had no leader since its start cannot check a user, and the console is needed most
-    /// then. So it shows what `oarlock health` and `/metrics` tell without a password too.
+    /// Serves the console without keys and user names: only what `oarlock health` and `/metrics` also reveal without a
+    /// password.
+    ///
+    /// A node that has had no leader since it started cannot authenticate users, and that is when the console is needed
+    /// most.
     fn console_without_keys(&self, path: &str, why: &str) -> Response {
         match path {
             "/api/state" => console::state(&self.monitor, &self.history, Err(why)),

@@ -14,13 +14,14 @@ pub(super) struct Wait {
 }
 
 impl Startup {
-    /// Notes that the node waits. `reason` is a word for a label, and `why` the clause of the log.
+    /// Records that the node is waiting. `reason` is the value of the metric's label, and `why` is the explanation as
+    /// it appears in the log.
     pub(crate) fn set_waiting(&self, reason: &'static str, why: &str) {
         let end = if why.ends_with('?') { "" } else { "." };
         *self.0.lock() = Some(Wait { reason, sentence: format!("The node waits: {why}{end}") });
     }
 
-    /// Notes that the node no longer waits for other nodes.
+    /// Records that the node has stopped waiting for other nodes.
     pub(crate) fn set_advancing(&self) {
         *self.0.lock() = None;
     }

@@ -15,22 +15,23 @@ use crate::admin::gateways::GatewayGate;
 use crate::admin::writes::WriteCounter;
 use crate::config::Config;
 
-/// Each event loop has its own requests in flight, whose answers need room.
+/// The clients' memory budget allows one event loop per this many bytes. Each loop has its own requests in flight, and
+/// their replies need memory.
 const CLIENTS_BYTES_PER_EVENT_LOOP: usize = 64 << 20;
 
-/// What limits the clients, beside the node's memory.
+/// The limits on connections that apply in addition to the node's memory limit.
 #[derive(Clone, Copy)]
 pub(super) struct ClientLimits {
     /// The Redis clients that the limit on open files allows.
     pub(super) clients: usize,
     /// The RPC connections that the limit on open files allows.
     pub(super) rpc_connections: usize,
-    /// With TLS, the clients' memory that each client needs.
+    /// With TLS, how much of the clients' memory budget each connection needs.
     pub(super) bytes_per_client: Option<usize>,
 }
 
 impl ClientLimits {
-    /// The options of a front end that starts with the present memory.
+    /// Computes the front end's options from the current memory limit.
     pub(super) fn resp_options(self, password: Option<String>) -> RespOptions {
         let defaults = RespOptions::default();
         let clients_bytes_max = defaults.clients_bytes_max.min(memory::clients_bytes_max());
@@ -44,7 +45,7 @@ impl ClientLimits {
         self.rpc_connections.min(memory::rpc_connections_max())
     }
 
-    /// Lets the limits of `front` and `rpc` follow the node's memory, until the result is dropped.
+    /// Adjusts the limits of `front` and `rpc` whenever the node's memory limit changes, until the result is dropped.
     pub(super) fn follow_memory(self, front: &Arc<FrontEnd>, rpc: &Arc<TcpServer>) -> Watch {
         let front = Arc::clone(front);
         let rpc = Arc::clone(rpc);
@@ -82,8 +83,10 @@ pub(super) fn rpc_on_client_address(
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, server)
 }
 
-/// Lets the rescuer in, and warns of what the node's own passwords leave open. The users may not be
-/// applied yet at this time.
+/// Enables the user `oarlock-rescue` if it is configured, and warns about the access that the node's own password
+/// options leave open.
+///
+/// At this point the node may not have applied the log entries that create the cluster's users.
 pub(super) fn allow_own_passwords(config: &Config, front: &FrontEnd) {
     if config.password.is_some() && !front.has_users() {
         log::warn!(

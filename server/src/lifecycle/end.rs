@@ -24,17 +24,19 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often an idle node checks that its directory still exists. Every write checks it too.
 const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often a node that applies no entry reads its limits of memory.
+/// How often the node rereads its memory limit, so that it notices a change even while it applies no entries.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a removed node keeps answering the programs that are connected to it.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// How long a removed node waits for another group that needs it and has no leader.
+/// How long a removed node keeps running for another group that still needs it but has no leader.
 const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
-/// Waits until the node is told to stop, or has stopped by itself. An error says why it cannot go
-/// on. A node with `--members` outlasts its removal, until it gets one of the `dismissals`.
+/// Blocks until the node is told to stop, or stops by itself. An error says why it cannot continue.
+///
+/// A node with `--members` keeps running after it is removed from the cluster, until the `discovery` thread sends it
+/// one of the `dismissals`.
 pub(super) fn wait_for_end(
     groups: &ShardedNode,
     naming: &MasterNaming,
@@ -70,7 +72,7 @@ pub(super) fn wait_for_end(
                 if let Some((dismissals, dismissal)) = dismissals.take().zip(dismissal.ok()) {
                     return Err(dismissals.accept(dismissal));
                 }
-                // The thread `discovery` is lost, and its supervisor asks the node to stop.
+                // The `discovery` thread has died. Its supervisor will ask the node to stop.
                 dismissed = never();
             }
             recv(groups.failed()) -> why => {
@@ -79,7 +81,7 @@ pub(super) fn wait_for_end(
                 return Err(if is_unusable { Error::Unusable(why) } else { Error::Failed(why) });
             }
             recv(memory_check) -> _ => {
-                // The call tells the watchers of a change.
+                // Reading the limit notifies the watchers if it has changed.
                 memory::limit();
             }
             recv(directory_check) -> _ => {
@@ -95,7 +97,8 @@ pub(super) fn wait_for_end(
     }
 }
 
-/// Why the first group has stopped, if that ends the node.
+/// Returns why group 1 has stopped, if the node must exit for that reason. A node with a member list does not exit
+/// merely because it was removed.
 pub(super) fn stop_reason(groups: &ShardedNode, config: &Config) -> Option<Stopped> {
     let reason = groups.first().replicated().raft().stopped();
     reason.filter(|reason| !config.has_listed_members() || *reason != Stopped::removed())
@@ -123,7 +126,8 @@ pub(super) fn linger_if_removed(
     }
 }
 
-/// Passes this node's roles on, and serves its Sentinel clients until they have left.
+/// Transfers this node's leaderships and its role as the named master, and keeps serving while its Sentinel clients
+/// move to the new master.
 fn hand_over(
     groups: &ShardedNode,
     naming: &MasterNaming,

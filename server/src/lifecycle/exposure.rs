@@ -24,8 +24,9 @@ fn exposed(bound: &[SocketAddr]) -> Option<SocketAddr> {
     bound.iter().copied().find(|addr| !addr.ip().to_canonical().is_loopback())
 }
 
-/// Takes all rights to `dir` from users outside its group, since older files in it may be readable for all. The group
-/// keeps its rights, because a container may have its volume only through those.
+/// Removes the permissions of "others" from `dir`, because older files in it may be world-readable.
+///
+/// The group's permissions are kept, because a container may have access to its volume only through them.
 pub(super) fn close_to_others(dir: &Path) {
     const OTHERS: u32 = 0o007;
 
@@ -52,8 +53,9 @@ pub(super) fn warn_of_missing_secret(bound: &[SocketAddr]) {
     }
 }
 
-/// Warns if a client without a password has all rights, and other machines may reach one of the `bound`
-/// addresses. A thread waits for a leader first, since this node may not have applied the users yet.
+/// Warns if a client without a password has all permissions, and other machines may reach one of the `bound` addresses.
+///
+/// The check runs on its own thread and first waits for a leader, because this node's copy of the ACL may be stale.
 pub(super) fn warn_if_open(
     bound: &[SocketAddr],
     front: &Arc<FrontEnd>,
@@ -87,7 +89,7 @@ pub(super) fn warn_if_open(
         .map_err(|reason| Error::io("cannot start the thread that checks for a password", reason))
 }
 
-/// Lets the health say the same, for as long as it holds.
+/// Adds the same warning to the health report, for as long as the cluster is open to clients without a password.
 pub(super) fn advise_if_open(bound: &[SocketAddr], front: &Arc<FrontEnd>, monitor: &Monitor) {
     if exposed(bound).is_none() {
         return;

@@ -12,14 +12,16 @@ use oarlock_sync::threads::Thread;
 use crate::config::Config;
 use crate::error::Error;
 
-/// The pause between two looks at the leader and the users.
+/// The pause between two checks of the leader and the users.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A follower leaves the users to the leader for this many looks. Its own request could come so late that it would undo
-/// an admin's first change.
+/// A follower waits for this many checks before it creates the users itself, so that normally the leader does.
+///
+/// A follower's request could arrive so late that it would undo an administrator's first change.
 const FOLLOWER_LOOKS: u32 = 60;
 
-/// Call this before `front` gets clients. The thread ends once the store has users, or the node has stopped.
+/// Starts the thread that creates the users. Call this before `front` accepts clients. The thread exits once the store
+/// has users, or the node has stopped.
 pub(super) fn start(
     config: &Config,
     front: &Arc<FrontEnd>,

@@ -16,8 +16,8 @@ use crate::capacity::Meter;
 use crate::config::{Config, FixedMembers};
 use crate::error::Error;
 
-/// The options by which node `own` binds its peer address and opens its directory. A node that joins asks
-/// its cluster here.
+/// Builds the options with which node `own` binds its peer address and opens its directory. A joining node may contact
+/// the cluster here, to learn the cluster's id.
 pub(super) fn site_options(
     config: &Config,
     own: &FixedMembers,
@@ -89,8 +89,8 @@ impl Groups {
     }
 }
 
-/// Why this node must not bootstrap, if it would otherwise. A node with a list of members has decided that before it
-/// got its id.
+/// Returns the reason why this empty node must not bootstrap a cluster, if it otherwise would. A node with a member
+/// list has already made this check, before it got its id.
 fn objection(config: &Config, own: &FixedMembers, persister: &DiskPersister) -> Option<String> {
     let is_founder = persister.is_blank() && own.join.is_none() && !config.has_listed_members();
     let why = is_founder.then(|| objection_to_bootstrap(config))??;

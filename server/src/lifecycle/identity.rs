@@ -6,15 +6,17 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::http::Startup;
 
-/// A node that knows who it is.
+/// A node whose id and addresses are known.
 pub(super) struct Settled {
-    /// The node as it was told, or as it would have to be told.
+    /// The node's id and addresses, as configured or as determined by discovery.
     pub(super) own: FixedMembers,
     pub(super) discovery: Option<Discovery>,
 }
 
-/// An empty node with a list of members waits here until it has a place in a cluster. Returns `None` if
-/// the node was asked to stop meanwhile.
+/// Determines the node's identity. An empty node with a member list blocks here until discovery has given it an id in a
+/// cluster.
+///
+/// Returns `None` if the node was asked to stop in the meantime.
 pub(super) fn settle(
     config: &Config,
     startup: &Startup,

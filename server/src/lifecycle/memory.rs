@@ -11,15 +11,17 @@ const MIB: u64 = 1 << 20;
 /// A node does not start with less memory.
 pub const NODE_BYTES_MIN: u64 = 128 * MIB;
 
-/// With less memory, the largest transactions and scripts may not fit beside the rest.
+/// With less memory, the largest transactions and scripts may not fit in addition to everything else.
 const NODE_BYTES_ADVISED: u64 = 512 * MIB;
 
 /// Clients' buffers may take this fraction of the memory, and so may the stacks of the threads for
 /// RPC connections.
 const CLIENTS_FRACTION: u64 = 8;
 
-/// The thread stacks for each RPC connection that the limit allows. A connection has a reader with 2 MiB and at times
-/// a writer with 256 KiB, so this also roughly covers the second connections of gateways, which are beyond the limit.
+/// The stack memory that is budgeted for each permitted RPC connection.
+///
+/// A connection has a reader thread with 2 MiB, and sometimes a writer thread with 256 KiB. The remainder roughly
+/// covers each gateway's second connection, which does not count towards the connection limit.
 const RPC_CONNECTION_BYTES: u64 = 4 * MIB;
 
 /// Fails if the process has too little memory for a node.
@@ -49,7 +51,7 @@ pub(crate) fn log_limits() -> Watch {
     })
 }
 
-/// What the log says of the memory.
+/// The memory limits that are logged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Bounds {
     limit: Limit,
@@ -84,7 +86,10 @@ pub(crate) fn clients_bytes_max() -> usize {
     usize::try_from(memory::limit().bytes / CLIENTS_FRACTION).unwrap_or(usize::MAX)
 }
 
-/// The most RPC connections. Only a resource limit counts the unused part of their threads' stacks.
+/// The maximum number of RPC connections that memory allows.
+///
+/// It applies only under a resource limit (`ulimit`), because only such a limit counts the unused part of the threads'
+/// stacks.
 pub(crate) fn rpc_connections_max() -> usize {
     if memory::reservable().is_none() {
         return usize::MAX;

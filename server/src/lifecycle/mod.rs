@@ -225,7 +225,8 @@ fn log_start(config: &Config, Serving { id, cluster_id, client_addrs, peer_addrs
     }
 }
 
-/// Warns where fixed members disagree with the cluster. With a list of members the leader resolves that.
+/// Warns about differences between the configured fixed members and the cluster's membership. With a member list, the
+/// leader resolves such differences itself.
 fn warn_of_differences(config: &Config, me: u64, list: &MemberList, groups: &ShardedNode) {
     if !config.has_listed_members() {
         let configuration = groups.first().replicated().raft().configuration();
@@ -235,7 +236,7 @@ fn warn_of_differences(config: &Config, me: u64, list: &MemberList, groups: &Sha
     }
 }
 
-/// Starts the schedule of backups, and lets the node's health show it.
+/// Starts the backup schedule, and adds its state to the node's health report.
 fn schedule_backups(
     config: &Config,
     groups: &Arc<ShardedNode>,

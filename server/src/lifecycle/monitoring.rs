@@ -18,15 +18,15 @@ pub(super) struct Monitoring {
 }
 
 impl Monitoring {
-    /// Opens the HTTP address. Its probes answer from now on, while the node may still wait for the
-    /// other nodes, or read its directory.
+    /// Opens the HTTP address. Health probes are answered from this point on, even while the node is still waiting for
+    /// other nodes or reading its directory.
     pub(super) fn open(address: Option<&str>, tls: Option<Arc<TlsServer>>) -> Result<Self, Error> {
         let startup = Arc::default();
         let http = address.map(|address| HttpServer::open(address, tls, &startup)).transpose()?;
         Ok(Self { http, startup })
     }
 
-    /// Begins to show the health.
+    /// Starts the health monitor's checks, and attaches the running node to the HTTP server.
     pub(super) fn start(
         &mut self,
         monitor: &Arc<Monitor>,

@@ -8,8 +8,10 @@ const RESERVED_FILES: u64 = 256;
 /// The most RPC connections (of clerks and subcommands) of a node.
 const RPC_CONNECTIONS_MAX: u64 = 1024;
 
-/// The files for each RPC connection: it takes two, and may briefly overlap with one that it displaces.
-/// Nothing displaces the connection of a gateway, whose second connection takes the other two.
+/// The file descriptors budgeted for each RPC connection.
+///
+/// A connection uses two, and may briefly coexist with an older connection that it displaces. A gateway's connection is
+/// never displaced, so the other two cover the gateway's second connection.
 const FILES_PER_RPC_CONNECTION: u64 = 4;
 
 /// How many connections a node accepts.
@@ -21,8 +23,9 @@ pub(crate) struct ConnectionLimits {
     pub(crate) rpc_connections: usize,
 }
 
-/// The connections that the limit of open files allows. Warns if that is fewer than `clients`. A node ends if
-/// it cannot open a file, so it must not accept more.
+/// Computes how many connections the limit on open files allows, and warns if that is fewer than `clients`.
+///
+/// A node exits if it cannot open a file, so connections must never use up its file descriptors.
 pub(crate) fn connection_limits(clients: usize) -> ConnectionLimits {
     let current = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let room = room_within(current, clients);

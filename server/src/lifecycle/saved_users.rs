@@ -11,7 +11,7 @@ use oarlock_kvserver::KvServer;
 /// A snapshot that takes longer is finished in the background.
 const SNAPSHOT_WAIT: Duration = Duration::from_millis(250);
 
-/// The users for which a snapshot was last asked for.
+/// The users as they were when a snapshot was last requested.
 #[derive(Default)]
 pub(super) struct SavedUsers(Users);
 
@@ -23,7 +23,7 @@ impl SavedUsers {
             return;
         }
         self.0 = settings.users().clone();
-        // The users are safe in the log, and Raft logs why a snapshot has failed.
+        // An error can be ignored: the users are durable in the log, and Raft logs why a snapshot failed.
         let _ = first.replicated().take_snapshot(SNAPSHOT_WAIT);
     }
 }

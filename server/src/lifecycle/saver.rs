@@ -19,9 +19,10 @@ use crate::backup::incomplete::Incomplete;
 use crate::backup::schedule::OwnEnd;
 use crate::backup::source::{Source, TIME_LIMIT};
 
-/// The disk must have room for this many copies of the data: the backup, the file, and the node's own snapshots.
+/// The free disk space that an export requires, as a multiple of the data size. It covers the backup, the RDB file and
+/// the node's own snapshots.
 const COPIES: u64 = 4;
-/// The replay of a backup may hold changes in this fraction of the node's memory.
+/// Replaying the backup's log may use this fraction of the node's memory for unsaved changes.
 const MEMORY_DIVISOR: u64 = 16;
 
 pub(super) struct NodeSaver {
@@ -31,10 +32,10 @@ pub(super) struct NodeSaver {
 }
 
 impl NodeSaver {
-    /// The saver of the node in `dir`. `services` are those of its client address.
+    /// Creates the saver for the node in `dir`. `services` are the RPC services of the node's client address.
     pub(super) fn new(groups: Arc<ShardedNode>, services: Router, dir: &Path) -> Self {
         let destination = dir.join("export");
-        // Taking over the directory of a killed process removes it.
+        // Remove an incomplete export that a killed process left behind, by taking its directory over and dropping it.
         if destination.with_extension("incomplete").exists() {
             drop(Incomplete::begin_over(&destination));
         }

@@ -15,13 +15,13 @@ use crate::tls::address::TlsAddress;
 /// Asks a node for its report. A node of version 0.1.0 does not answer.
 pub(crate) const REPORT: Method = Method::urgent("Node.Report");
 
-/// Asks a node for its [`TlsAddress`] alone.
+/// Requests only a node's [`TlsAddress`].
 pub(super) const TLS_ADDRESS: Method = Method::urgent("Tls.Address");
 
-/// Asks a node for its [`ScheduleState`] alone. A node without a schedule does not answer.
+/// Requests only a node's [`ScheduleState`]. A node without a backup schedule does not answer.
 pub(super) const STANDING: Method = Method::urgent("Backups.Standing");
 
-/// What a report has beside the health.
+/// The parts of a report other than the health data.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Sections {
     pub(super) tls: TlsAddress,
@@ -44,7 +44,7 @@ pub(super) fn encode(health: &NodeReport, sections: &Sections) -> Vec<u8> {
         .expect("all keys of a report are texts or numbers")
 }
 
-/// The health in a `report`.
+/// Decodes the health data of a `report`.
 pub(super) fn health_of(report: &[u8]) -> Option<NodeReport> {
     serde_json::from_slice(report).ok()
 }

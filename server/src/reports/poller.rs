@@ -23,7 +23,7 @@ use crate::health::peers::Peers;
 use crate::health::picture::FIRST;
 use crate::tls::address::TlsAddress;
 
-/// The parts of this node that use the other nodes' reports.
+/// The components of this node that consume the other nodes' reports. They are unrelated to ACL users.
 pub(super) struct Users {
     pub(super) health: Peers,
     /// `None` if this node has no address for TLS.
@@ -43,11 +43,11 @@ pub(super) struct Poller {
 /// The round that is under way.
 struct OpenRound {
     result: Round,
-    /// The ends to the other members of each group. Raft drops the end to a member that gets a new address,
-    /// which would fail the calls on it.
+    /// The connections to the other members of each group. They are kept here because Raft drops its own `End` when a
+    /// member's address changes, which would fail the calls in flight.
     ends: BTreeMap<u64, Ends>,
     calls_in_flight: usize,
-    /// The nodes that this round has asked for single sections.
+    /// The nodes from which this round has already requested the sections separately.
     asked_for_sections: BTreeSet<u64>,
 }
 
@@ -59,7 +59,7 @@ enum Question {
     ScheduleState,
 }
 
-/// The end of one call.
+/// The result of one call.
 struct Outcome {
     round: RoundNumber,
     node: u64,
@@ -74,7 +74,7 @@ impl Poller {
         Self { users, with_sections: BTreeSet::new(), round: None, outcome, outcomes }
     }
 
-    /// Asks the other members of each group, to which the `ends` lead. Does not wait.
+    /// Sends the round's requests to the other members of each group, over the connections in `ends`. Does not block.
     pub(super) fn begin_round(&mut self, number: RoundNumber, ends: BTreeMap<u64, Ends>) {
         let nodes_of = |ends: &Ends| ends.keys().map(|id| id.node().0).collect::<BTreeSet<_>>();
         let members = ends.get(&FIRST).map(nodes_of).unwrap_or_default();
@@ -103,8 +103,8 @@ impl Poller {
         }
     }
 
-    /// Takes answers until all calls of the round have ended, or until the `deadline`. `None` if `stop` is
-    /// closed meanwhile.
+    /// Processes replies until all calls of the round have completed, or until `deadline`. Returns `None` if `stop` is
+    /// closed in the meantime.
     pub(super) fn finish_round(&mut self, deadline: Instant, stop: &Receiver<()>) -> Option<Round> {
         while self.round.as_ref()?.calls_in_flight > 0 {
             select! {
@@ -113,7 +113,7 @@ impl Poller {
                 recv(stop) -> _ => return None,
             }
         }
-        // If this thread was delayed, answers that have come in time may still be queued.
+        // If this thread was delayed, replies that arrived in time may still be queued.
         while let Ok(outcome) = self.outcomes.try_recv() {
             self.take(outcome);
         }
@@ -125,8 +125,8 @@ impl Poller {
         Some(round.result)
     }
 
-    /// Takes late answers until the `deadline`, or until `wakeups` has a message. Returns `false` if `stop`
-    /// is closed meanwhile.
+    /// Processes late replies until `deadline`, or until `wakeups` has a message. Returns `false` if `stop` is closed
+    /// in the meantime.
     pub(super) fn pause(
         &mut self,
         deadline: Instant,
@@ -150,7 +150,7 @@ impl Poller {
         let round = open.result.number;
         let outcome = self.outcome.clone();
         let on_reply = Completion::new(move |reply| {
-            // This fails only if the node has stopped, and needs no answer.
+            // Sending fails only if this node has stopped, and then the reply is not needed.
             _ = outcome.send(Outcome { round, node, question, reply, ended_at: Instant::now() });
         });
         end.start_inquiry(question.method(), Vec::new(), on_reply);
@@ -197,13 +197,14 @@ impl Poller {
                 sections.backups.map(|it| ScheduleState { archive: sections.archive, ..it });
             self.take_standing(round, node, standing);
         } else {
-            // The node may have come back with an earlier version, and be making a backup.
+            // The node may have restarted with an earlier version, which reports no sections, and may be making a
+            // backup.
             self.with_sections.remove(&node);
             self.ask_for_sections(node);
         }
     }
 
-    /// A node that does not answer keeps its address.
+    /// Passes on a node's TLS address. If the node did not reply, its last known address is kept.
     fn take_tls_address(&self, node: u64, address: Option<TlsAddress>) {
         if let Some((tell, address)) = self.users.tls.as_ref().zip(address) {
             tell(PeerId(node), address);

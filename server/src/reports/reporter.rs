@@ -9,7 +9,7 @@ use crate::backup::schedule::Schedule;
 use crate::health::monitor::Monitor;
 use crate::tls::address::TlsAddress;
 
-/// The parts of a node that its report tells of.
+/// The components of a node from which its report is built.
 pub(crate) struct Reporter {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) schedule: Arc<Schedule>,
@@ -17,8 +17,10 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// The sections of this moment. They must not be kept for a later question: a node that has announced a
-    /// backup must be heard by every node that asks afterwards.
+    /// Builds the sections from the current state.
+    ///
+    /// They must not be cached for a later request. Once a node has announced a backup, every node that asks afterwards
+    /// must see the announcement.
     pub(super) fn sections(&self) -> Sections {
         let backups = self.schedule.every.map(|_| self.schedule.standing());
         Sections { tls: self.tls_address.clone(), backups, archive: self.schedule.archive_report() }

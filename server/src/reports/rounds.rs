@@ -17,7 +17,8 @@ pub(crate) struct RoundNumber(u64);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Round {
     pub(crate) number: RoundNumber,
-    /// What the nodes with a schedule of backups have answered to this round's own questions.
+    /// The schedule state of each node that has a backup schedule. It contains only replies to this round's own
+    /// requests.
     pub(crate) standings: BTreeMap<u64, ScheduleState>,
 }
 
@@ -49,7 +50,8 @@ impl Rounds {
         _ = self.request.try_send(());
     }
 
-    /// All later rounds send their questions after this call.
+    /// The number of the most recently started round. Every round with a higher number sends its requests after this
+    /// call.
     pub(crate) fn last_begun(&self) -> RoundNumber {
         self.state.lock().last_begun
     }
@@ -58,8 +60,10 @@ impl Rounds {
         self.state.lock().last_ended.clone()
     }
 
-    /// The newest round with a higher number than `earlier`. Requests one if none has begun. `None` if
-    /// none has ended by the `deadline`, or if the node has stopped.
+    /// Waits until a round with a higher number than `earlier` has ended, and returns the newest one.
+    ///
+    /// Requests such a round if none has started. Returns `None` if none has ended by `deadline`, or if the node has
+    /// stopped.
     pub(crate) fn wait_for_later(&self, earlier: RoundNumber, deadline: Instant) -> Option<Round> {
         let mut state = self.state.lock();
         if state.last_begun <= earlier {
@@ -70,12 +74,13 @@ impl Rounds {
         (state.last_ended.number > earlier).then(|| state.last_ended.clone())
     }
 
-    /// Has a message while a round is requested.
+    /// A channel that holds a message while a request for a round is pending.
     pub(super) fn requests(&self) -> &Receiver<()> {
         &self.requests
     }
 
-    /// Numbers a round, before its first question is sent. The round serves all requests so far.
+    /// Assigns the next round number. Call this before sending the round's first RPC. The new round satisfies all
+    /// pending requests for a round.
     pub(super) fn begin(&self) -> RoundNumber {
         let mut state = self.state.lock();
         self.requests.try_iter().for_each(drop);
@@ -88,7 +93,7 @@ impl Rounds {
         self.ended.notify_all();
     }
 
-    /// Says that no further round comes.
+    /// Signals that there will be no more rounds, and wakes the waiting threads.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
         self.ended.notify_all();

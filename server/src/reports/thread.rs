@@ -22,8 +22,10 @@ const ROUND_TIMEOUT: Duration = Duration::from_millis(900);
 /// However many rounds are requested, they begin at least this far apart.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
-/// Starts the thread, which ends when the result is dropped. A node uses those sections of the others'
-/// reports that its own `reporter` fills. `front` gets the addresses for TLS.
+/// Starts the thread, which stops when the result is dropped.
+///
+/// A node uses only those sections of the other nodes' reports that its own `reporter` fills in. Their TLS addresses
+/// are passed to `front`.
 pub(crate) fn start(
     reporter: &Reporter,
     rounds: Arc<Rounds>,
@@ -48,7 +50,7 @@ pub(crate) fn start(
 fn run(mut poller: Poller, monitor: &Monitor, rounds: &Rounds, stop: &Receiver<()>) {
     loop {
         Thread::checkpoint();
-        // A tool that comes too late for this round requests the next one.
+        // `rounds.begin` comes first, so that a tool that asks too late to be among `askers` requests the next round.
         let number = rounds.begin();
         let began = Instant::now();
         let askers = monitor.begin_round();

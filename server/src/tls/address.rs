@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::address_or_port;
 
-/// A node's second address, if it has one. A node that listens on all addresses tells only `:port`.
+/// A node's TLS-only address, if it has one. A node that listens on a wildcard host advertises only `:port`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TlsAddress(pub(crate) Option<String>);
 

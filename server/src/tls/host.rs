@@ -10,7 +10,7 @@ use rustls::server::{Acceptor, ParsedCertificate};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
-/// The host that cluster-aware and Sentinel clients are told.
+/// The host name that the node advertises to Redis Cluster and Sentinel clients.
 pub(super) struct Host {
     name: ServerName<'static>,
     /// Whether the certificate lacked the name at the last check.
@@ -18,7 +18,8 @@ pub(super) struct Host {
 }
 
 impl Host {
-    /// The host of `addr`. `None` if it has none, so that clients keep the host that they have dialled.
+    /// The host of `addr`. Returns `None` if there is none, in which case clients keep using the host that they
+    /// connected to.
     pub(super) fn of(addr: &str) -> Option<Self> {
         let addr = addr.parse::<Address>().ok().filter(|addr| !addr.is_unspecified())?;
         let without_zone = addr.host().trim_matches(['[', ']']).split('%').next()?;
@@ -50,8 +51,10 @@ impl Host {
     }
 }
 
-/// The certificate that `server` shows to every client. Its settings give that out only for
-/// a client's hello, and its files may have changed since it has read them.
+/// Returns the certificate that `server` presents to clients.
+///
+/// The rustls configuration returns it only for a `ClientHello`, so this function generates one in memory. Reading the
+/// files instead would be wrong, because they may have changed since the server loaded them.
 pub(super) fn shown_by(server: &TlsServer) -> Option<Arc<CertifiedKey>> {
     let config = server.config();
     let client = ClientConfig::builder_with_provider(Arc::clone(config.crypto_provider()))

@@ -33,10 +33,10 @@ use crate::health::monitor::Monitor;
 /// How often the files are read.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The clients' memory for each client of a node with TLS: twice what an idle connection takes.
+/// How much of the clients' memory budget each client needs with TLS: twice the memory of an idle connection.
 const BYTES_PER_CLIENT: usize = 2 * ((4 << 10) + RespTls::SESSION_BYTES);
 
-/// The TLS of a node, which may have none. Dropping it ends its thread.
+/// A node's TLS state, which is empty if it has no certificate. Dropping it stops its thread.
 pub(crate) struct Tls {
     server: Option<Arc<TlsServer>>,
     validity: Option<Arc<Validity>>,
@@ -65,19 +65,20 @@ impl Tls {
         })
     }
 
-    /// The current settings and the certificate's end, if the node has a certificate.
+    /// The TLS server with the current certificate, if the node has one.
     pub(crate) fn server(&self) -> Option<Arc<TlsServer>> {
         self.server.clone()
     }
 
-    /// Binds the second address, if there is one.
+    /// Binds the TLS-only address, if one is configured.
     pub(crate) fn bind(&mut self, listen_host: Option<&str>) -> Result<(), Error> {
         let bind = |addr: &String| oarlock_node::listen_on_all(addr, listen_host);
         self.listener = self.addr.as_ref().map(bind).transpose()?;
         Ok(())
     }
 
-    /// The bound addresses at which a client needs no certificate, given those of `--client-addr`.
+    /// The bound addresses at which a client needs no certificate. `for_clients` are the bound addresses of
+    /// `--client-addr`.
     pub(crate) fn without_client_certificates(
         &self,
         for_clients: &[SocketAddr],
@@ -89,8 +90,11 @@ impl Tls {
         })
     }
 
-    /// Lets `monitor` tell of the expiry, and if the certificate lacks the host that clients with TLS are told.
-    /// `client_addr` is what the other clients are told. Call this before [`start`](Self::start).
+    /// Adds the certificate checks to `monitor`: expiry, rejected renewals, and whether the certificate names the host
+    /// that is advertised to TLS clients.
+    ///
+    /// `client_addr` is the advertised client address, which applies if there is no TLS-only address. Call this before
+    /// [`start`](Self::start).
     pub(crate) fn watch(&mut self, client_addr: &str, monitor: &Monitor) {
         let Some(validity) = self.validity.clone() else { return };
         let me = monitor.node();
@@ -109,17 +113,18 @@ impl Tls {
         });
     }
 
-    /// The second address, as the other members are told it.
+    /// The TLS-only address, as it is advertised to the other members.
     pub(crate) fn address(&self) -> TlsAddress {
         TlsAddress::of(self.addr.as_deref())
     }
 
-    /// The clients' memory that each client needs because of TLS, if the node has TLS.
+    /// How much of the clients' memory budget each client needs, if the node uses TLS.
     pub(crate) fn bytes_per_client(&self) -> Option<usize> {
         self.server.as_ref().map(|_| BYTES_PER_CLIENT)
     }
 
-    /// Starts the thread, and returns what the client port needs. `rpc` serves the tools.
+    /// Starts the thread that reloads the files, and returns the TLS settings for the client listener. `rpc` serves the
+    /// tools' connections.
     pub(crate) fn start(
         &mut self,
         front: &FrontEnd,

@@ -14,7 +14,7 @@ use crate::health::certificate::{Expiry, WARNING_PERIOD};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The expiry of the files that are in use, and whether those on the disk could be used.
+/// When the certificates in use expire, and whether the files that are now on disk could be loaded.
 pub(super) struct Validity {
     authorities: Option<PathBuf>,
     ends: Mutex<Ends>,
@@ -27,7 +27,7 @@ impl Validity {
         Self { authorities, ends, refusal: Mutex::default() }
     }
 
-    /// Why the files on the disk were not taken at the last look.
+    /// Why the files on disk were rejected at the last check, if they were.
     pub(super) fn refusal(&self) -> Option<TlsError> {
         self.refusal.lock().clone()
     }
@@ -46,9 +46,9 @@ pub(super) struct Renewal {
     server: Arc<TlsServer>,
     validity: Arc<Validity>,
     host: Option<Arc<Host>>,
-    /// Whether the last look has refused the files.
+    /// Whether the last check rejected the files.
     was_refused: bool,
-    /// No warning of the certificate's end is due before this time.
+    /// The earliest time at which the next expiry warning is logged.
     warns_at: SystemTime,
 }
 
@@ -71,7 +71,7 @@ impl Renewal {
         }
     }
 
-    /// A clause for the log.
+    /// Describes how long the certificate is valid, for use in a log line.
     pub(super) fn validity(&self) -> String {
         format!("the {} is valid until {}", self.validity.expiry().of.noun(), self.end())
     }
@@ -84,7 +84,8 @@ impl Renewal {
     pub(super) fn look(&mut self, now: SystemTime) {
         let renewed = self.server.renew();
         let earlier = self.validity.refusal();
-        // Files that have just changed are judged only at the next look.
+        // Files that have just changed are validated only at the next check, so an earlier rejection is kept until
+        // then.
         let was_refused = std::mem::replace(&mut self.was_refused, renewed.is_err());
         if renewed != Ok(false) || !was_refused {
             *self.validity.refusal.lock() = renewed.clone().err();

@@ -261,8 +261,8 @@ pub(super) fn decode_read_index(answer: &[u8]) -> Option<EntryId> {
     codec::decode::<ReadIndex>(answer).inspect_err(log_malformed_reply).ok()?.0
 }
 
-/// Decodes the leader's reply to a forwarded command. `None` if the reply is malformed, which a
-/// retry would not cure.
+/// Decodes the leader's reply to a forwarded command. Returns `None` if the reply is malformed, which a retry would not
+/// fix.
 pub(super) fn decode_submitted<M: StateMachine<Output: Wire>>(
     answer: &[u8],
 ) -> Option<Result<M::Output, SubmitError>> {

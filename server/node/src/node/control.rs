@@ -31,15 +31,18 @@ impl<M: StateMachine> Node<M> {
         status
     }
 
-    /// Why this node has stopped, if it has. A node stops by itself if its disk fails, if `apply` or one of its
-    /// threads panics, or if it is removed from its cluster. The process goes on, and can wait for
-    /// [that moment](oarlock_raft::Raft::stop_signal).
+    /// Why this node has stopped, if it has.
+    ///
+    /// A node stops by itself if its disk fails, if `apply` or one of its threads panics, or if it is removed from its
+    /// cluster. The process keeps running, and can wait for the [stop signal](oarlock_raft::Raft::stop_signal).
     pub fn stopped(&self) -> Option<Stopped> {
         self.replicated.raft().stopped()
     }
 
-    /// Lets another voter lead, and returns its id. Before a [`stop`](Self::stop), that spares the others an
-    /// election time-out. Fails if this node does not lead, or has no successor.
+    /// Transfers the leadership to another voter, and returns its id.
+    ///
+    /// Call this before [`stop`](Self::stop), so that the other nodes need not wait for an election timeout. Fails if
+    /// this node is not the leader, or has no successor.
     ///
     /// ```
     #[doc = include_str!("example_setup.txt")]
@@ -72,9 +75,11 @@ impl<M: StateMachine> Node<M> {
         self.replicated.kill();
     }
 
-    /// This node's own peer, which forwards nothing to the leader. It reports [changes of
-    /// leadership](Replicated::leadership), takes [a snapshot on request](Replicated::take_snapshot), and has the
-    /// [comparisons](Replicated::wait_for_comparison) of a machine with a [`view`](StateMachine::view).
+    /// This node's local replica. Calls on it are never forwarded to the leader.
+    ///
+    /// It reports [leader changes](Replicated::leadership), takes [snapshots](Replicated::take_snapshot) on request,
+    /// and provides the [replica comparisons](Replicated::wait_for_comparison) of a state machine that has a
+    /// [`view`](StateMachine::view).
     pub fn replicated(&self) -> &Replicated<M> {
         &self.replicated
     }

@@ -63,7 +63,7 @@ pub(super) struct ChangeMembers {
     pub(super) is_last: bool,
 }
 
-/// Asks for a member that never votes. The leader replies when it is added, or after `wait_millis`.
+/// Asks to add a non-voting member (learner). The leader replies when it is added, or after `wait_millis`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AddLearner {
     pub(super) id: PeerId,
@@ -119,7 +119,7 @@ impl LeaderError {
     }
 }
 
-/// Serves the methods above. A node that does not lead refuses, and never forwards again.
+/// Serves the methods above. A node that is not the leader rejects the call instead of forwarding it again.
 pub(super) struct LeaderService<M: StateMachine>(pub(super) Replicated<M>);
 
 impl<M: StateMachine<Output: Wire>> Service for LeaderService<M> {
@@ -170,7 +170,8 @@ impl<M: StateMachine<Output: Wire>> LeaderService<M> {
         });
     }
 
-    /// A membership change takes long, so a new thread waits for it and replies.
+    /// Runs a membership change on a new thread, which waits for the result and replies, because the change can take a
+    /// long time.
     fn start_change<R: Wire + Send + 'static>(
         &self,
         args: &[u8],

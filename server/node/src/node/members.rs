@@ -98,8 +98,10 @@ fn time_left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(oarlock_sync::now())
 }
 
-/// Asks the leader at `end` for the change, repeatedly, until the change is done or refused. `None`
-/// if the leader does not answer or has stopped. `request` gets the time for which the leader may wait.
+/// Asks the leader at `end` for the change repeatedly, until it is done or refused.
+///
+/// Returns `None` if the leader does not reply or has stopped. `request` builds each request from the time that the
+/// leader may wait before it replies.
 fn change_at<R: Wire>(
     end: &Arc<dyn End>,
     method: Method,
@@ -111,7 +113,7 @@ fn change_at<R: Wire>(
         let args = codec::encode(&request(wait)).expect("a change fits a message");
         let asked = call(Arc::clone(end), method, args);
 
-        // A transport of the program's own may have no time-out.
+        // A transport supplied by the embedding program may have no timeout.
         let reply =
             asked.wait_until(oarlock_sync::deadline_in(wait + 2 * LEADER_WAIT_MAX)).ok()??;
         let answer = codec::decode::<Changed>(&reply).inspect_err(log_malformed_reply).ok()?;

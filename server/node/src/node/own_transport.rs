@@ -16,8 +16,8 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
     /// through the [`End`](oarlock_rpc::End)s of `cluster`, and the program passes their calls to its
     /// [`service`](Self::service).
     ///
-    /// The transport may lose, delay and reorder calls. It must end each call some time, and must not deliver one
-    /// twice, because a forwarded command would then be applied twice.
+    /// The transport may lose, delay and reorder calls. It must complete every call eventually, and must not deliver a
+    /// call twice, because a forwarded command would then be applied twice.
     pub fn start_on(
         id: PeerId,
         cluster: Cluster,
@@ -31,7 +31,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Answers the calls of the other nodes: those of Raft, and what they forward.
+    /// The service that handles the other nodes' calls: Raft's messages, and forwarded requests.
     pub fn service(&self) -> Arc<dyn Service> {
         Arc::clone(&self.service)
     }

@@ -7,10 +7,10 @@ use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
 /// Replies with the node's level, as four bytes in little-endian order.
 pub(super) const STATED_LEVEL: Method = Method::urgent("Level.Stated");
 
-/// The level of a node that has stated none, or that does not answer.
+/// The feature level assumed for a node that has declared none, or that does not reply.
 pub(super) const LEVEL_MIN: u32 = 1;
 
-/// The level that this node states, and the service that tells it to the other members.
+/// The feature level that this node declares, and the service that reports it to the other members.
 #[derive(Default)]
 pub(super) struct StatedLevel(AtomicU32);
 

@@ -124,7 +124,7 @@ enum Content {
 }
 
 impl Content {
-    /// The caller has checked the length.
+    /// The caller must have checked that the range is within the content.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         match self {
             Self::File(file) => file.read_exact_at(buffer, offset),
@@ -133,33 +133,34 @@ impl Content {
     }
 }
 
-/// Reads a file as far as it was written when it was opened. A block that is cut off ends it.
+/// Reads a file up to the length that it had when it was opened. A truncated block is treated as the end of the file.
 pub(in crate::backup) struct Reader {
     content: Content,
     len: u64,
-    /// The file has once had the entries up to this index.
+    /// The index from the file's header: entries up to this index were synced to the file at some point.
     pub(super) synced: Option<u64>,
     /// Where the next block begins.
     offset: u64,
-    /// The rest of the block before that.
+    /// The unread entries of the block before `offset`.
     entries: std::vec::IntoIter<Entry>,
 }
 
 impl Reader {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
-        // The mark is read before the length, since the writer changes them in the opposite order.
+        // Read the header before the length. The writer updates them in the opposite order, so the header that is read
+        // here never names an entry beyond the length.
         let mut mark = Vec::with_capacity(MARK_BYTES);
         (&file).take(MARK_BYTES as u64).read_to_end(&mut mark)?;
         let len = file.metadata()?.len();
 
-        // A file may also begin with its first block.
+        // A file may have no header, and begin directly with its first block.
         let offset = if mark.starts_with(FORMAT) { 0 } else { MARK_BYTES as u64 };
         let entries = Vec::new().into_iter();
         Ok(Self { content: Content::File(file), len, synced: marked_index(&mark), offset, entries })
     }
 
-    /// Reads blocks without a mark before them.
+    /// Reads a sequence of blocks that has no file header.
     pub(in crate::backup) fn of_bytes(bytes: Arc<dyn SnapshotBytes>) -> Self {
         let len = bytes.bytes().len() as u64;
         Self {
@@ -189,12 +190,13 @@ impl Reader {
         }
     }
 
-    /// The last index, according to the heads that can be read.
+    /// The last index, according to the block headers that can be read.
     pub(super) fn last_index(&mut self) -> Option<u64> {
         std::iter::from_fn(|| self.pass_block().ok()?).last().map(|head| head.last)
     }
 
-    /// After the last whole block: whether the file ends within a further one, or within its mark.
+    /// Whether the file ends in the middle of a block, or of the file header. Call this after reading the last complete
+    /// block.
     pub(super) fn is_torn(&self) -> bool {
         self.offset != self.len
     }

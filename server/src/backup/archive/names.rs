@@ -9,10 +9,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 const PREFIX: &str = ".archive-";
 
-/// Stands for the last index while the file is written, or if its writer has died.
+/// Replaces the last index in the name while the file is being written, or if its writer has crashed.
 const OPEN: &str = "open";
 
-/// No entry goes into a file that was begun longer ago.
+/// No entry is appended to a file that is older than this.
 pub(super) const FILE_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The archive of a cluster in the directory for `backups`.
@@ -57,7 +57,7 @@ pub(in crate::backup) struct ArchiveFile {
     pub(in crate::backup) first: u64,
     /// `None` unless the file is *closed*: it is synced, and gets no more entries.
     pub(in crate::backup) last: Option<u64>,
-    /// The Unix time at which the file was closed, or else begun.
+    /// The Unix time at which the file was closed, or at which it was created if it is still open.
     pub(super) time: Duration,
     pub(super) node: u64,
     pub(super) folder: PathBuf,

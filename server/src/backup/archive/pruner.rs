@@ -11,20 +11,20 @@ use super::chain::Chain;
 use super::names::{ArchiveFile, folder_of, groups_in, paths_in};
 use crate::backup::incomplete::{SUFFIX, bytes_in};
 
-/// Beyond its reserve the archive leaves this fraction of its disk free, and at most [`MARGIN_BYTES_MAX`].
+/// In addition to its reserve, the archive leaves this fraction of its disk free, up to [`MARGIN_BYTES_MAX`].
 const MARGIN_FRACTION: u64 = 20;
 const MARGIN_BYTES_MAX: u64 = 1 << 30;
 
-/// After this time a pass compares no further files.
+/// A pass stops comparing files for duplicates after this long.
 const COMPARING_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How much room an archive has.
+/// How much disk space the archive has left.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Room {
     Enough,
-    /// Its oldest files must go.
+    /// Space is low: the oldest files must be removed.
     Short,
-    /// It must not grow.
+    /// No space is left: the archive must not grow.
     None,
 }
 
@@ -39,7 +39,7 @@ impl Room {
             return Self::Enough;
         }
 
-        // A backup that is being made takes its room out of the reserve.
+        // The reserve is for the next backup, so the space that a backup in progress already uses is deducted from it.
         let beside =
             archive.parent().and_then(|backups| paths_in(backups).ok()).unwrap_or_default();
         let taken_bytes = beside
@@ -58,10 +58,10 @@ impl Room {
 /// What an archive must keep. The times are Unix times.
 #[derive(Clone, Copy)]
 pub(in crate::backup) struct Retention {
-    /// The entries from before this time go, except for those between the next two.
+    /// Entries older than this time are removed, except those within the time range `of_own_backups`.
     pub(in crate::backup) oldest: Duration,
     pub(in crate::backup) of_own_backups: (Duration, Duration),
-    /// The entries since this time stay even if room is short.
+    /// Entries since this time are kept even if space is low.
     pub(in crate::backup) newest: Duration,
     pub(in crate::backup) reserve_bytes: u64,
 }
@@ -69,7 +69,8 @@ pub(in crate::backup) struct Retention {
 pub(in crate::backup) struct Pruner {
     archive: PathBuf,
     node: u64,
-    /// This node's files that other nodes have only by their names.
+    /// This node's files that other nodes' files cover according to their names, but not according to their content.
+    /// They are not compared again.
     unmatched: BTreeSet<ArchiveFile>,
 }
 
@@ -78,7 +79,7 @@ impl Pruner {
         Self { archive, node, unmatched: BTreeSet::new() }
     }
 
-    /// Makes one pass. Returns whether it has removed files that a backup needs, for lack of room.
+    /// Runs one pass. Returns whether lack of space forced it to remove files that a backup needs.
     pub(in crate::backup) fn prune(&mut self, retention: Retention) -> io::Result<bool> {
         let deadline = Instant::now() + COMPARING_TIME_MAX;
         let mut groups = groups_in(&self.archive)?;
@@ -106,8 +107,9 @@ impl Pruner {
             .try_fold(false, |_, file| remove(file).map(|()| true))
     }
 
-    /// Removes this node's files whose entries are also in closed files of lower nodes. So two nodes never rely on
-    /// each other's copies.
+    /// Removes this node's files whose entries are also in closed files of nodes with lower ids.
+    ///
+    /// The ordering by id prevents two nodes from each deleting its copy because the other one has it.
     fn remove_doubles(&mut self, files: &[ArchiveFile], deadline: Instant) -> io::Result<()> {
         let lower: Vec<_> =
             files.iter().filter(|it| it.node < self.node && it.last.is_some()).cloned().collect();
@@ -137,8 +139,8 @@ impl Pruner {
     }
 }
 
-/// Removes the oldest closed files of `archive` until `bytes` of its disk are free, whatever they hold. Returns the
-/// last removed file of each group.
+/// Removes the oldest closed files of `archive`, even those that backups need, until `bytes` of its disk are free.
+/// Returns the last removed file of each group.
 pub(super) fn give_way(archive: &Path, bytes: u64) -> io::Result<BTreeMap<u64, ArchiveFile>> {
     let mut closed = Vec::new();
     for group in groups_in(archive)? {
@@ -151,7 +153,7 @@ pub(super) fn give_way(archive: &Path, bytes: u64) -> io::Result<BTreeMap<u64, A
     doomed.map(|(group, file)| remove(&file).map(|()| (group, file))).collect()
 }
 
-/// The indexes in closed `files`, which are sorted.
+/// The index ranges that the closed `files` cover. `files` must be sorted.
 fn ranges_of(files: &[ArchiveFile]) -> Vec<RangeInclusive<u64>> {
     let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
     for (first, last) in files.iter().filter_map(|file| Some((file.first, file.last?))) {
@@ -165,7 +167,7 @@ fn ranges_of(files: &[ArchiveFile]) -> Vec<RangeInclusive<u64>> {
     ranges
 }
 
-/// Another node may have been quicker.
+/// Removes `file`. It is not an error if another node has already removed it.
 fn remove(file: &ArchiveFile) -> io::Result<()> {
     match fs::remove_file(file.path()) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

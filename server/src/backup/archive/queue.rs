@@ -13,8 +13,8 @@ use parking_lot::{Condvar, Mutex};
 
 use super::gaps::Runs;
 
-/// The queue may take this fraction of the process's memory, and at most [`BYTES_MAX`]. While the writer keeps up, the
-/// logs hold the same bytes anyway.
+/// The queue may use this fraction of the process's memory, up to [`BYTES_MAX`]. As long as the writer keeps up, the
+/// Raft logs hold the same bytes anyway.
 const MEMORY_FRACTION: u64 = 16;
 const BYTES_MAX: u64 = 256 << 20;
 
@@ -33,7 +33,7 @@ pub(in crate::backup) type Entries = BTreeMap<u64, Vec<Entry>>;
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
-    /// Predicate: the writer is to hurry or to end, or has ended.
+    /// Signalled when the writer should write at once or exit, and when it has exited.
     changed: Condvar,
     pub(in crate::backup) runs: Mutex<Runs>,
     pub(crate) status: Mutex<Status>,
@@ -69,7 +69,7 @@ impl Status {
 struct State {
     entries: Entries,
     bytes: u64,
-    /// When the first of those entries came.
+    /// When the oldest of those entries was queued.
     since: Option<Instant>,
     /// The same for the entries that the writer has taken, and has not synced.
     taken_bytes: u64,
@@ -116,7 +116,7 @@ impl Queue {
         status.beside_data.clone()
     }
 
-    /// For how long the oldest entry has waited for its sync.
+    /// How long the oldest entry that is not synced yet has been waiting.
     pub(crate) fn lag(&self) -> Duration {
         let state = self.state.lock();
         state.taken_since.or(state.since).map_or(Duration::ZERO, |since| since.elapsed())

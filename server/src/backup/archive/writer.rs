@@ -29,10 +29,11 @@ pub(in crate::backup) struct Writer {
     queue: Arc<Queue>,
     archive: PathBuf,
     node: u64,
-    /// A file is closed at this age, so that it can go with the backup of its period.
+    /// A file is closed at this age, so that it can be deleted together with the backup of its period.
     file_age: Duration,
     open: BTreeMap<u64, OpenFile>,
-    /// The last entry of each group's closed file, until the next file has repeated it.
+    /// The last entry of each group's most recently closed file, kept until it has been repeated at the start of the
+    /// next file.
     links: BTreeMap<u64, Entry>,
 }
 
@@ -74,7 +75,8 @@ impl Writer {
         }
     }
 
-    /// Frees the room that the store needs, if its `data` is on the same disk. The disk limit counts on that.
+    /// Removes old archive files if the store's `data` is on the same disk and needs the space. The store's disk limit
+    /// relies on this.
     fn give_way_to(&mut self, data: &Path) {
         let device_of = |path: &Path| Some(path.metadata().ok()?.dev());
         let is_beside = device_of(&self.archive).is_some_and(|own| Some(own) == device_of(data));
@@ -132,7 +134,7 @@ impl Writer {
 
     /// Writes the `entries` of `group`, and removes those that are synced.
     fn write(&mut self, group: u64, entries: &mut Vec<Entry>) -> io::Result<()> {
-        // Bytes that the node's disk has corrupted must not get a new checksum.
+        // Drop entries that the node's disk has corrupted, so that they are not archived under a new, valid checksum.
         entries.retain(|entry| entry.data.check().is_ok());
 
         while let Some(run) = entries.chunk_by(is_followed_by).next() {
@@ -165,12 +167,13 @@ impl Writer {
         open.bytes +=
             blocks::write(&mut open.file, link.as_slice())? + blocks::write(&mut open.file, run)?;
         open.file.sync_data()?;
-        // An older mark stays true, so a file system that can only append does no harm.
+        // An error is ignored because the older header remains true. So the archive also works on an append-only file
+        // system.
         _ = open.file.write_all_at(&blocks::mark(run[run.len() - 1].id.index), 0);
         if open.last.is_none() {
             open.name.folder.ancestors().take(3).try_for_each(|dir| File::open(dir)?.sync_all())?;
         }
-        // Writes to a file that was removed or moved away would still succeed.
+        // Check that the file still has its name, because writes to a deleted or moved file would still succeed.
         if let Err(error) = open.name.path().metadata() {
             self.queue.runs.lock().lose(group);
             return Err(error);
@@ -182,7 +185,7 @@ impl Writer {
 
     fn create(&self, group: u64, first: u64) -> io::Result<OpenFile> {
         let folder = folder_of(&self.archive, group);
-        // The directory for backups is never made, since that could hide that its disk is not mounted.
+        // The backup directory itself is never created, because that could hide the fact that its disk is not mounted.
         self.make_dir(&self.archive).and_then(|()| self.make_dir(&folder))?;
 
         let name = ArchiveFile { first, last: None, time: unix_time(), node: self.node, folder };
@@ -196,24 +199,26 @@ impl Writer {
         if path.is_dir() {
             return Ok(());
         }
-        // In a shared directory another node may have been quicker.
+        // In a shared directory, another node may have just created it.
         let made = self.make(path, |path| DirBuilder::new().mode(0o700).create(path));
         made.or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })
     }
 
-    /// Lets `create` make a private file or folder for `path`, and admits the readers of the backups to it.
+    /// Creates a private file or folder at `path` with `create`, and then grants read access to the Unix group that may
+    /// read the backups.
     ///
-    /// A user outside the readers' group gets that group only from a folder with the set-group-ID bit, and the
-    /// archive's folders lose that bit when their mode changes (chmod(2)). So if the directory for backups has the bit,
-    /// the file is created there, and then moved. Where it cannot be moved, as to another disk, it is created in place.
+    /// A user who is not in that group can give a file that group only by creating it in a folder with the set-group-ID
+    /// bit. The archive's own folders lose that bit when their mode changes (chmod(2)). So if the backup directory has
+    /// the bit, the file is created there and then moved. If it cannot be moved, for example to another disk, it is
+    /// created in place.
     fn make<T>(&self, path: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
         let Some(readers) = self.archive.parent().and_then(Readers::of) else {
             return create(path);
         };
-        // The archive goes on without its readers.
+        // Archiving continues even if the group cannot be given access.
         let admit = |path: &Path| readers.admit(path).unwrap_or_else(|why| log::warn!("{why}"));
         let create_at = |path: &Path| create(path).inspect(|_| admit(path));
-        // A move would replace what is there, and `create` refuses to.
+        // A rename would overwrite an existing `path`, whereas `create` fails.
         if !readers.is_inherited || path.exists() {
             return create_at(path);
         }
@@ -244,12 +249,12 @@ impl Writer {
         let Some(last) = last else { return fs::remove_file(name.path()) };
 
         let closed = ArchiveFile { last: Some(last.id.index), time: unix_time(), ..name.clone() };
-        // A copy, so that a replica that has left keeps no mapped file.
+        // Copy the data, so that this entry does not keep a file of a removed replica mapped.
         self.links.insert(group, Entry { data: (*last.data).into(), ..last });
         fs::rename(name.path(), closed.path()).inspect_err(|_| self.queue.runs.lock().lose(group))
     }
 
-    /// Ends the file after a failed write. If that fails too, a reader still finds the synced blocks.
+    /// Closes the file after a failed write. If that fails too, readers can still use the blocks that were synced.
     fn abandon(&mut self, group: u64) {
         _ = self.close(group);
     }

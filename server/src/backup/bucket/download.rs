@@ -19,7 +19,7 @@ use crate::backup::error::Error;
 use crate::backup::names::time_in;
 use crate::backup::target::{NO_NODE, folder_of};
 
-/// So many chunks are fetched at once.
+/// The number of chunks that are fetched in parallel.
 const CHUNKS_AT_ONCE: usize = 8;
 
 /// One backup in a bucket.
@@ -29,7 +29,7 @@ pub(in crate::backup) struct StoredBackup {
     pub(in crate::backup) address: PathBuf,
     /// The Unix time at which it began.
     pub(in crate::backup) began: u64,
-    /// An error names the manifest's defect.
+    /// The manifest, or a description of why it cannot be read.
     pub(in crate::backup) manifest: Result<Arc<Manifest>, String>,
 }
 
@@ -116,7 +116,7 @@ impl StoredBackup {
             }
             Ok(())
         };
-        // An older backup is no cure for a full disk here.
+        // A local disk error is `Unavailable`, because falling back to an older backup would not help.
         let of_disk = |error| Error::Unavailable(format!("cannot write a temporary file: {error}"));
         scratch.write(write).map_err(|error| error.downcast().unwrap_or_else(of_disk))
     }
@@ -130,7 +130,7 @@ fn content_of(folder: &Bucket, Chunk { name, .. }: &Chunk) -> Result<Vec<u8>, Er
     Ok(content)
 }
 
-/// Makes the new directory `dir` a copy of the backup at `address`, or of the newest one below it. Returns the address of
+/// Downloads the backup at `address`, or the newest one below it, into the new directory `dir`. Returns the address of
 /// that backup.
 pub fn fetch_backup(
     address: &Bucket,
@@ -149,7 +149,7 @@ pub fn fetch_backup(
     Ok(backup.address)
 }
 
-/// The newest backup that `address` stands for, unless a newer one may be lost.
+/// The newest backup at or below `address`. Fails if the bucket may have lost a newer one.
 fn newest_at(address: &Bucket) -> Result<StoredBackup, Error> {
     let clusters = clusters_at(address)?;
     let mut backups = Vec::new();
@@ -175,7 +175,7 @@ fn newest_at(address: &Bucket) -> Result<StoredBackup, Error> {
     backups.pop().ok_or_else(|| Error::Failed(format!("{address} has no backup; check the prefix")))
 }
 
-/// The clusters that `address` stands for, with the name of a backup if it stands for that alone.
+/// The clusters that `address` refers to. If it refers to a single backup, the result includes that backup's name.
 pub(in crate::backup) fn clusters_at(
     address: &Bucket,
 ) -> Result<Vec<(ClusterFolder, Option<String>)>, Error> {

@@ -7,8 +7,8 @@ use super::manifest::Manifest;
 use crate::backup::archive::blocks::Reader;
 use crate::backup::names::time_in;
 
-/// Reads the unpacked `content` of the object `name`, which is a manifest or a part of a log. Returns the number of entries
-/// in it, unless it is refused.
+/// Parses the decompressed `content` of the object `name`, which is a manifest or a log object. Returns its number of
+/// entries, or `None` if it is invalid.
 pub fn read_object(name: &str, content: &[u8]) -> Option<u64> {
     if time_in(name).is_some() {
         let manifest = Manifest::parse(content).ok()?;

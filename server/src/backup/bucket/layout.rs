@@ -19,7 +19,7 @@ const HEADS: &str = "heads";
 /// The name of the manifests' folder, and of their head.
 pub(super) const BACKUPS: &str = "backups";
 
-/// The quickest level that does not lengthen data which is compressed already.
+/// The fastest compression level that does not enlarge data that is already compressed.
 const LEVEL: Compression = Compression::new(2);
 
 /// What one cluster has in a bucket.
@@ -82,7 +82,8 @@ impl ClusterFolder {
     }
 }
 
-/// Fails if `path` is a copy of a bucket's objects, or a part of one. It must not be taken for damaged backups.
+/// Fails if `path` is a local copy of a bucket's objects, or part of one. Such a copy would otherwise be mistaken for
+/// damaged backups.
 pub fn refuse_copy_of_bucket(path: &Path) -> Result<(), Error> {
     let is_of_cluster = |dir: &Path| {
         dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(CLUSTER_PREFIX))

@@ -16,7 +16,7 @@ use crate::backup::archive::blocks::{self, Reader};
 use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 
-/// A reader fetches at most so many objects at once, and so many bytes.
+/// A reader prefetches at most this many objects, and at most `AHEAD_BYTES`.
 const AHEAD_OBJECTS: usize = 32;
 const AHEAD_BYTES: u64 = 16 << 20;
 
@@ -33,7 +33,7 @@ pub(in crate::backup) struct LogObject {
     bytes: u64,
 }
 
-/// Consecutive entries that the bucket has.
+/// A range of consecutive entries that has been uploaded to the bucket.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::backup) struct Sent {
     pub(super) first: u64,
@@ -42,7 +42,8 @@ pub(in crate::backup) struct Sent {
     pub(super) mark: u32,
 }
 
-/// Tells the last `entry` of an object from one with the same index in another history of the group.
+/// A checksum of an object's last `entry`. It distinguishes that entry from one with the same index in a diverged
+/// history of the group.
 pub(in crate::backup) fn mark_of(entry: &Entry) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&entry.id.term.to_le_bytes());
@@ -68,7 +69,7 @@ impl LogObject {
         Ok(Self::named(name, packed.len() as u64).expect("the name was made by the same rule"))
     }
 
-    /// The object of this `name` and length, unless the name is of another kind.
+    /// Parses an object's `name`. Returns `None` if it is not the name of a log object.
     pub(super) fn named(name: String, bytes: u64) -> Option<Self> {
         let [last, first, time, _node, mark] = name.split('-').collect::<Vec<_>>()[..] else {
             return None;
@@ -85,7 +86,7 @@ impl LogObject {
     }
 }
 
-/// The objects of a log that have entries from some index on, by their last index, a page at a time.
+/// Lists a log's objects page by page, ordered by their last index, starting with those that reach a given index.
 pub(super) struct Pages(Listing);
 
 impl Pages {
@@ -112,9 +113,10 @@ pub(in crate::backup) fn bytes_in(log: &Bucket) -> u64 {
 /// Finds and fetches the objects for a reader that goes forward through a log.
 pub(in crate::backup) struct LogCursor {
     pub(in crate::backup) log: Bucket,
-    /// `None` until the first entry is wanted. The listing is made once, so a reader never chases a running cluster.
+    /// `None` until the first entry is requested. The log is listed only once, so a reader does not keep following a
+    /// running cluster.
     pages: Option<Pages>,
-    /// The listed objects that are neither read nor passed.
+    /// The listed objects that have not been read or skipped yet.
     listed: VecDeque<LogObject>,
     fetched: BTreeMap<String, Result<Vec<u8>, oarlock_bucket::Error>>,
 }
@@ -124,8 +126,8 @@ impl LogCursor {
         Self { log, pages: None, listed: VecDeque::new(), fetched: BTreeMap::new() }
     }
 
-    /// Takes the newest object that has the entry at `index`, and is not taken yet. One that also has the entry before
-    /// comes first.
+    /// Removes and returns an object that contains the entry at `index`. It prefers an object that also contains the
+    /// preceding entry, and then the newest.
     pub(in crate::backup) fn take(&mut self, index: u64) -> Result<Option<LogObject>, Error> {
         loop {
             while self.listed.front().is_some_and(|object| object.last < index) {
@@ -142,7 +144,7 @@ impl LogCursor {
         }
     }
 
-    /// Fetches `object`, and the next ones with it.
+    /// Fetches `object`, and prefetches the following ones.
     pub(in crate::backup) fn open(&mut self, object: &LogObject) -> Result<Reader, Error> {
         if !self.fetched.contains_key(&object.name) {
             let mut bytes = object.bytes;

@@ -15,12 +15,12 @@ const FORMAT: u32 = 1;
 pub(in crate::backup) struct Manifest {
     format: u32,
     pub(in crate::backup) groups: BTreeMap<u64, GroupCopy>,
-    /// Whether the backup's maker also sends its log to this bucket.
+    /// Whether the node that made the backup also archives its log in this bucket.
     #[serde(default)]
     pub(in crate::backup) has_archive: bool,
 }
 
-/// Why a text is no manifest.
+/// Why a manifest cannot be parsed.
 pub(super) enum Defect {
     LaterFormat(u32),
     Damaged(String),
@@ -54,7 +54,7 @@ pub(super) struct Chunk {
     pub(super) name: String,
     /// Its compressed length.
     pub(super) bytes: u64,
-    /// The bucket's tag of the object as it was written.
+    /// The object's `ETag` when it was written.
     pub(super) tag: String,
 }
 
@@ -119,7 +119,7 @@ impl Manifest {
         self.groups.values().flat_map(|group| group.content.iter().chain(&group.log))
     }
 
-    /// The length of its chunks, which other backups may share.
+    /// The total compressed size of its chunks, which other backups may share.
     pub(in crate::backup) fn bytes(&self) -> u64 {
         self.chunks().map(|chunk| chunk.bytes).sum()
     }

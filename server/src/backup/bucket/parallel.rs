@@ -4,7 +4,8 @@ use std::panic::resume_unwind;
 
 use oarlock_sync::threads::Thread;
 
-/// The results of `work` for all `items`, with a thread for each. Without threads it works through them alone.
+/// Applies `work` to all `items` on up to 32 threads, and returns the results in order. If no thread can be started,
+/// the calling thread does all the work.
 pub(in crate::backup) fn map<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> R + Sync,

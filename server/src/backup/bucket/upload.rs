@@ -30,7 +30,8 @@ const CHUNK_BYTES_MIN: usize = 512 << 10;
 const CHUNK_BYTES_USUAL: usize = 2 << 20;
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 
-/// Makes a backup of the cluster `cluster_id` at `place`, which no schedule removes. Returns its address too.
+/// Makes a manual backup of the cluster `cluster_id` at `place`, which the schedule never deletes. Returns its address
+/// and a summary.
 pub fn back_up_by_hand(
     source: &Source<'_>,
     place: &Bucket,
@@ -41,7 +42,7 @@ pub fn back_up_by_hand(
     back_up(source, &cluster, &name_of(Origin::Hand, unix_time().as_secs()), Some(pins), false)
 }
 
-/// Makes the backup `name`. Returns its address too.
+/// Makes the backup `name`. Returns its address and a summary.
 pub(in crate::backup) fn back_up(
     source: &Source<'_>,
     cluster: &ClusterFolder,
@@ -60,7 +61,8 @@ pub(in crate::backup) fn back_up(
     let mut summary = copy_to(source, &upload, pins)?;
     let manifest = Manifest::new(upload.groups.take(), has_archive);
 
-    // Another maker may have removed chunks meanwhile, and some servers acknowledge what they do not keep.
+    // Check that all chunks still exist. Another node may have deleted some in the meantime, and some servers
+    // acknowledge writes that they do not keep.
     let tags = tags_in(&upload.chunks)?;
     if let Some(lost) = manifest.chunks().find(|chunk| !tags.contains_key(&chunk.name)) {
         return Err(Error::Failed(format!(
@@ -90,7 +92,7 @@ fn newest_backup(cluster: &ClusterFolder) -> Result<Option<String>, Error> {
     Ok(dated.max().map(|(_, name)| name))
 }
 
-/// The chunks of the `previous` backup that the bucket has unchanged.
+/// The chunks of the `previous` backup that are still in the bucket, unchanged.
 fn chunks_to_reuse(
     cluster: &ClusterFolder,
     previous: Option<&str>,
@@ -119,7 +121,8 @@ struct Upload {
 }
 
 impl Upload {
-    /// Stores the chunks at the beginning of `unsent`, until fewer than `bytes_min` are left, and lists them in `stored`.
+    /// Cuts chunks off the front of `unsent` and stores them, until fewer than `bytes_min` bytes remain. Appends the
+    /// chunks to `stored`.
     fn store(
         &self,
         unsent: &mut Vec<u8>,
@@ -181,7 +184,7 @@ struct GroupUpload<'a> {
     upload: &'a Upload,
     group: GroupId,
     copy: GroupCopy,
-    /// The bytes that are in no chunk yet.
+    /// The snapshot bytes, and in `log` the log bytes, that are not in a chunk yet.
     content: Vec<u8>,
     log: Vec<u8>,
 }

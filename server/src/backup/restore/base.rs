@@ -14,14 +14,14 @@ use crate::backup::error::Error;
 use crate::backup::incomplete::bytes_in;
 use crate::backup::target::folder_of;
 
-/// Where a [`Base`] is from. Bases are tried in this order.
+/// The kind of a [`Base`]. Bases are tried in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
-    /// It has every write that was answered before this moment.
+    /// A backup with a known start time. It contains every write that was acknowledged before that time.
     Dated(Reverse<Moment>),
     /// A directory that `oarlock backup` has made.
     Hand,
-    /// It may have lagged.
+    /// A node's data directory, which may have lagged behind the cluster.
     Node,
 }
 
@@ -47,7 +47,8 @@ impl Base {
         self.stored.is_some()
     }
 
-    /// Whether it is in the folder `cluster`, and says that the log of `group` goes there too.
+    /// Whether this backup is in the bucket folder `cluster`, and its manifest says that the log of `group` is archived
+    /// there too.
     pub(super) fn promises_log(&self, cluster: &ClusterFolder, group: GroupId) -> bool {
         let manifest = self.stored.as_ref().and_then(|stored| stored.manifest.as_ref().ok());
         manifest.is_some_and(|it| it.has_archive && it.groups.contains_key(&group.0))
@@ -63,7 +64,7 @@ impl Base {
         self.stored.as_ref().map_or_else(|| !self.path.exists(), StoredBackup::is_gone)
     }
 
-    /// The groups beside the first.
+    /// The groups other than group 1.
     pub(super) fn further_groups(&self) -> Vec<GroupId> {
         let Some(stored) = &self.stored else {
             return group_dirs(&self.path).into_keys().collect();
@@ -79,7 +80,8 @@ impl Base {
         }
     }
 
-    /// Reads `group` from its newest snapshot up to `index_max` on. `None` if the base has none, or lacks the group.
+    /// Reads `group`, starting from its newest snapshot whose index is at most `index_max`. Returns `None` if the base
+    /// has no such snapshot, or lacks the group.
     pub(super) fn read(
         &self,
         group: GroupId,

@@ -22,7 +22,7 @@ pub struct FirstNode {
 }
 
 impl FirstNode {
-    /// Writes `restored` into the new directory `dir`, and reads it again.
+    /// Writes `restored` into the new directory `dir`, and verifies it by reading it back.
     pub fn write(
         &self,
         restored: &Restored,

@@ -13,19 +13,19 @@ use super::until::Moment;
 use crate::backup::archive::chain::{Chain, Folders};
 use crate::backup::error::Error;
 
-/// Is told how long work goes on.
+/// Receives progress reports from long-running work.
 pub trait Observer {
-    /// Is called many times a second, and calls `line` if it wants to show the progress.
+    /// Called many times per second. The observer calls `line` only if it wants to show the progress.
     fn progress(&self, line: &dyn Fn() -> String);
 
-    /// Tells of a step that has ended, if the work takes long.
+    /// Reports a completed step of a long operation.
     fn step(&self, _result: &str) {}
 
-    /// Shows a defect that the work may get around.
+    /// Reports a defect that the operation may be able to work around.
     fn warn(&self, warning: &str);
 }
 
-/// A snapshot of a group, and the log behind it in its directory and in the archives.
+/// A group's snapshot, and the log that follows it: first in the same directory, and then in the archives.
 pub(super) struct Log {
     pub(super) history: History,
     pub(super) folders: Folders,
@@ -52,23 +52,23 @@ impl Log {
     }
 }
 
-/// How one group gets to its goal, or as near as it can.
+/// A way to restore one group: a base and the log after it, up to the recovery target or as close to it as possible.
 pub(super) struct Route<'a> {
     pub(super) group: GroupId,
     /// `None` if the archive has the log from its first entry on.
     pub(super) base: Option<&'a Base>,
     pub(super) log: Log,
     pub(super) scan: Scan,
-    /// Why the log ends before later entries.
+    /// Why the log cannot be read any further, although later entries exist.
     pub(super) obstacle: Option<String>,
     /// The archive's file in which the log ends with an unfinished write.
     pub(super) torn_file: Option<PathBuf>,
-    /// The defect of an object in a bucket that this route does without.
+    /// A damaged object in a bucket that this route avoids.
     pub(super) bucket_damage: Option<String>,
 }
 
 impl<'a> Route<'a> {
-    /// The first route that reaches the `goal`, or else the one that gets furthest.
+    /// Returns the first route that reaches `goal`, or otherwise the one that gets furthest.
     pub(super) fn choose(
         sources: &'a Sources,
         group: GroupId,
@@ -81,7 +81,8 @@ impl<'a> Route<'a> {
         let mut bucket_damage = None;
         let mut of_nodes = Vec::new();
         for base in &sources.bases {
-            // An older backup of the schedule would end at the same gap.
+            // Skip a dated backup that started after the target. Also skip one if a route has already been found: an
+            // older backup would stop at the same gap in the archive.
             let is_in_vain = base
                 .began()
                 .is_some_and(|began| best.is_some() || goal.moment().is_some_and(|it| began > it));
@@ -105,7 +106,8 @@ impl<'a> Route<'a> {
             }
         }
 
-        // A deposed leader's log may end with entries that a later term has replaced.
+        // Among the nodes' directories, prefer the latest term. A deposed leader's log may end with entries that a
+        // later term has overwritten.
         let rank = |route: &Self| (route.scan.is_reached, route.scan.end.last);
         let of_node = of_nodes.into_iter().max_by_key(|it| (it.log.last().term, rank(it)));
         let best = of_node.into_iter().chain(best).max_by_key(rank);
@@ -179,19 +181,20 @@ impl<'a> Route<'a> {
         })
     }
 
-    /// The route has every write that was answered before this moment.
+    /// The route contains every write that was acknowledged before this time.
     pub(super) fn complete_until(&self) -> Option<Moment> {
         self.scan.end.time.max(self.base.and_then(Base::began))
     }
 
-    /// Whether the archive goes on from the route's end up to `moment` by now, as that of a running group does.
+    /// Whether the archive has since grown from the route's end up to `moment`, as happens if the group is still
+    /// running.
     pub(super) fn has_grown_to(&self, moment: Moment) -> bool {
         let last = self.scan.end.last;
         let later = Chain::after(self.log.folders.clone(), last, None);
         scan(last, later, Goal::End).is_some_and(|it| it.end.time >= Some(moment))
     }
 
-    /// Says that later writes are missing, or may be, if the files show that.
+    /// A warning that later writes are or may be missing, if the files indicate that.
     pub(super) fn warning(&self) -> Option<String> {
         let group = self.group;
         let end = self.describe_end();

@@ -21,7 +21,7 @@ use crate::backup::incomplete::{SUFFIX, bytes_in};
 use crate::backup::names::time_of;
 use crate::backup::target::NO_NODE;
 
-/// All that is there of one cluster.
+/// All restore sources that were found for one cluster.
 #[derive(Debug, Default)]
 pub struct Sources {
     pub cluster_id: u64,
@@ -31,9 +31,9 @@ pub struct Sources {
     archives: BTreeSet<PathBuf>,
     /// The buckets that have a log, each with its groups.
     logs: Vec<(ClusterFolder, Vec<u64>)>,
-    /// The buckets whose log is wanted, also those that have lost it whole.
+    /// The buckets that are expected to have a log, including those that have lost all of it.
     buckets: Vec<ClusterFolder>,
-    /// The buckets of which all backups are wanted, and not a single one.
+    /// The buckets that were named as a whole, as opposed to a single backup in them.
     listed_buckets: Vec<ClusterFolder>,
 }
 
@@ -42,7 +42,7 @@ impl Sources {
         Self { bases: [base].into(), ..Self::default() }
     }
 
-    /// What `paths` have of each cluster. The cluster with the newest scheduled backup is the last.
+    /// Finds the sources in `paths`, grouped by cluster. The cluster with the newest scheduled backup comes last.
     pub fn of_all_clusters(paths: &[PathBuf], options: &Options) -> Result<Vec<Self>, Error> {
         let mut clusters = BTreeMap::new();
         let mut unreadable = Vec::new();
@@ -82,14 +82,15 @@ impl Sources {
 
         let mut clusters: Vec<Self> = clusters.into_values().collect();
         clusters.sort_by_key(Self::newest);
-        // Each use of such a backup then names its defect.
+        // Unreadable backups are kept in the list, so that every attempt to use one reports its defect.
         if let Some(newest) = clusters.last_mut() {
             newest.bases.extend(unreadable);
         }
         Ok(clusters)
     }
 
-    /// The sources for a restore. If the first of `paths` is a single backup or node, it chooses the cluster.
+    /// Selects the sources for a restore. If the first of `paths` is a single backup or a node's directory, it
+    /// determines the cluster.
     pub fn choose(
         paths: &[PathBuf],
         options: &Options,
@@ -140,7 +141,7 @@ impl Sources {
         Ok(chosen)
     }
 
-    /// The backup, archive or node's directory in which `path` would lie, if any.
+    /// The backup, archive or node directory that would contain `path`, if any.
     pub fn around(&self, path: &Path) -> Option<&PathBuf> {
         let place =
             std::path::absolute(path).ok()?.ancestors().find_map(|it| it.canonicalize().ok())?;
@@ -148,7 +149,8 @@ impl Sources {
         all.find(|it| it.canonicalize().is_ok_and(|it| place.starts_with(it)))
     }
 
-    /// The same sources with the backups that are there now, if running nodes have removed the newest of these.
+    /// If running nodes have deleted the newest backup since it was found, returns these sources with the backups that
+    /// exist now.
     pub(super) fn renewed(&self) -> Option<Self> {
         let removed = self.bases.first().filter(|newest| newest.is_gone())?;
         let clusters = Self::of_all_clusters(
@@ -186,12 +188,12 @@ impl Sources {
         !self.archives.is_empty() || !self.logs.is_empty()
     }
 
-    /// Whether a bucket is asked for a log, which it may have lost whole.
+    /// Whether any bucket is expected to have a log, even if it has lost all of it.
     pub(super) fn has_bucket(&self) -> bool {
         !self.buckets.is_empty()
     }
 
-    /// Whether the log may be only that of one node, which may have lagged. A bucket has that of all.
+    /// Whether the archived log may come from only one node, which may have lagged. A bucket has the log of all nodes.
     pub(super) fn has_archive_of_one_node(&self) -> bool {
         !self.archives.is_empty() && self.logs.is_empty()
     }
@@ -206,7 +208,7 @@ impl Sources {
         self.archives.iter().map(|it| bytes_in(it)).chain(in_buckets).reduce(|sum, more| sum + more)
     }
 
-    /// Fails if a bucket may have lost its newest backup, or the end of a group's log beyond the index that it has `reached`.
+    /// Fails if a bucket may have lost its newest backup, or log entries beyond the index that a group has `reached`.
     pub(super) fn check_heads(
         &self,
         reached: impl IntoIterator<Item = (GroupId, u64)>,
@@ -237,13 +239,14 @@ impl Sources {
         self.bases.iter().any(|base| base.promises_log(cluster, group))
     }
 
-    /// That holds for a group which is newer than the backups of the only bucket.
+    /// Whether `group` is in none of the backups, and a single bucket is the only archive. That happens for a group
+    /// that was added after the backups.
     fn is_one_log_the_only_source_of(&self, group: GroupId) -> bool {
         let mut backed_up = self.bases.iter().flat_map(Base::further_groups).chain([FIRST]);
         self.buckets.len() == 1 && self.archives.is_empty() && backed_up.all(|it| it != group)
     }
 
-    /// Call it after the backups of `cluster` are added.
+    /// Adds the log of `cluster`. Call this after its backups have been added.
     fn add_log(&mut self, cluster: ClusterFolder) -> Result<(), Error> {
         let groups = cluster.logged_groups()?;
         if !groups.is_empty() || self.promises_log(&cluster, FIRST) || head::is_any_in(&cluster)? {
@@ -255,7 +258,7 @@ impl Sources {
         Ok(())
     }
 
-    /// All groups of which there is anything.
+    /// All groups that appear in any backup or archive.
     pub fn groups(&self) -> Result<BTreeSet<GroupId>, Error> {
         let mut groups = BTreeSet::from([FIRST]);
         groups.extend(self.bases.iter().flat_map(Base::further_groups));
@@ -291,7 +294,8 @@ fn add_bucket(clusters: &mut BTreeMap<u64, Sources>, address: &Bucket) -> Result
     )))
 }
 
-/// Adds `path` to its cluster, and returns whether it is of one. The directory of a node counts only if it `is_named`.
+/// Adds `path` to the sources of its cluster, and returns whether it belongs to one. A node's directory is added only
+/// if the operator named it explicitly (`is_named`).
 fn add(clusters: &mut BTreeMap<u64, Sources>, path: &Path, is_named: bool) -> Result<bool, Error> {
     let new = |cluster_id: &u64| Sources { cluster_id: *cluster_id, ..Sources::default() };
     if let Some(cluster_id) = cluster_of(path) {

@@ -19,7 +19,8 @@ use super::sources::Sources;
 use super::until::{Moment, Until};
 use crate::backup::archive::chain::Chain;
 
-/// A survey turns to newer backups at most this often, since nodes may replace them faster than they can be read.
+/// The survey restarts with newer backups at most this many times, because nodes may replace backups faster than they
+/// can be read.
 const RENEWALS_MAX: usize = 3;
 
 /// One backup, or the directory of a node.
@@ -37,7 +38,7 @@ pub struct Survey {
     pub backups: Vec<Backup>,
     /// `None` if there is no archive.
     pub archive_bytes: Option<u64>,
-    /// The times in which each moment can be restored.
+    /// The time windows in which point-in-time recovery is possible.
     pub spans: Vec<RangeInclusive<Moment>>,
     /// Why a restore up to the archive's end would fail.
     pub defect: Option<String>,
@@ -118,7 +119,7 @@ fn read(base: &Base, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Backup 
     }
 }
 
-/// The whole seconds for which the logs of all groups go on from `base`.
+/// The time window, in whole seconds, for which the logs of all groups continue from `base`.
 fn span_from(
     sources: &Sources,
     base: &Base,
@@ -167,8 +168,10 @@ fn span_from(
         .filter(|span| !span.is_empty())
 }
 
-/// When the removal of each group began that is gone at the end of the `first` group's log. That log also has the
-/// removals that were refused or cancelled.
+/// The groups that no longer exist at the end of the `first` group's log, each with the time at which its removal
+/// started.
+///
+/// The log also contains removals that were refused or cancelled, so it is replayed to filter those out.
 fn completed_removals(
     first: &Route<'_>,
     scratch: &Arc<Scratch>,
@@ -182,8 +185,8 @@ fn completed_removals(
     removals
 }
 
-/// All archived entries of `group`. The `observer` is warned where some are missing, and `on_damage` is called if a
-/// damaged file is the cause.
+/// Iterates over all archived entries of `group`. Warns the `observer` at each gap, and calls `on_damage` if a damaged
+/// file caused it.
 pub fn archived_entries(
     sources: &Sources,
     group: GroupId,

@@ -45,7 +45,7 @@ impl fmt::Display for Moment {
     }
 }
 
-/// A time without a zone is refused, since a wrong guess would restore another hour.
+/// A time without a time zone is rejected, because a wrong guess would restore to a different hour.
 impl FromStr for Moment {
     type Err = String;
 
@@ -78,12 +78,12 @@ fn offset_seconds(zone: &str) -> Option<i64> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// The end of the sources, provided that they lack nothing before it.
+    /// The end of the sources, provided that nothing before it is missing.
     Latest,
     /// Each group as far as the sources have it without a gap.
     End,
     Time(Moment),
-    /// This entry of a group. The other groups go up to the moment of that group's next request.
+    /// This log entry of one group. The other groups are restored up to the time of that group's next request.
     Entry(GroupId, u64),
 }
 

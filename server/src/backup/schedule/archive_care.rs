@@ -20,14 +20,16 @@ use crate::backup::archive::queue::Queue;
 /// The time between two passes of the pruner, unless the periods are shorter.
 const PRUNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Files stay this much longer than their backups, or one period, because the nodes' clocks may differ.
+/// Archive files are kept this much longer than their backups, or one period if that is shorter, because the nodes'
+/// clocks may differ.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 pub(super) struct ArchiveCare {
     queue: Arc<Queue>,
     archive: PathBuf,
     node: u64,
-    /// The Unix time of the node's start and the last index of its log then, until the archive is compared with those.
+    /// The Unix time at which the node started, and its last log index at that time. `None` once the archive has been
+    /// checked against them.
     start: Option<(Duration, u64)>,
     oldest_elsewhere: Option<u64>,
     pruner: Pruner,
@@ -52,7 +54,7 @@ impl ArchiveCare {
         }
     }
 
-    /// Whether the archive of any node cannot go on from the `newest` backup.
+    /// Whether a new backup is needed, because some node's archive does not continue from the `newest` backup.
     pub(super) fn needs_backup(
         &mut self,
         newest: u64,
@@ -78,7 +80,7 @@ impl ArchiveCare {
                 .entry(group)
                 .or_insert_with(|| gaps::last_span(&self.archive, group))
                 .clone()?;
-            // The replica of a node that is cut off gets no entries.
+            // A replica without a leader receives no entries, so its archive is not growing.
             let member = outlook.node.member_of(GroupId(group));
             let goes_on = member.is_some_and(|member| member.status().leader.is_some());
             Some((group, *span.start()..=if goes_on { GOES_ON } else { *span.end() }))
@@ -102,8 +104,9 @@ impl ArchiveCare {
         let reserve_bytes = reserve_bytes();
         self.queue.status.lock().reserve_bytes = reserve_bytes;
 
-        // The backups may be on another machine. Those of a node that has once stood in stay for ever, so they keep
-        // the log up to the present only while their directory is in use.
+        // The backups may be on another machine, so the schedule determines how much log to keep. A node that once made
+        // a backup in place of another node keeps that backup indefinitely. Such backups extend the retention up to the
+        // present only while this directory still receives backups.
         let by_schedule = newest.saturating_sub(every.as_secs() * u64::from(keep));
         let here = directory.possible_times();
         let (first, last) = here.first().copied().zip(here.last().copied()).unwrap_or_default();

@@ -15,7 +15,8 @@ use crate::backup::names::{Origin, name_of, time_of};
 use crate::backup::readers::Readers;
 use crate::backup::target::NO_NODE;
 
-/// An empty file that tells of backups on other machines, where no archive does.
+/// An empty marker file. It shows that the cluster has backups on other machines, in a directory where no archive shows
+/// that.
 const TRACE: &str = ".backups-elsewhere";
 
 pub(super) struct BackupDirectory {
@@ -49,7 +50,7 @@ impl BackupDirectory {
         names_in(&self.dir).filter_map(|name| time_of(&name)).filter(may_be_ours).collect()
     }
 
-    /// Notes that the cluster has backups, unless one is here.
+    /// Creates the marker file that records that the cluster has backups, unless this directory contains a backup.
     pub(super) fn leave_trace(&self) {
         let path = self.dir.join(TRACE);
         if !path.exists() && newest_in(&self.dir).is_none() {
@@ -59,14 +60,15 @@ impl BackupDirectory {
         }
     }
 
-    /// Lets the directory's group read `path`, if it may read the directory. A backup that it cannot read still counts.
+    /// Grants the directory's group read access to `path`, if it may read the directory. A failure is only logged: the
+    /// backup is still valid.
     pub(super) fn admit_readers_to(&self, path: &Path) {
         if let Some(Err(warning)) = Readers::of(&self.dir).map(|readers| readers.admit(path)) {
             log::warn!("{warning}");
         }
     }
 
-    /// Lets `readers` read all that nodes have written here, also those of an earlier cluster.
+    /// Grants `readers` access to everything that nodes have written here, including the nodes of an earlier cluster.
     pub(super) fn admit_to_all(&self, readers: Readers) {
         let dir = self.dir.display();
         log::info!("the group {} may read {dir}, and so the backups in it", readers.group);
@@ -81,11 +83,13 @@ impl BackupDirectory {
         }
     }
 
-    /// Removes what killed nodes have left, and checks that a backup cannot fill the disk of the node's
-    /// directory `data`. All groups are about `times_larger` than those in that directory.
+    /// Removes incomplete backups of killed nodes, and checks that a backup cannot fill the disk of the node's
+    /// directory `data`.
+    ///
+    /// All groups together are about `times_larger` times the size of the groups in that directory.
     pub(super) fn prepare(&self, data: &Path, times_larger: u64) -> Result<(), Error> {
         let dir = self.dir.display();
-        // A directory that is made here could hide that its disk is not mounted.
+        // The directory is not created here, because that could hide the fact that its disk is not mounted.
         let own = self.dir.metadata().map_err(|reason| {
             Error::io(format!("cannot use {dir}; create it, or mount its disk"), reason)
         })?;
@@ -122,15 +126,16 @@ impl BackupDirectory {
         mounts::missing_above(&self.dir)
     }
 
-    /// The room that the archive must leave for the next backup, and for the node if it has the same disk.
+    /// The space that the archive must leave free for the next backup, and for the node if its data is on the same
+    /// disk.
     pub(super) fn reserve_bytes(&self, data: &Path, times_larger: u64) -> u64 {
         times_larger * bytes_in(data) * if self.is_beside(data) { 3 } else { 1 }
     }
 
-    /// Removes the backups up to the one of the time `newest`, except for the last `keep`.
+    /// Of the backups up to the time `newest`, removes all but the latest `keep`.
     pub(super) fn remove_old(&self, newest: u64, keep: usize) -> Result<(), Error> {
         for time in self.times(newest).skip(keep) {
-            // Half a backup must not have the name of a whole one.
+            // Rename first, so that a partly deleted backup never has the name of a complete one.
             let path = self.path_at(time);
             let doomed = PathBuf::from(format!("{}{SUFFIX}", path.display()));
             let removed = fs::rename(&path, &doomed).and_then(|()| fs::remove_dir_all(&doomed));
@@ -143,7 +148,8 @@ impl BackupDirectory {
     }
 }
 
-/// An archive or a [`TRACE`] in `dir`. Each node leaves one, also if another machine has the backups.
+/// Finds an archive or a [`TRACE`] file in `dir`. Every node leaves one of them, even if the backups are on another
+/// machine.
 pub(super) fn trace_in(dir: &Path) -> Option<PathBuf> {
     names_in(dir)
         .map(|name| dir.join(name))

@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::restorable::{BackupPlace, Restorable};
 
-/// A holding names at most this many backups.
+/// A `Holding` lists at most this many backups.
 const BACKUPS_MAX: usize = 64;
 
-/// The end of a log that its writer still adds to.
+/// The end time of a log that is still being written.
 pub(super) const GOES_ON: u64 = u64::MAX;
 
-/// What a node has found in its directory or its bucket. The times are Unix times in seconds.
+/// An inventory of one node's backup directory or bucket. The times are Unix times in seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Holding {
@@ -23,25 +23,25 @@ pub(crate) struct Holding {
     pub(super) is_bucket: bool,
     /// Whether the directory is on the disk of the node's data.
     pub(super) is_beside_data: bool,
-    /// How many seconds ago the node has listed the bucket; `None` if it has not yet.
+    /// How many seconds ago the node listed the bucket, or `None` if it has not done so yet.
     pub(super) age_seconds: Option<u64>,
-    /// When the node has last looked at its place, by its own clock.
+    /// When the node last inspected its destination, by its own clock.
     pub(super) looked_at: Option<u64>,
-    /// When scheduled backups began, the oldest first. Of very many, some are left out.
+    /// The start times of the scheduled backups, oldest first. If there are too many, only a sample is listed.
     pub(super) backups: Vec<u64>,
     pub(super) backup_count: usize,
     /// For each group, the times between which the log has no gap. It may end with [`GOES_ON`].
     pub(super) logs: BTreeMap<u64, RangeInclusive<u64>>,
-    /// The groups whose log in the bucket does not go on from the newest backup.
+    /// The groups whose log in the bucket does not continue from the newest backup.
     pub(super) gaps: Vec<u64>,
     /// Whether the bucket has lost its newest backup, or the head that names it.
     pub(super) has_lost_newest: bool,
-    /// For how long an entry has waited for this node's archive.
+    /// How long the oldest entry that this node has not archived yet has been waiting.
     pub(super) lag_seconds: u64,
 }
 
 impl Holding {
-    /// That of a bucket which was not listed yet.
+    /// The inventory of a bucket that has not been listed yet.
     pub(super) fn of_bucket(bucket: &Bucket) -> Self {
         Self { place: bucket.to_string(), is_bucket: true, ..Self::default() }
     }
@@ -63,7 +63,7 @@ impl Holding {
     }
 }
 
-/// Of the `holdings` of the same bucket as `own`, the one with the latest listing.
+/// Returns the most recent listing of the bucket of `own`, from among `own` and `holdings`.
 pub(super) fn freshest<'a>(
     own: &'a Holding,
     holdings: impl Iterator<Item = &'a Holding>,
@@ -72,7 +72,7 @@ pub(super) fn freshest<'a>(
     [own].into_iter().chain(same).min_by_key(|it| it.age_seconds.unwrap_or(u64::MAX)).unwrap_or(own)
 }
 
-/// What the `holdings` of the nodes can restore of a cluster with these `groups`, at the time `now`.
+/// Computes what can be restored at time `now` from the nodes' `holdings`, for a cluster with these `groups`.
 pub(super) fn restorable(
     holdings: &BTreeMap<u64, &Holding>,
     groups: &[u64],
@@ -125,7 +125,8 @@ pub(super) fn restorable(
     }
 }
 
-/// The span that ends last, joined with those that reach it. A replica may have moved from one node to another.
+/// The time span that ends last, merged with the spans that overlap or touch it. Several are needed if a replica has
+/// moved from one node to another.
 fn last_span(mut spans: Vec<RangeInclusive<u64>>) -> Option<RangeInclusive<u64>> {
     spans.sort_by_key(|span| *span.end());
     let last = spans.pop()?;

@@ -21,10 +21,11 @@ use crate::backup::disk_error::for_tool;
 use crate::backup::error::Error;
 use crate::backup::source::{Source, WAITING_FOR_MOVE};
 
-/// How often a node looks at the others' reports, unless the periods are shorter than four times this.
+/// How often a node checks the other nodes' reports. If a quarter of the backup period is shorter, that is used
+/// instead.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// After a failure a node leaves backups to the others for this long, or for one period.
+/// After a failure, a node leaves backups to the other nodes for this long, or for one period if that is shorter.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 /// How often a warning is logged while a backup waits for a slot migration.
 const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -129,7 +130,7 @@ impl Maker {
         let restorable = holding::restorable(&holdings, &outlook.groups, outlook.now);
         let gaps = freshest(&own, outlook.holdings()).gaps.clone();
 
-        // Nodes of earlier versions tell only of the newest backup that they have heard of.
+        // Nodes of earlier versions report only the newest backup that they know of.
         let of_earlier = outlook
             .others
             .values()

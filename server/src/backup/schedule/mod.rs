@@ -149,8 +149,10 @@ impl Drop for Archiving {
     }
 }
 
-/// Why an empty node must not bootstrap, if there are scheduled backups. They show that a cluster has existed, whose
-/// disks may only be unmounted. A new one would have no data and no users, and its backups would be the newest.
+/// Returns the reason why an empty node must not bootstrap, if scheduled backups exist.
+///
+/// Backups show that a cluster has existed, and its disks may merely be unmounted. A new cluster would have no data and
+/// no users, and its backups would become the newest ones.
 pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
     let backups = config.backups.as_ref()?;
     let dir = &backups.dir;
@@ -180,7 +182,8 @@ pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
     ))
 }
 
-/// A bucket that does not answer objects to nothing, since the store never waits for it.
+/// Describes the backups in `bucket`, if it has any. An unreachable bucket does not prevent a bootstrap, because the
+/// store never waits for the bucket.
 fn evidence_in(bucket: &Bucket) -> Option<String> {
     let clusters = ClusterFolder::all_at(&bucket.with_patience(BUCKET_PATIENCE));
     let clusters = clusters
@@ -189,7 +192,7 @@ fn evidence_in(bucket: &Bucket) -> Option<String> {
     Some(format!("the backups of cluster {} in {bucket}", clusters.last()?.cluster_id))
 }
 
-/// An end to this node's own services.
+/// An `End` that calls this node's own services directly, without a connection.
 pub(crate) struct OwnEnd<S>(pub(crate) S);
 
 impl<S: Service> End for OwnEnd<S> {

@@ -11,7 +11,7 @@ pub(super) fn missing_above(dir: &Path) -> Option<PathBuf> {
     missing_in(&wanted, &mounted, &dir.canonicalize().ok()?)
 }
 
-/// The same by the tables of the `wanted` and of the `mounted` file systems.
+/// Like `missing_above`, given the text of the `wanted` and the `mounted` file system tables.
 fn missing_in(wanted: &str, mounted: &str, dir: &Path) -> Option<PathBuf> {
     let point = mount_points(wanted).filter(|point| dir.starts_with(point)).max()?;
     // A container or a service may see the directory through a mount of its own.
@@ -28,7 +28,7 @@ fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
     points.map(|point| resolved(&point))
 }
 
-/// Only the parent is resolved, since a look at a share that hangs would hang too.
+/// Resolves only the parent, because accessing a network share that hangs would block too.
 fn resolved(point: &Path) -> PathBuf {
     let parent = point.parent().and_then(|parent| parent.canonicalize().ok());
     parent

@@ -154,7 +154,8 @@ impl Place for OnDisk {
         let has_copy = |it: &ScheduleState| {
             it.archive.holding.as_ref().is_some_and(|it| self.is_recent(it, outlook))
         };
-        // A node of an earlier version makes no second copy.
+        // A node of an earlier version never makes a second copy, so it is not a candidate once it knows of a recent
+        // backup.
         let is_content = |it: &ScheduleState| {
             it.archive.holding.is_none()
                 && !is_due(it.newest, outlook.now, self.plan.every.as_secs())

@@ -9,15 +9,15 @@ use oarlock_raft::PeerId;
 use super::turn::ScheduleState;
 use crate::reports::rounds::{RoundNumber, Rounds};
 
-/// How long a check waits for a round. The one under way and the next each take less than a second.
+/// How long a check waits for a round of reports. The current round and the next one each take less than a second.
 const ROUND_WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// A node counts as down after so many checks without an answer.
+/// A node is considered down after more than this many checks without a reply.
 const MISSED_CHECKS_MAX: u32 = 3;
 
 pub(super) struct Others {
     rounds: Arc<Rounds>,
-    /// The next check takes a later round than this.
+    /// The next check uses a round with a higher number than this.
     last_round: RoundNumber,
     nodes: BTreeMap<u64, LastAnswer>,
 }
@@ -33,19 +33,19 @@ impl Others {
         Self { rounds, last_round: RoundNumber::default(), nodes: BTreeMap::new() }
     }
 
-    /// Acts as if these `nodes` had just said that they are ready.
+    /// Assumes that these `nodes` have just reported that they are ready to make a backup.
     pub(super) fn take_for_ready(&mut self, nodes: impl Iterator<Item = PeerId>) {
         let ready = || LastAnswer { standing: ScheduleState::default(), missed_checks: 0 };
         self.nodes.extend(nodes.map(|node| (node.0, ready())));
     }
 
-    /// Lets the next check take only answers to questions that are sent after this call.
+    /// Makes the next check use only replies to requests that are sent after this call.
     pub(super) fn skip_begun_rounds(&mut self) {
         self.last_round = self.rounds.last_begun();
     }
 
-    /// Takes a round that no check has had yet, and notes its answers. Returns `false` if no such round ends in
-    /// time, because the node is starting or stopping.
+    /// Waits for a round that no check has used yet, and records its replies. Returns `false` if none ends in time,
+    /// because the node is starting or stopping.
     pub(super) fn check(&mut self) -> bool {
         let deadline = Instant::now() + ROUND_WAIT_MAX;
         let Some(round) = self.rounds.wait_for_later(self.last_round, deadline) else {
@@ -63,7 +63,7 @@ impl Others {
         true
     }
 
-    /// What each node that does not count as down has said last.
+    /// The latest schedule state of each node that is not considered down.
     pub(super) fn standings(&self) -> BTreeMap<u64, ScheduleState> {
         self.nodes.iter().map(|(node, answer)| (*node, answer.standing.clone())).collect()
     }

@@ -11,10 +11,10 @@ use crate::backup::copy::Summary;
 use crate::backup::error::Error;
 use crate::backup::source::{Source, TIME_LIMIT};
 
-/// A report may be this many seconds old, so only a clock that differs by more counts as another one.
+/// A report may be this many seconds old, so only a larger difference between reported times indicates clock skew.
 const REPORT_AGE_MAX: u64 = 10;
 
-/// How often backups are made, and how many stay.
+/// How often backups are made, and how many are retained.
 #[derive(Clone, Copy)]
 pub(super) struct Plan {
     pub(super) every: Duration,
@@ -27,7 +27,7 @@ impl Plan {
         self.every.max(TIME_LIMIT)
     }
 
-    /// By how many seconds the times that two nodes report may differ, if their clocks agree about the period.
+    /// By how many seconds the times reported by two nodes may differ while their clocks still count as agreeing.
     pub(super) fn clock_tolerance(self) -> u64 {
         self.every.as_secs().max(REPORT_AGE_MAX)
     }
@@ -43,7 +43,7 @@ pub(super) struct Outlook<'a> {
     pub(super) groups: Vec<u64>,
     /// The Unix time in seconds.
     pub(super) now: u64,
-    /// What the other nodes with a schedule have said last, unless they count as down.
+    /// The latest schedule states of the other nodes that have a schedule and are not considered down.
     pub(super) others: &'a BTreeMap<u64, ScheduleState>,
 }
 
@@ -54,29 +54,31 @@ impl Outlook<'_> {
 }
 
 pub(super) trait Place: Send {
-    /// How long [`look`](Self::look) may take beyond the usual, before the place counts as hanging.
+    /// The extra time that [`look`](Self::look) may take before the destination is considered hung.
     fn look_time_max(&self) -> Duration;
 
-    /// Finds out what the place holds, and tends it, as far as that is due. An error stands until a look succeeds.
+    /// Inspects the destination, and performs any maintenance that is due. An error is reported until a later call
+    /// succeeds.
     fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error>;
 
-    /// Whether a backup is worth trying after the last look.
+    /// Whether a backup is worth attempting, judging by the last `look`.
     fn is_usable(&self) -> bool;
 
-    /// What the last look has found, and the backups that were made since.
+    /// What the last `look` found, plus the backups made since.
     fn holding(&self) -> Holding;
 
-    /// Whether a backup is due, and falls to this node.
+    /// Whether a backup is due, and this node is the one to make it.
     fn is_own_turn(&self, outlook: &Outlook<'_>) -> bool;
 
-    /// Makes the backup that begins at the time of `outlook`. Returns its path or address too.
+    /// Makes a backup whose start time is that of `outlook`. Returns its path or address, and a summary.
     fn back_up(
         &mut self,
         source: &Source<'_>,
         outlook: &Outlook<'_>,
     ) -> Result<(String, Summary), Error>;
 
-    /// After the backup of the time `newest`: removes those that are not kept, unless the next look does that.
+    /// Applies the retention policy after the backup at time `newest`. The default does nothing, for destinations whose
+    /// next `look` does this.
     fn remove_old(&mut self, _newest: u64) -> Result<(), Error> {
         Ok(())
     }

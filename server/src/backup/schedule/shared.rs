@@ -14,15 +14,15 @@ use crate::backup::archive::queue::Queue;
 use crate::config::{BackupConfig, Config};
 use crate::health::restorable::Restorable;
 
-/// How long the threads repeat a request to a bucket. Their next round tries again.
+/// How long the background threads retry a request to a bucket. After that, their next round tries again.
 pub(super) const BUCKET_PATIENCE: Duration = Duration::from_secs(2);
 
-/// A check that takes this long hangs at the disk.
+/// If a check takes this long, the disk is assumed to hang.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for the thread to remove the backup that it has begun.
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What the thread shares with the node: it answers the other nodes, and the node's metrics.
+/// The state that the schedule's thread shares with the node, which uses it for its reports and metrics.
 pub(crate) struct Schedule {
     /// The length of a period; `None` if the node makes no backups.
     pub(crate) every: Option<Duration>,
@@ -38,7 +38,7 @@ pub(crate) struct Schedule {
 
 pub(super) struct State {
     pub(super) standing: ScheduleState,
-    /// If the thread has not come back by then, it hangs.
+    /// If the thread has not announced its next activity by this time, it is considered hung.
     expected_by: Instant,
     /// What the thread's last check has found.
     pub(super) holding: Option<Holding>,
@@ -55,7 +55,7 @@ impl Schedule {
         let state = State {
             standing: ScheduleState::default(),
             expected_by: Instant::now() + CHECK_TIME_MAX,
-            // The other nodes must know the bucket before they hear what this one has sent there.
+            // The other nodes must learn which bucket this node uses before they learn what it has uploaded there.
             holding: bucket.as_ref().map(Holding::of_bucket),
             restorable: None,
             place_error: None,
@@ -85,7 +85,7 @@ impl Schedule {
         [on_disk, self.state.lock().bucket_gaps.clone()].concat()
     }
 
-    /// What the places of all nodes can restore, once the thread has looked.
+    /// What can be restored from the destinations of all nodes. `None` until the thread has inspected its own.
     pub(crate) fn restorable(&self) -> Option<Restorable> {
         self.state.lock().restorable.clone()
     }
@@ -105,8 +105,7 @@ impl Schedule {
         ScheduleState { error, activity: Activity::Aside, ..state.standing.clone() }
     }
 
-    /// Waits until the thread has given up the backup that it makes, if any. Call this after the first group
-    /// has stopped.
+    /// Waits until the thread has abandoned its current backup, if any. Call this after group 1 has stopped.
     pub(crate) fn wait_until_idle(&self) {
         let is_working = |state: &mut State| state.standing.activity == Activity::Working;
         if self
@@ -120,7 +119,7 @@ impl Schedule {
         }
     }
 
-    /// Says what the thread does, and how long that may take.
+    /// Publishes the thread's current activity, and how long it may take.
     pub(super) fn announce(&self, activity: Activity, time_max: Duration) {
         let mut state = self.state.lock();
         state.standing.activity = activity;

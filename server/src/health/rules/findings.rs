@@ -14,7 +14,8 @@ use crate::health::picture::{FIRST, Picture};
 /// A disk is slow if its last writes took this long on average, or one write takes four times as long.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 
-/// All findings, the worst first. Their cures stop no working node but those that `may_stop`.
+/// Returns all findings, the most severe first. Their advice never tells the operator to stop a working node, unless
+/// that node is in `may_stop`.
 pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<Finding> {
     let mut faults: BTreeMap<(Kind, Option<u64>), Vec<&Group>> = BTreeMap::new();
     for group in groups {
@@ -36,7 +37,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<
             Some(node) => fault.of_node(kind, node),
             None => fault.of_empty_nodes(kind).unwrap_or_else(|| fault.of_groups(kind)),
         };
-        // The only command for a fault of one node is its replacement.
+        // For a fault of one node, the only command ever suggested is its replacement, which uses up the proposed id.
         unused_id += u64::from(node.is_some() && finding.command.is_some());
         if kind.is_damage() {
             finding.severity = Severity::Critical;
@@ -46,7 +47,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<
         findings.push(finding);
     }
 
-    // One finding of a stuck change says all that is waited for.
+    // One `StuckChange` finding is enough, because it lists everything that is being waited for.
     if findings.iter().all(|finding| finding.kind != Kind::StuckChange) {
         findings.extend(placement::stuck_replicas(picture, groups));
     }
@@ -101,7 +102,7 @@ fn faults_of_member(
     group: &Group,
     member: &Member,
 ) -> impl Iterator<Item = Kind> {
-    // A node learns of the other groups from the first, and its directory holds them all.
+    // A node learns about the other groups from group 1, and one directory holds the data of all its groups.
     let first = picture.status(member.node, FIRST);
     let has_lost_all = first.is_some_and(|first| first.trouble.is_some());
     let is_informed = picture
@@ -109,7 +110,7 @@ fn faults_of_member(
         .is_some_and(|report| report.version.is_none() || report.slots.contains_key(&group.id));
     let is_diverged = picture.is_diverged(member.node, group.id);
     let by_state = match member.state {
-        // Such a node may be the only one with the data, so no cure may remove or replace it.
+        // Such a node may be the only one with the data, so no advice may suggest removing or replacing it.
         State::Dead | State::Lost | State::Missing if picture.is_apart(member.node) => None,
         State::Dead => Some(Kind::DeadNode),
         State::Lost if is_diverged => None,
@@ -125,14 +126,14 @@ fn faults_of_member(
     let report = picture.report(member.node).and_then(|report| report.members.get(&group.id));
     let is_slow = report
         .is_some_and(|it| it.status.write_takes >= SLOW_WRITE || it.writing_for >= 4 * SLOW_WRITE);
-    // A damaged file is the cause if the state has diverged too, and both have one cure.
+    // If the state has also diverged, the damaged file is the cause. The fix is the same, so only the file is reported.
     let has_damaged_file = report.is_some_and(|it| !it.integrity.damaged_files.is_empty());
     let damage = has_damaged_file.then_some(Kind::DamagedFile);
     let damage = damage.or(is_diverged.then_some(Kind::DivergedReplica));
     [by_state, damage, is_slow.then_some(Kind::SlowDisk)].into_iter().flatten()
 }
 
-/// One kind of fault, and the groups in which it shows.
+/// One kind of fault, and the groups that it affects.
 struct Fault<'a> {
     picture: &'a Picture,
     all_groups: &'a [Group],
@@ -143,8 +144,8 @@ struct Fault<'a> {
 }
 
 impl Fault<'_> {
-    /// The finding for a lost majority if no node that answers has a log. The usual cures need a directory with one,
-    /// so a node's own advice stands.
+    /// The finding for a lost majority when no responding node has a log. The usual advice requires a directory with a
+    /// log, so the node's own advice is used instead.
     fn of_empty_nodes(&self, kind: Kind) -> Option<Finding> {
         let statuses = || self.picture.statuses(FIRST);
         if kind != Kind::LostMajority || statuses().any(|status| status.last_index > 0) {
@@ -282,7 +283,7 @@ impl Fault<'_> {
         .typing("oarlock backup DIRECTORY")
     }
 
-    /// Adds how to replace `node`, which still runs.
+    /// Appends advice on how to replace `node`, which is still running.
     fn replacing(&self, mut finding: Finding, node: u64) -> Finding {
         if self.picture.has_member_list && self.has_leaders() && !self.may_stop.contains(&node) {
             finding.cure.push_str(
@@ -369,7 +370,7 @@ impl Fault<'_> {
         }
     }
 
-    /// Whether `node` has no vote in the first group yet, or none of its data.
+    /// Whether `node` is still a learner in group 1, or has not applied any of that group's entries.
     fn is_joining(&self, node: u64) -> bool {
         let member = self
             .affected
@@ -381,7 +382,7 @@ impl Fault<'_> {
         member.is_some_and(|member| member.role == MemberRole::Learner || is_empty)
     }
 
-    /// How much the joining `node` has of the first group, as a predicate.
+    /// Describes how much of group 1's data the joining `node` has, as the second half of a sentence.
     fn progress_of(&self, node: u64) -> String {
         let applied = self.picture.status(node, FIRST).map_or(0, |status| status.last_applied);
         let received_mib =
@@ -395,8 +396,8 @@ impl Fault<'_> {
         }
     }
 
-    /// Adds the cure to the finding of a lost node. Without a leader no node can be replaced, and the
-    /// node's own advice stands.
+    /// Adds advice to the finding for a node that has lost its data. Without a leader no node can be replaced, so the
+    /// node's own advice is used instead.
     fn lost(&self, finding: Finding, node: u64) -> Finding {
         let statuses = self.affected.iter().filter_map(|group| self.picture.status(node, group.id));
         let mut unled = statuses.filter(|status| status.leader.is_none());
@@ -409,7 +410,9 @@ impl Fault<'_> {
         }
     }
 
-    /// Adds how to replace `node`, unless a group has no leader to do that. `verb` begins the sentence.
+    /// Appends advice on how to replace `node`. `verb` is the start of that sentence.
+    ///
+    /// If an affected group has no leader to make the replacement, a finding that already has advice is left unchanged.
     fn with_replacement(&self, mut finding: Finding, node: u64, verb: &str) -> Finding {
         if !self.has_leaders() && !finding.cure.is_empty() {
             return finding;

@@ -12,7 +12,7 @@ pub(super) fn findings(picture: &Picture, groups: &[Group]) -> impl Iterator<Ite
     foreign_nodes(picture).into_iter().chain(too_few_voters(picture, groups))
 }
 
-/// The cure for the dead `node`, if a new node with an empty directory answers at its address.
+/// The advice for the dead `node`, if a new node that started with an empty directory responds at its address.
 pub(super) fn cure_of_displaced(picture: &Picture, node: u64, has_leaders: bool) -> Option<String> {
     let members = || picture.statuses(FIRST).flat_map(|status| &status.members);
     let address = members().find(|member| member.id.0 == node)?.peer_addr.as_ref()?;
@@ -28,7 +28,7 @@ pub(super) fn cure_of_displaced(picture: &Picture, node: u64, has_leaders: bool)
     Some(format!("Its machine has started with an empty directory, as node {new}, {rest}"))
 }
 
-/// The cure for the dead `node`, if no node lists it any more.
+/// The advice for the dead `node`, if no node lists it any more.
 pub(super) fn cure_of_unlisted(picture: &Picture, groups: &[Group], node: u64) -> Option<String> {
     let mut members = picture.statuses(FIRST).flat_map(|status| &status.members);
     let address = members.find(|member| member.id.0 == node)?.peer_addr.as_ref()?;

@@ -7,7 +7,7 @@ use crate::health::assessment::Group;
 use crate::health::finding::{Finding, Kind, Severity, listed};
 use crate::health::picture::Picture;
 
-/// A group is near its share above this many hundredths of it.
+/// A group is near its share of `maxmemory` above this percentage of that share.
 const NEAR_PERCENT: u128 = 90;
 
 /// At most one finding for the groups that are beyond their shares, and one for those near them.

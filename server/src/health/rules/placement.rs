@@ -7,13 +7,14 @@ use crate::health::assessment::{Group, State};
 use crate::health::finding::{Finding, Kind, Severity, listed};
 use crate::health::picture::{FIRST, Picture, Reconciliation};
 
-/// A change of members or a move of slots is stuck after this long. `oarlock member` gives up then.
+/// A membership change or a slot migration is considered stuck after this long. `oarlock member` gives up after the
+/// same time.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(60);
 
-/// Requests for slots without an owner fail after this long. A change of leader takes less.
+/// Requests for slots without an owner fail after this long. A leader election takes less time.
 const OWNERLESS_AFTER: Duration = Duration::from_secs(3);
 
-/// Whether the groups are on some of the nodes only.
+/// Whether a replica count is set, as opposed to every group having a replica on every node.
 pub(super) fn is_placed(picture: &Picture) -> bool {
     picture
         .reconciliation
@@ -29,7 +30,8 @@ pub(super) fn under_way(picture: &Picture) -> Vec<String> {
         .unwrap_or_default()
 }
 
-/// The finding for slots whose move has stopped between their release and their arrival.
+/// The finding for slots whose migration has stalled after the old group released them, and before the new group took
+/// them over.
 pub(super) fn ownerless_slots(picture: &Picture) -> Option<Finding> {
     let lasting = || picture.ownerless_for.iter().filter(|(_, time)| *time >= OWNERLESS_AFTER);
     let seconds = lasting().map(|(_, time)| time.as_secs()).min()?;
@@ -71,7 +73,7 @@ pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {
     (picture.move_stalled_for >= STUCK_AFTER).then_some(finding)
 }
 
-/// The finding for replicas that should move, and do not.
+/// The finding for replicas that should be moving but are making no progress.
 pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Finding> {
     let reconciliation = picture.reconciliation.as_ref()?;
     let overview = &reconciliation.overview;
@@ -98,7 +100,8 @@ pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Find
     Some(Finding::new(Kind::StuckChange, sentence, cure).typing(command))
 }
 
-/// A finding for each node without a zone, if others have one. It may share a zone with them.
+/// A finding for each node without a zone, if other nodes have one. Such a node may really be in the same zone as they
+/// are.
 pub(super) fn missing_zones(picture: &Picture) -> Vec<Finding> {
     let has_zones = picture.reconciliation.as_ref().is_some_and(|it| !it.overview.zones.is_empty());
     if !has_zones || !is_placed(picture) {
@@ -134,8 +137,8 @@ pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
     }
 }
 
-/// A sentence on what becomes of the replicas of the dead `node`, with a space before it. It is empty
-/// unless the controller would move them.
+/// A sentence, with a leading space, on what will happen to the replicas of the dead `node`. It is empty unless the
+/// controller would move them.
 pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -> String {
     let replicas =
         picture.reconciliation.as_ref().and_then(|reconciliation| reconciliation.overview.replicas);

@@ -7,7 +7,7 @@ use crate::health::assessment::Group;
 use crate::health::finding::{Finding, Kind, Severity};
 use crate::health::picture::{FIRST, Picture};
 
-/// A shorter command is no finding.
+/// A command is reported only after it has run for this long.
 const LONG_COMMAND_MIN: Duration = Duration::from_secs(2);
 
 /// What the leader of each group reports.
@@ -45,7 +45,8 @@ pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
     findings
 }
 
-/// The nodes that have less memory than a chosen limit needs. That limit is then lower for all.
+/// The findings for nodes that have too little memory for a configured limit. Such a node lowers that limit for the
+/// whole store.
 pub(super) fn small_nodes(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
     let finding_of = |node: u64| {
         let lack = picture.member(node, FIRST)?.lack_of_memory.as_ref()?;
