@@ -1,7 +1,7 @@
 //! Oarlock: a replicated state machine with threads and locks, and no async runtime.
 //!
-//! This crate has all names of [`oarlock_node`], whose front page has an example, and on Linux the key-value store
-//! too. For a [`StateMachine`] of your own, `oarlock-node` alone is enough.
+//! This crate re-exports all of [`oarlock_node`], whose front page has an example, and on Linux also the key-value
+//! store. For your own [`StateMachine`], `oarlock-node` alone is enough.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -83,11 +83,13 @@ pub(crate) struct Args {
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often this command checks which nodes run and which node leads.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The same interval until the first leader is known.
+/// The polling interval until the first leader is known.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CLIENT_PORT: u16 = 7001;
-/// The Sentinel port that goes with that client port. Those of other client ports are among this many after
-/// it, a prime number so that round numbers do not meet.
+/// The default Sentinel port for `CLIENT_PORT`.
+///
+/// For another client port, the difference from `CLIENT_PORT` is added, modulo `SENTINEL_PORTS`. That modulus is prime,
+/// so that round client ports such as 7001 and 8001 get different Sentinel ports.
 const SENTINEL_PORT: u16 = 26379;
 const SENTINEL_PORTS: u16 = 997;
 
@@ -151,7 +153,7 @@ fn say(message: impl Display) {
     let _ = output::say(message);
 }
 
-/// Each node's share of the memory. A resource limit applies to each node by itself.
+/// Each node's share of the memory. A `ulimit` is not divided, because it applies to each process separately.
 fn node_memory_bytes(args: &Args) -> anyhow::Result<Option<u64>> {
     let nodes = args.nodes;
     let of_machine = memory::shared_bytes().map(|bytes| (bytes / nodes).max(NODE_BYTES_MIN));
@@ -189,7 +191,7 @@ fn members(args: &Args, ids: &[u64]) -> anyhow::Result<Vec<Member>> {
     Ok(ids.iter().zip(0..).map(member).collect())
 }
 
-/// An address for each of the `members`, if `flag` has a `first` port for them.
+/// Assigns consecutive ports from `first` to the `members`. The result is empty if `flag` has no port.
 fn further_addrs(
     args: &Args,
     flag: &str,
@@ -210,7 +212,7 @@ fn further_addrs(
     Ok(members.iter().zip(ports).map(|(it, port)| (it.id, format!("127.0.0.1:{port}"))).collect())
 }
 
-/// The flags whose ports overlap those from `first` on, each with its first port.
+/// The flags whose port ranges overlap the range that starts at `first`, each with its first port.
 fn overlaps(args: &Args, first: u16) -> impl Iterator<Item = (&'static str, u16)> {
     let flags = [
         ("--client-port", Some(args.client_port)),
@@ -222,14 +224,16 @@ fn overlaps(args: &Args, first: u16) -> impl Iterator<Item = (&'static str, u16)
     given.filter(move |(_, port)| u64::from(port.abs_diff(first)) < args.nodes)
 }
 
-/// The first of enough free ports. The UDP sockets of the same numbers keep other clusters away from them, also
-/// while a node is not running.
+/// Finds a free range of Sentinel ports, and returns its first port and a reservation for each port.
+///
+/// A reservation is a UDP socket with the same port number. It stops another `oarlock cluster` from choosing the port,
+/// even while the node that uses it is down.
 fn free_sentinel_ports(args: &Args) -> Option<(u16, Vec<UdpSocket>)> {
     let reserve = |port| {
         let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok().map(|_| reservation)
     };
-    // A cluster gets the same ports in each run, or else its clients might find another cluster there.
+    // Prefer the same ports in every run. Otherwise the cluster's clients might find another cluster there.
     let offset =
         (i32::from(args.client_port) - i32::from(CLIENT_PORT)).rem_euclid(SENTINEL_PORTS.into());
     let candidates = (SENTINEL_PORT + u16::try_from(offset).ok()?..).take(SENTINEL_PORTS.into());
@@ -246,9 +250,9 @@ struct Cluster {
     ends: BTreeMap<u64, TcpEnd>,
     /// The id and the term of the leader that was seen last.
     leader: Option<(u64, u64)>,
-    /// Further arguments for every node.
+    /// Additional arguments for every node.
     node_flags: Vec<String>,
-    /// Further arguments for each node, by its id.
+    /// Additional arguments for individual nodes, by node id.
     own_flags: BTreeMap<u64, Vec<String>>,
     connector: Connector,
     http_addrs: BTreeMap<u64, String>,
@@ -273,8 +277,7 @@ impl Cluster {
             }
         }
         let node = NodeProcess::start(dir, member, members, file, &flags)?;
-        // Insist on the identity: a node of another cluster may hold the port, and ours has then
-        // ended.
+        // Verify the node's identity. If a node of another cluster holds the port, ours has exited.
         let identity = Identity { cluster_id: file.cluster_id, node_id: member.id };
         let mut options = self.connector.end_options(&node.client_addr).insist_on(identity);
         options.call_timeout = POLL_INTERVAL;
@@ -306,7 +309,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes the groups that `args` ask for. Returns `false` if a stop request interrupted that.
+    /// Creates the groups that `args` ask for. Returns `false` if a stop request interrupted that.
     fn grow(&self, args: &Args, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
         let has_groups = args.groups > 1 || args.replicas.is_some();
         let Some(leader) = self.leader_addr().filter(|_| has_groups) else { return Ok(true) };
@@ -439,7 +442,7 @@ impl Cluster {
                 );
             }
 
-            // If the password has changed meanwhile, the nodes go on and are merely not reported on.
+            // If the password has changed, the nodes keep running, and this command only stops reporting the leader.
             let leader = self.ask_for_leader().unwrap_or(None);
             if leader.is_some() && leader != self.leader {
                 self.leader = leader;

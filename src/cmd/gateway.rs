@@ -71,7 +71,7 @@ impl Args {
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let _allocator = memory::settle(args.memory);
 
-    // The gateway also needs the threads for its log and its signals.
+    // Enter the gateway's supervisor first, so that it also covers the logging and signal threads.
     let handle = Handle::default();
     let _entered = handle.thread_supervisor().enter();
     let _logging = logging::start(&args.log).context("cannot start the thread that logs")?;

@@ -23,10 +23,10 @@ use crate::cmd::shared::no_answer::no_answer;
 /// The node's certificate, in the settings that `oarlock init` writes.
 const INSTALLED_CERTIFICATE: &str = "/etc/oarlock/node.crt";
 
-/// The pause between two questions for a turn to stop.
+/// With `--before-stop`, the pause between two requests for permission to stop the node.
 const TURN_PAUSE: Duration = Duration::from_millis(250);
 
-/// A node that misses so many of those questions in a row does not run, or hangs.
+/// After this many consecutive failed requests, the node is assumed to be down or hung.
 const TURN_MISSES_MAX: u32 = 5;
 
 /// Say what is wrong with a cluster and what to do, and whether one more node may be stopped.
@@ -91,7 +91,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
     })
 }
 
-/// Prints what the node at `http_addr` waits for until it may stop, and returns the exit code.
+/// Polls the node at `http_addr` until it may stop, and prints what it is waiting for. Returns the exit code.
 fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
     let began = Instant::now();
     let mut said = String::new();
@@ -123,7 +123,7 @@ fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
     Ok(NO_NODE_TO_SPARE)
 }
 
-/// If `error` is the refusal of a node on this machine, asks again with TLS, and trusts that node's own certificate.
+/// If `error` is a denial by a node on loopback, retries with TLS, and trusts the node's installed certificate.
 fn ask_own_node(addr: &str, error: anyhow::Error) -> anyhow::Result<Health> {
     let is_here = addr.to_socket_addrs().is_ok_and(|mut all| all.all(|it| it.ip().is_loopback()));
     if !is_here || !error.is::<Denial>() {
@@ -149,7 +149,7 @@ pub(super) fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {
         return Ok(health);
     }
 
-    // A node of an earlier version refuses the call at once, and answers for the status.
+    // An older node rejects the health call immediately, but still answers a status request.
     if ask_status(&end, deadline)?.is_some() {
         bail!("the node at {addr} does not tell the health: ask one of version 0.2.0 or later");
     }

@@ -1,5 +1,5 @@
-//! `oarlock get`, `put` and `append`. They go through a clerk, so a write takes effect exactly
-//! once.
+//! `oarlock get`, `put` and `append`. They use a clerk (the store's Rust client), whose retries are deduplicated, so a
+//! write takes effect exactly once.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Read as _;
@@ -90,7 +90,10 @@ pub(crate) fn append(args: &AppendArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The flags of 0.1.0. Any other word is a key or a value if one would otherwise be missing, as it was there.
+/// The flags that release 0.1.0 had.
+///
+/// For compatibility, a newer flag is read as a key or a value if the command line then has exactly the right number of
+/// them, because 0.1.0 read it that way.
 const RELEASED_FLAGS: [&str; 3] = ["--addr", "--stdin", "--no-newline"];
 
 /// Reorders the command line of `get`, `put` and `append` so that key and value follow a `--`.
@@ -117,7 +120,8 @@ pub(crate) fn escape_values(cli: &clap::Command, arguments: Vec<OsString>) -> Ve
     [&arguments[..2], &flags, &["--".into()], &values].concat()
 }
 
-/// Splits `arguments` into the flags that `may_be_flag`, and the values. `None` if they ask for help.
+/// Splits `arguments` into flags and positional values. Only words that `may_be_flag` accepts can be flags. Returns
+/// `None` if the arguments ask for help.
 fn split(
     command: &clap::Command,
     arguments: &[OsString],

@@ -98,7 +98,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// The fetch checks each object.
+/// Verifies a backup in a bucket by downloading it. The download checks each object.
 fn verify_in_bucket(address: &Bucket) -> anyhow::Result<()> {
     Attempt::in_temporary_dir(|attempt| {
         let copy = attempt.incomplete.join("data");
@@ -169,7 +169,7 @@ fn verify_groups(dir: &Path) -> anyhow::Result<()> {
 }
 
 fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
-    // A group's folder with another node's id would keep its node from starting.
+    // An additional group is not repaired: with another node's id in its folder, its node would refuse to start.
     let node_dir = node_dir_around(dir);
     let is_first_sound = || inspect::verify(dir).is_ok_and(|report| report.refusal.is_none());
     if node_dir.is_some() || (!group_dirs(dir).is_empty() && is_first_sound()) {
@@ -193,7 +193,7 @@ fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
     ))?)
 }
 
-/// The node's directory, if `folder` is that of one of its further groups.
+/// If `folder` belongs to a group other than group 1, returns the node's directory that contains it.
 fn node_dir_around(folder: &Path) -> Option<PathBuf> {
     let folder = folder.canonicalize().ok()?;
     let parent = folder.parent()?;
@@ -201,7 +201,7 @@ fn node_dir_around(folder: &Path) -> Option<PathBuf> {
     (is_of_node && group_dirs(parent).values().any(|it| *it == folder)).then(|| parent.to_owned())
 }
 
-/// Fails, with the cure, if a node would refuse the folder of a further group in `dir`.
+/// Fails if a node would refuse to open the folder of an additional group in `dir`. The error says how to fix that.
 fn refuse_damaged_replicas(dir: &Path) -> anyhow::Result<()> {
     let mut defects = Vec::new();
     let mut folders = Vec::new();
@@ -278,7 +278,8 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
     ))?)
 }
 
-/// `cp -r BACKUP DIR` puts a backup into a directory that exists, and not in its place.
+/// Fails if `dir` has a backup as a subdirectory. That is the result of `cp -r BACKUP DIR` when `DIR` already exists,
+/// and the backup would be ignored.
 fn refuse_nested_backup(dir: &Path) -> anyhow::Result<()> {
     let groups = group_dirs(dir);
     let is_backup = |path: &PathBuf| {

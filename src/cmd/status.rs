@@ -1,5 +1,4 @@
-//! `oarlock status`: prints a table with one row for each node, and one with the replicas of any further
-//! groups.
+//! `oarlock status`: prints a table of the nodes and, with several groups, a table of the additional groups' replicas.
 
 mod gateways;
 mod groups;
@@ -80,7 +79,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// The exit code only says that a node has answered: scripts read the status during an outage too.
+/// Warns if no leader answers. This does not affect the exit code, because scripts also read the status during an
+/// outage.
 fn warn_without_leader(name: &str, members: &[MemberReport]) {
     let statuses: Vec<_> = members.iter().filter_map(|member| member.status.as_ref()).collect();
     if statuses.iter().all(|status| status.role != NodeRole::Leader) {

@@ -1,4 +1,4 @@
-//! `oarlock verify`: has the replicas of all groups compared now, and prints what each has found.
+//! `oarlock verify`: starts a comparison of the replicas of every group, and prints the result for each replica.
 
 use std::time::{Duration, Instant};
 
@@ -20,10 +20,11 @@ use crate::cmd::health;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A group is given up when no leader of it has answered for this long.
+/// The command gives up on a group when no leader of it has answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// It is also given up when its replicas have read nothing for this long. A leader gives up a replica
-/// sooner, so then the leader itself stands still.
+/// The command also gives up when the group's replicas have read nothing for this long.
+///
+/// A leader gives up on a stalled replica sooner, so this timeout means that the leader itself is stalled.
 const STALL_MAX: Duration = Duration::from_secs(180);
 
 /// Compare the data of all replicas now, and let each check its files. The cluster goes on serving.
@@ -50,7 +51,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
     let mut groups = health::ask(addr, &anonymous)?.groups;
     let end = connector.end_to(addr, CALL_TIMEOUT)?;
 
-    // The node may lag, and not know every group. Once its replica of the first group has agreed, it does.
+    // The node may lag and not know every group, so ask for the list again after each round. Once its replica of group
+    // 1 has passed the comparison, the list is complete.
     let mut pursuits: Vec<Pursuit> = Vec::new();
     let mut knows_all_groups = true;
     while !groups.is_empty() {
@@ -78,7 +80,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
     })
 }
 
-/// Asks for all groups again and again, until each has its result.
+/// Polls all groups until each has a result.
 fn pursue_all(end: &dyn End, pursuits: &mut [Pursuit]) -> Result<(), Denial> {
     let progress = ProgressReporter::new(Stream::Stderr);
     loop {
@@ -167,7 +169,7 @@ struct GroupReport {
     group: u64,
     /// The entry after which the states were compared.
     index: Option<u64>,
-    /// Why they were not.
+    /// Why the states were not compared.
     error: Option<&'static str>,
     replicas: Vec<ReplicaReport>,
 }

@@ -75,7 +75,7 @@ fn say_how_to_restore(backup: &Path, bucket: &BucketArgs) -> anyhow::Result<()> 
     ))?)
 }
 
-/// The beginning of a command that restores from `source`.
+/// The first words of a suggested `oarlock restore` command: the program, `source`, and the bucket's flags if any.
 pub(crate) fn restore_command(source: &Path, bucket: &BucketArgs) -> String {
     let flags = if Bucket::is_address(source) { bucket.options().flags() } else { Vec::new() };
     let words = [source.display().to_string()].into_iter().chain(flags);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_server::backup::restore::Observer;
 
-/// Work that ends sooner shows only its result.
+/// The results of intermediate steps are printed only once the work has run for this long.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 
-/// Dropping this value erases its line.
+/// Reports progress on standard error. Dropping this value erases the progress line.
 pub(crate) struct OnTerminal(pub(crate) ProgressReporter);
 
 impl OnTerminal {

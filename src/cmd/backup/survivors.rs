@@ -1,7 +1,7 @@
-//! Merges the groups in the directories of stopped nodes into one, for a new cluster.
+//! Disaster recovery: merges the Raft groups in the directories of stopped nodes into one group, for a new cluster.
 //!
-//! A node may have replicas of some groups only. So the operator can name further directories, and each
-//! group is taken from the one in which its log is furthest.
+//! A node may have replicas of only some groups, so the operator can name additional directories with `--with`. Each
+//! group is taken from the directory that has its most up-to-date log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -61,7 +61,7 @@ impl SurvivorArgs {
             }
             read => read.map_err(|why| failed(first.dir(), &why))?,
         };
-        // Any other directory may be of a program's own state machine.
+        // A directory that meets none of these conditions may belong to a library user's own state machine.
         let is_of_store =
             is_backup || replayed.keyspace().level() >= Level::TWO || has_served_clients(first);
         if folders.is_empty() && !replayed.knows_further_groups() && !is_of_store {
@@ -83,7 +83,7 @@ impl SurvivorArgs {
             }
         }
 
-        // At level 1 every node has every group, so the operator expects no other directory to be needed.
+        // At feature level 1 every node has every group, so the operator does not expect to need another directory.
         let must_be_whole = is_backup || replayed.keyspace().level() >= Level::TWO;
         let may_lack = self.allow_missing_groups || !must_be_whole;
         let lacks: Vec<_> = missing
@@ -109,7 +109,7 @@ impl SurvivorArgs {
         Ok(count)
     }
 
-    /// For each group but the first, its folders in `dir` and in the further directories.
+    /// For each group except group 1, its folders in `dir` and in the `--with` directories.
     fn folders(&self, dir: &Path) -> BTreeMap<GroupId, Vec<PathBuf>> {
         let mut folders: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (group, folder) in self.further(dir).into_iter().chain([dir]).flat_map(group_dirs) {
@@ -118,14 +118,15 @@ impl SurvivorArgs {
         folders
     }
 
-    /// The further directories. A shell's pattern may name `dir` among them.
+    /// The `--with` directories, without duplicates and without `dir`, which a shell wildcard may have included.
     fn further(&self, dir: &Path) -> Vec<&Path> {
         let place = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let mut seen = BTreeSet::from([place(dir)]);
         self.with.iter().map(PathBuf::as_path).filter(|it| seen.insert(place(it))).collect()
     }
 
-    /// Gives `first` the log of a further directory, if that is further.
+    /// Replaces the snapshot and log in `first` with the most up-to-date copy of group 1 in the `--with` directories,
+    /// if that is more up to date.
     fn take_furthest_first_group(&self, first: &mut Salvage) -> anyhow::Result<()> {
         for dir in self.further(first.dir()) {
             if let Some(node_dir) = node_dir_around(dir) {
@@ -136,7 +137,7 @@ impl SurvivorArgs {
                 );
             }
             let other = match Salvage::read(dir) {
-                // Its other groups may still be of use.
+                // Group 1 is unreadable in this directory, but its other groups may still be useful.
                 Err(why @ StorageError::Foreign { .. }) if !group_dirs(dir).is_empty() => {
                     let identity = DiskPersister::read_identity(dir)?;
                     ensure!(
@@ -173,7 +174,7 @@ impl SurvivorArgs {
     }
 }
 
-/// The directory of the node to which `dir` belongs, if `dir` is the folder of a further group.
+/// If `dir` is the folder of a group other than group 1, returns the node's directory that contains it.
 fn node_dir_around(dir: &Path) -> Option<PathBuf> {
     let dir = dir.canonicalize().ok()?;
     let parent = dir.parent()?;
@@ -185,7 +186,9 @@ fn replay(group: GroupId, copy: &Salvage, scratch: &Arc<Scratch>) -> Result<Repl
     Replayed::on_disk(group, copy.snapshot.as_ref(), &copy.entries, scratch)
 }
 
-/// Whether a `copy` that replays as a store has a snapshot, or a request of a client. An empty log fits any state machine.
+/// Whether `copy`, which replays successfully as a key-value store, has a snapshot or a client request.
+///
+/// A successful replay alone does not prove that it is a store, because an empty log is valid for any state machine.
 fn has_served_clients(copy: &Salvage) -> bool {
     let mut reader = RequestReader::default();
     copy.snapshot.as_ref().is_some_and(|it| !it.is_empty())
@@ -201,8 +204,8 @@ fn position(copy: &Salvage) -> (u64, u64) {
     (copy.last().term, copy.last().index)
 }
 
-/// The furthest copy of a group in its `folders`, and whether that is whole. If none can be read, the
-/// reasons are added to `given_up`.
+/// The most up-to-date copy of a group in `folders`, and whether any of the copies had caught up. If none can be read,
+/// the reasons are added to `given_up`.
 fn furthest_copy(
     folders: &[PathBuf],
     given_up: &mut Vec<String>,
@@ -228,8 +231,10 @@ fn furthest_copy(
     Ok(furthest.map(|copy| (copy, is_whole)))
 }
 
-/// Whether a replica has the log up to the entry that added it. Before that it is still being copied, and
-/// may lack any number of old keys. Its log then knows its id, and so refuses that id for a new cluster.
+/// Whether a replica's log reaches the entry that added the replica to its group.
+///
+/// Before that point the replica is still being copied, and may lack any number of old keys. The check uses the fact
+/// that `first_of_new_cluster` refuses an id that the log already knows. A backup always counts as caught up.
 fn has_caught_up(copy: &Salvage) -> bool {
     let snapshot = copy.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let own = (PeerId(copy.identity.node_id), String::new());

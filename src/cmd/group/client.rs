@@ -18,7 +18,7 @@ use super::state::{Goal, State};
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// While it waits for moves, the command gives up if the node has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// It also gives up if a withdrawal has not advanced for this long, while a group has no leader.
+/// It also gives up if the cancellation of a change has made no progress for this long, and a group has no leader.
 const OBSTRUCTION_MAX: Duration = Duration::from_secs(20);
 /// How often the command asks for the progress of the moves, and how often it prints it.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -51,13 +51,14 @@ impl<'a> GroupsClient<'a> {
         State { report, overview: ask_overview(&self.end, Instant::now() + CALL_TIMEOUT) }
     }
 
-    /// Makes `change`, provided that `before` is still the state. Does not wait for its moves.
+    /// Starts `change`, unless another change has been made since `before`. Does not wait for slots or replicas to
+    /// move.
     pub(super) fn begin(&self, before: &State, change: GroupChange) -> anyhow::Result<State> {
         let report = self.call(&GroupsCall(Some((before.report.settled, change))))?;
         Ok(self.complete(report))
     }
 
-    /// Waits for the change that has led from the state `before` to `begun`. Fails if it is withdrawn.
+    /// Waits for the change that led from the state `before` to `begun`. Fails if the change is cancelled.
     pub(super) fn finish(&self, before: &State, begun: State, goal: Goal) -> anyhow::Result<State> {
         let is_of_slots = begun.report.moving.is_some();
         let after = self.wait_for(goal, Some(begun)).map_err(|error| {
@@ -71,8 +72,8 @@ impl<'a> GroupsClient<'a> {
         }
     }
 
-    /// Polls the node until `goal` is reached, and prints the progress meanwhile. Returns at once if it
-    /// is reached in the `latest` state.
+    /// Polls the node until `goal` is reached, and prints the progress meanwhile. Returns immediately if the `latest`
+    /// state already meets the goal.
     pub(super) fn wait_for(&self, goal: Goal, mut latest: Option<State>) -> anyhow::Result<State> {
         let mut retry = Retry::new(SILENCE_MAX);
         let mut printed_at = Instant::now();

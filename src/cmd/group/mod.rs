@@ -113,7 +113,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     Ok(write(state.table().as_bytes())?)
 }
 
-/// Makes `change`, as soon as the one that is under way in the state `latest` has ended, and waits for it.
+/// Waits for any slot migration in progress, then makes `change` and waits for it to complete. A cancellation is sent
+/// immediately.
 fn make(
     client: &GroupsClient<'_>,
     latest: State,
@@ -162,8 +163,8 @@ fn warning_of_few_replicas(goal: Goal) -> Option<String> {
     Some(format!("warning: with {risk}. `oarlock group replicas 3` survives one failure."))
 }
 
-/// Adds groups until the cluster at `addr` has `count` of them for its slots, each with `replicas` if
-/// that is given. Returns their table.
+/// Adds groups until the cluster at `addr` has `count` groups that can own slots, and sets the number of replicas if
+/// `replicas` is given. Returns the table of groups.
 ///
 /// `pause` waits for the given time, and returns `false` if the user has asked to stop.
 pub(crate) fn grow_to(

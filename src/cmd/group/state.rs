@@ -10,9 +10,9 @@ use oarlock_shards::node::{GroupReport, Overview, Report};
 /// What a command waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// No slots move.
+    /// No slot migration is in progress.
     SlotsAtRest,
-    /// Neither do replicas, and the node that is asked knows that this many are wanted.
+    /// No slots or replicas are moving, and the queried node knows that this is the desired number of replicas.
     ReplicasAtRest(Option<u8>),
 }
 
@@ -32,14 +32,14 @@ impl State {
         self.report.moving.is_none() && self.overview.as_ref().is_none_or(has_followed)
     }
 
-    /// The first group with slots that has no leader, while a change is being withdrawn.
+    /// While a change is being cancelled, returns the first group that has slots but no leader.
     pub(super) fn obstacle_of_withdrawal(&self) -> Option<GroupId> {
         self.overview.as_ref().filter(|overview| overview.is_withdrawing)?;
         let mut groups = self.report.groups.iter();
         groups.find(|it| it.leader.is_none() && !it.slots.is_empty()).map(|it| it.group)
     }
 
-    /// How many replicas each group is to have; `None` if every node has one.
+    /// The desired number of replicas per group; `None` if every node has one.
     pub(super) fn replicas(&self) -> Option<u8> {
         self.overview.as_ref()?.replicas
     }
@@ -50,7 +50,7 @@ impl State {
         self.report.groups.len() - usize::from(is_controller_alone)
     }
 
-    /// A line for each thing that is under way or is waited for.
+    /// One line for each operation that is in progress or waiting.
     pub(super) fn progress(&self) -> Vec<String> {
         let of_slots =
             self.report.moving.map(|(done, all)| format!("{done} of {all} slots have moved"));
@@ -58,7 +58,7 @@ impl State {
         of_slots.into_iter().chain(waits).collect()
     }
 
-    /// A line that says so, if the cluster has too few nodes for the replicas that are wanted.
+    /// A note for the user if the cluster has too few nodes for the desired number of replicas.
     fn shortage(&self) -> Option<String> {
         let overview = self.overview.as_ref().filter(|overview| overview.is_at_rest)?;
         let wanted = usize::from(overview.replicas?);
@@ -67,7 +67,7 @@ impl State {
             .then(|| format!("{wanted} replicas are wanted, but there are nodes for {most} only"))
     }
 
-    /// A row for each group, followed by what is under way.
+    /// A row for each group, followed by the operations in progress.
     pub(super) fn table(&self) -> String {
         let groups = self.report.groups.iter();
         let mut text = match self.overview.as_ref().filter(|it| it.replicas.is_some()) {
@@ -101,7 +101,7 @@ fn row(report: &GroupReport) -> [String; 5] {
     let slot_count: usize = report.slots.iter().map(ExactSizeIterator::len).sum();
     let ranges: Vec<_> =
         report.slots.iter().map(|slots| format!("{}-{}", slots.start, slots.end - 1)).collect();
-    // A node without a replica has the number from the group's leader.
+    // A node without a replica gets the key count from the group's leader, so 0 without a leader means unknown.
     let is_counted = report.leader.is_some() || report.keys > 0;
     let keys = if is_counted { report.keys.to_string() } else { "-".to_owned() };
     [report.group.0.to_string(), leader, keys, slot_count.to_string(), ranges.join(" ")]

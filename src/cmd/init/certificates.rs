@@ -1,4 +1,4 @@
-//! A cluster's own authority, and the certificate that it signs for the nodes.
+//! A cluster's own certificate authority (CA), and the node certificate that it signs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -22,9 +22,9 @@ pub(super) struct Authority {
 }
 
 impl Authority {
-    /// The certificate of a new authority with `key`, in PEM format.
+    /// Creates a self-signed CA certificate for `key`, in PEM format.
     pub(super) fn new_certificate(key: &KeyPair) -> anyhow::Result<String> {
-        // Clients look an authority up by its name, and may trust those of several clusters.
+        // Make the name unique: clients look up a CA by its name, and may trust the CAs of several clusters.
         let name = format!("Oarlock authority {:08x}", getrandom::u32()?);
         let end = SystemTime::now() + DAY * AUTHORITY_DAYS;
         let mut params = params(&name, Vec::new(), end)?;
@@ -48,7 +48,7 @@ impl Authority {
         Ok(Self { issuer: Issuer::from_ca_cert_pem(certificate, key)?, end })
     }
 
-    /// A certificate for nodes with `key` and the hosts `names`, in PEM format, and its end.
+    /// Signs a node certificate for `key` and the hosts `names`. Returns it in PEM format, with its expiry time.
     pub(super) fn sign(
         &self,
         key: &KeyPair,
@@ -69,7 +69,7 @@ impl Authority {
 fn params(name: &str, hosts: Vec<String>, end: SystemTime) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, name);
-    // By default the number follows from the key, which a renewal keeps.
+    // By default the serial number is derived from the key, so a renewed certificate would repeat it.
     params.serial_number = Some(SerialNumber::from(getrandom::u64()?));
     // The clock of another machine may be behind.
     params.not_before = (SystemTime::now() - DAY).into();

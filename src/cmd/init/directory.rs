@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 
 pub(super) struct Directory {
     path: PathBuf,
-    /// Two runs at once would mix their keys.
+    /// An exclusive lock on the directory. Two concurrent runs would mix their keys.
     _lock: File,
 }
 
@@ -21,7 +21,7 @@ impl Directory {
         let open = || {
             create(path)?;
             let lock = File::open(path)?;
-            // Some network file systems lock no directory.
+            // Ignore errors: some network file systems cannot lock a directory.
             _ = lock.lock();
             io::Result::Ok(Self { path: path.canonicalize()?, _lock: lock })
         };
@@ -51,7 +51,7 @@ impl Directory {
         parse(&text::read(&path)?).with_context(|| format!("cannot use {}", path.display()))
     }
 
-    /// Replaces the file `name` in one step.
+    /// Replaces the file `name` atomically and durably.
     pub(super) fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let path = self.path_of(name);
         let parent = path.parent().unwrap_or(&self.path);

@@ -12,7 +12,7 @@ const GATEWAY_SETTINGS: &str = include_str!("gateway.toml");
 const CLIENT_PORT: u16 = 7001;
 const PEER_PORT_SUFFIX: &str = ":7101";
 
-/// Hosts, of which none is there twice. An IPv6 address has no brackets.
+/// A list of distinct hosts. IPv6 addresses are stored without brackets.
 #[derive(Default)]
 pub(super) struct Machines(Vec<String>);
 
@@ -50,7 +50,8 @@ impl Machines {
 
     /// The text of `oarlock.toml`.
     pub(super) fn settings(&self, has_tls: bool) -> String {
-        // More than half, so that two parts cannot bootstrap a cluster each. Five may shrink to three.
+        // Require a majority, so that the two sides of a partition cannot each bootstrap a cluster. The value is also
+        // the minimum size for automatic shrinking: five nodes may shrink to three.
         let expect = (self.0.len() / 2 + 1).max(self.0.len().min(3));
         let mut text = SETTINGS.replace("\nexpect = 3", &format!("\nexpect = {expect}"));
         if self.0.iter().any(|host| host.contains(':')) {

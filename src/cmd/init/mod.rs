@@ -1,7 +1,7 @@
-//! `oarlock init`: writes the files with which a cluster is closed and encrypted from its first start.
+//! `oarlock init`: writes the files that give a cluster authentication and encryption from its first start.
 //!
-//! The first run makes the keys and passwords, and no later run changes one. Every run signs the nodes'
-//! certificate anew, so the same command also renews it and adds machines.
+//! The first run generates the keys and passwords, and later runs never change them. Every run signs a new node
+//! certificate, so the same command also renews the certificate and adds machines.
 
 mod certificates;
 mod directory;
@@ -31,7 +31,7 @@ const GATEWAY_SETTINGS: &str = "gateway/gateway.toml";
 const APP_PASSWORD: &str = "app.password";
 const ENVIRONMENT: &str = "admin.env";
 
-/// Each user with its commands. Libraries call those that `app` gets back from `@dangerous`.
+/// Each user with its ACL command rules. `app` is denied `@dangerous`, except for commands that client libraries call.
 const USERS: [(&str, &str); 2] = [
     ("admin", "+@all"),
     (
@@ -129,7 +129,8 @@ fn write_keys(dir: &Directory) -> anyhow::Result<()> {
     dir.write(AUTHORITY_KEY, &key.serialize_pem())
 }
 
-/// A gateway gets the application's password, and nothing that would make it a node or an admin.
+/// Writes the gateway's files. A gateway gets the application's password, but not the credentials of a node or an
+/// administrator.
 fn write_gateway_files(
     dir: &Directory,
     earlier: &Machines,
@@ -191,7 +192,10 @@ struct Settings {
 }
 
 impl Settings {
-    /// The settings for `machines`, unless the operator has changed those for the `earlier` ones.
+    /// Generates the settings for `machines`.
+    ///
+    /// If the operator has edited the file that was generated for the `earlier` machines, the file is kept, and a
+    /// warning names each line to update.
     fn choose(
         dir: &Directory,
         earlier: &Machines,

@@ -58,8 +58,7 @@ pub(super) fn child_with(flag: &str) -> Command {
     command
 }
 
-/// Has the kernel send `signal` to this process when its parent ends. Fails if `parent` has already
-/// ended.
+/// Asks the kernel to send `signal` to this process when its parent exits. Fails if `parent` has already exited.
 pub(super) fn signal_on_parent_death(
     parent: i32,
     signal: rustix::process::Signal,

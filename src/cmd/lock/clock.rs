@@ -1,7 +1,7 @@
-//! A clock that goes on while the machine is suspended, and waits by that clock.
+//! A clock that keeps running while the machine is suspended, and timeouts based on it.
 //!
-//! The cluster's time passes during a suspend, and the lock expires. `Instant` stands still, and so
-//! does every time-out of the standard library.
+//! The lock expires by the cluster's time, which continues during a suspend. `Instant` and the standard library's
+//! timeouts stop, so with them a resumed holder would believe that it still has the lock.
 
 use std::io;
 use std::ops::{Add, Sub};
@@ -42,7 +42,7 @@ impl Sub<Duration> for BootTime {
     }
 }
 
-/// One moment by both clocks.
+/// Simultaneous readings of `CLOCK_BOOTTIME` and `Instant`, for converting deadlines between them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     boot_time: BootTime,
@@ -61,7 +61,7 @@ impl Moment {
     }
 }
 
-/// Ends a wait at a [`BootTime`]. If that passes during a suspend, the wait ends at the resume.
+/// A timer that ends a wait at a [`BootTime`]. If that time passes during a suspend, the wait ends on resume.
 pub(super) struct Alarm {
     timer: OwnedFd,
     rings: Receiver<()>,
@@ -96,7 +96,7 @@ impl Alarm {
         loop {
             select_biased! {
                 recv(channel) -> message => return Ok(message?),
-                // A ring may be left over from an earlier deadline.
+                // The notification may be left over from an earlier deadline.
                 recv(self.rings) -> ring => if ring.is_err() || BootTime::now() >= deadline {
                     return Err(RecvTimeoutError::Timeout);
                 },

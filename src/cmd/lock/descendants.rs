@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
 
-/// The processes that the user has been told of, because they may not be signalled.
+/// The processes that this one lacks permission to signal, and that have already been reported to the user.
 static REPORTED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// Makes this process a subreaper: orphaned descendants become its children, so none can escape.

@@ -15,10 +15,10 @@ use crate::cmd::shared::process::logging;
 /// The number of renewals within one time to live.
 const RENEWALS: u32 = 5;
 
-/// The time-out of a renewal and of the release. The program cannot end during such a call.
+/// The timeout of a renewal and of the release. The watchdog waits for such a call before it exits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause after a renewal that was denied. The nodes may admit the next one, before the lock expires.
+/// The pause after a renewal that was denied access. A retry may still be accepted before the lock expires.
 const DENIED_PAUSE: Duration = Duration::from_millis(100);
 
 /// An event for the watchdog's main thread.
@@ -29,14 +29,14 @@ pub(super) enum Event {
     Failed(anyhow::Error),
 }
 
-/// A lock, and its end by the clock that counts a suspend.
+/// A lock and its expiry time, on the clock that keeps running during a suspend.
 struct Held {
     lock: Lock,
     valid_until: BootTime,
 }
 
 impl Held {
-    /// A lock that was asked for after the moment `asked`.
+    /// `asked` must be a moment before the lock was requested.
     fn new(lock: Lock, asked: Moment) -> Self {
         Self { valid_until: asked.convert(lock.valid_until()), lock }
     }
@@ -98,8 +98,9 @@ pub(super) fn lost(args: &Args, why: &str) -> anyhow::Error {
     .into()
 }
 
-/// Waits for the lock, and returns it with at least half of its time to live left. Only the first
-/// attempt fails if no node answers; after that, an outage does not end the wait.
+/// Waits for the lock, and returns it with at least half of its time to live left.
+///
+/// If no node answers the first attempt, this fails. During a later outage it keeps waiting.
 fn take(args: &Args, nodes: &mut Nodes) -> anyhow::Result<Held> {
     let key = format!("lock:{}", args.name).into_bytes();
     let began = Moment::now();

@@ -1,12 +1,11 @@
 //! `oarlock lock`: runs a command while it holds a lock.
 //!
-//! A killed process cannot end its command, so two processes guard each other. The *front process*,
-//! which the user starts, passes signals on to its child, the *watchdog*. The watchdog holds the
-//! lock and starts the command. If either dies, the other kills the command and all its
-//! descendants.
+//! A process that is killed cannot stop its command, which would then run without the lock. So two processes monitor
+//! each other. The *front process*, which the user starts, forwards signals to its child, the *watchdog*. The watchdog
+//! holds the lock and starts the command. If either dies, the other kills the command and all its descendants.
 //!
-//! The command joins the front process's process group, and so can use the terminal. The watchdog
-//! has a process group of its own, and from then on a session too.
+//! The command joins the front process's process group, so it can use the terminal. The watchdog starts in its own
+//! process group, and moves to its own session once the command has started.
 
 mod args;
 mod clock;

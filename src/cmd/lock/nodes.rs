@@ -1,5 +1,7 @@
-//! The nodes through which the lock is taken and renewed: those of `--addr`, and all members that
-//! these name. So the lock outlives the node that it was taken at.
+//! The nodes through which the lock is acquired and renewed.
+//!
+//! These are the nodes in `--addr`, and all cluster members that they report. The lock can therefore be renewed after
+//! the node that granted it has failed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +15,10 @@ use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_rpc::{Completion, End, codec};
 use oarlock_server::admin::messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
 
-/// The nodes are asked for the members again after this long.
+/// How often the member list is refreshed.
 pub(super) const ASK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A clerk that follows the cluster's members.
+/// A clerk whose server list tracks the cluster's membership.
 pub(super) struct Nodes {
     clerk: Clerk,
     connector: Connector,
@@ -76,7 +78,7 @@ impl Nodes {
     fn learn(&mut self, cluster: ClusterStatus) {
         let mut known = std::mem::take(&mut self.learned);
         for member in cluster.members {
-            // A member that does not answer now keeps the address that it has told before.
+            // For a member that is not responding, keep the address that it reported earlier.
             let earlier =
                 || known.keys().find(|(id, _)| *id == member.id).map(|(_, addr)| addr.clone());
             let Some(addr) = client_addr(&member).or_else(earlier) else { continue };
@@ -96,7 +98,7 @@ impl Nodes {
     }
 }
 
-/// Where a member serves clients: by its own account, or else as the node knows that was asked.
+/// A member's client address: the one that it reports itself, or else the one that the queried node knows.
 fn client_addr(member: &MemberReport) -> Option<String> {
     let own = member.status.as_ref().and_then(|status| {
         status.members.iter().find(|listed| listed.id == status.id)?.client_addr.as_ref()
@@ -106,12 +108,12 @@ fn client_addr(member: &MemberReport) -> Option<String> {
         return Some(addr.clone());
     }
 
-    // A member that listens on all addresses tells only its port.
+    // A member that listens on all addresses reports only its port.
     let (host, _) = member.peer_addr.as_ref()?.rsplit_once(':')?;
     Some(format!("{host}{addr}"))
 }
 
-/// How recent the knowledge of the node is that has answered.
+/// The commit index of the node that answered, which shows how recent its member list is.
 fn commit_index(cluster: &ClusterStatus) -> Option<u64> {
     let asked = cluster.members.iter().find(|member| member.id == cluster.asked)?;
     Some(asked.status.as_ref()?.commit_index)

@@ -20,8 +20,8 @@ use super::clock::{Alarm, BootTime};
 use super::descendants;
 use super::holder::{self, Event};
 
-/// Tells the watchdog of a Ctrl-C. It is not passed on: the terminal has sent it to the command
-/// too.
+/// The signal by which the front process reports a Ctrl-C to the watchdog. It is not forwarded, because the terminal
+/// has already signalled the command.
 pub(super) const INTERRUPTED: Signal = Signal::ALARM;
 
 /// The command gets SIGTERM when the lock has this many tenths of its time to live left.
@@ -95,10 +95,11 @@ fn start(parent: Pid, fencing_number: u64) -> anyhow::Result<Pid> {
     Ok(Pid::from_child(&command))
 }
 
-/// Takes the watchdog out of the session of the process group `group`.
+/// Moves the watchdog out of the session that contains the process group `group`.
 ///
-/// Under cron or `setsid`, the command would otherwise be the group's only link to another group of its
-/// session. Its end would orphan the group, and if any member is stopped, all would get SIGHUP.
+/// Under cron or `setsid`, the command would otherwise be the only member of `group` whose parent is in another group
+/// of the same session. Its exit would make `group` an orphaned process group. If any member were stopped at that time,
+/// the kernel would send SIGHUP to all of them.
 fn leave_session(group: Pid) {
     // The leader of a process group cannot begin a session.
     if setpgid(None, Some(group)).is_ok() && setsid().is_err() {
@@ -119,8 +120,9 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// Waits for the command, and returns its exit code. Its descendants are ended too, unless the
-    /// command exited by itself.
+    /// Waits for the command, and returns its exit code.
+    ///
+    /// Its descendants are terminated too, unless the command exited normally without having been asked to stop.
     fn supervise(mut self) -> anyhow::Result<u8> {
         let mut was_told_to_end = false;
         let result = loop {

@@ -100,7 +100,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// It is no error if the pipe's reader has ended, as `head` does.
+/// Ignores a broken pipe, which means that the reader has exited, as `head` does.
 fn unless_unread(written: io::Result<()>) -> io::Result<()> {
     match written {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
@@ -121,7 +121,8 @@ impl Dump<'_> {
                 unless_unread(writeln!(self.out, "cluster {id}:"))?;
             }
 
-            // An older cluster's match has been undone already.
+            // Offer restores only for the newest cluster with a match. A match in an older cluster has already been
+            // undone.
             let of_older = std::mem::take(&mut self.offers);
             let groups = sources.groups()?;
             for &group in &groups {
@@ -161,7 +162,7 @@ impl Dump<'_> {
             }
         })?;
 
-        // No record tells of a segment that is missing.
+        // A missing segment produces no record in the dump, so verify the directory as well.
         if written.is_ok()
             && let Some(refusal) = inspect::verify(dir)?.refusal
         {
@@ -227,7 +228,7 @@ impl Dump<'_> {
     }
 }
 
-/// `record` with the ids of nodes, where it has those of their replicas.
+/// Returns `record` with its replica ids replaced by the ids of their nodes.
 fn with_node_ids(record: &Record) -> Record {
     let mut record = record.clone();
     if let Record::Identity { node_id: id, .. }

@@ -7,8 +7,9 @@ use oarlock::storage::StorageError;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::{FIRST, group_dirs};
 
-/// Runs `work` on the folder of each group in `dir`, also after a failure. It gets no group if there is
-/// only the first.
+/// Runs `work` on the folder of each group in `dir`, and collects the failures.
+///
+/// It stops early only if a folder is in use. If `dir` has only group 1, `work` gets `None` as the group.
 pub(super) fn for_each_group(
     dir: &Path,
     mut work: impl FnMut(Option<GroupId>, &Path) -> anyhow::Result<()>,

@@ -1,15 +1,17 @@
-//! The restores that `oarlock log dump --find` offers: one for each hit, since only the operator knows which was the mistake.
+//! The point-in-time recovery commands that `oarlock log dump --find` suggests (*offers*).
+//!
+//! There is one for each match, because only the operator knows which command was the mistake.
 
 use std::fmt::Write as _;
 
 use super::search::Line;
 
-/// Of more hits, the first and the last ones get an offer.
+/// The maximum number of suggestions. With more matches, the oldest one and the most recent ones are kept.
 const OFFERS_MAX: usize = 10;
 
 struct Offer {
     time: Option<i64>,
-    /// The hit, for a person.
+    /// A description of the match for the user.
     label: String,
     /// The flags that restore up to the entry before it.
     flags: String,
@@ -24,14 +26,14 @@ struct Hits {
 
 #[derive(Default)]
 pub(super) struct Offers {
-    /// The commands whose name was searched for.
+    /// The matches on a command's name.
     named: Hits,
-    /// Those that only have the text in a key, a value or a script.
+    /// The matches that have the text only in a key, a value or a script.
     others: Hits,
 }
 
 impl Offers {
-    /// Takes the matching `lines` of one entry.
+    /// Records the matching `lines` of one log entry.
     pub(super) fn add(&mut self, time: Option<i64>, lines: &[Line], flags: String) {
         let named = lines.iter().find(|line| line.is_named);
         let Some(line) = named.or(lines.first()) else { return };
@@ -51,7 +53,7 @@ impl Offers {
         self.named.offers.is_empty() && self.others.offers.is_empty()
     }
 
-    /// The offers, each of which begins with the command `restore`.
+    /// Formats the suggestions, with `restore` as the start of each command line.
     pub(super) fn text(&self, restore: &str) -> Option<String> {
         let hits = [&self.named, &self.others].into_iter().find(|hits| !hits.offers.is_empty())?;
         let mut lines: Vec<_> = hits

@@ -1,4 +1,4 @@
-//! Prints the commands in a log that match a search, one a line.
+//! Prints the commands in a log that match a search, one per line.
 
 use std::io::{self, Write};
 
@@ -40,7 +40,7 @@ impl Search {
         self.until.is_some() && self.since > self.until
     }
 
-    /// The commands of `request` that match. One without a time matches any time.
+    /// The commands of `request` that match. A request without a timestamp matches any time range.
     pub(super) fn lines(&self, request: &LoggedRequest<'_>) -> Vec<Line> {
         let time = request.wall_micros.map(Moment);
         let mut lines = Vec::new();
@@ -69,7 +69,7 @@ impl Line {
         format!("{time}  {user}  db {}  {}", self.db, self.command)
     }
 
-    /// Writes the line with its entry. A log that is the only one has no `group`.
+    /// Writes the line, with the index of its log entry. `group` is `None` if there is only one group.
     pub(super) fn write(
         &self,
         out: &mut impl Write,
@@ -86,7 +86,7 @@ impl Line {
     }
 }
 
-/// An entry, as `oarlock restore --until` takes it.
+/// Formats a log position as `oarlock restore --until` accepts it.
 pub(super) fn name_of_entry(group: Option<GroupId>, index: u64) -> String {
     group.map_or_else(|| index.to_string(), |group| format!("{}:{index}", group.0))
 }

@@ -175,7 +175,7 @@ fn connect(target: &Target, connector: &Connector) -> anyhow::Result<(TcpEnd, Cl
 }
 
 fn check_member(cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
-    // Removing a former member again is no error.
+    // A former member is accepted too, so that repeating a removal is not an error.
     let known = cluster.members.iter().any(|member| member.id == id);
     let ids: Vec<String> = cluster.members.iter().map(|member| member.id.to_string()).collect();
     ensure!(
@@ -237,7 +237,7 @@ fn check_client_addr(
 ) -> anyhow::Result<()> {
     let Some(addr) = &member.client_addr else { return Ok(()) };
     let node = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
-    // No password goes to an address at which any program may listen.
+    // Connect without the password, because any program may be listening at this address.
     match try_connect(&connector.anonymous().end_options(addr).insist_on(node)) {
         Ok(()) => {}
         Err(DialError::Refused(why)) => {
@@ -278,8 +278,9 @@ fn carry_out(
     Ok(say(done)?)
 }
 
-/// Repeats the request until the change is done, and returns the message to print. If the node that
-/// is asked ends, perhaps because this change removed it, another member is asked.
+/// Repeats the request until the change is done, and returns the message to print.
+///
+/// If the queried node stops, perhaps because this change removed it, the request goes to another member.
 fn pursue(
     mut end: TcpEnd,
     cluster: &ClusterStatus,
@@ -302,7 +303,7 @@ fn pursue(
     let mut last_state: Option<ChangeState> = None;
     loop {
         let reply = match ask(&end, change) {
-            // The address that the user gave has admitted this command, but another member may not.
+            // The node that the user named has admitted this tool, but another member may not. Try the next address.
             Err(denial) if denial.is_of_connection() => None,
             reply => reply?,
         };
@@ -399,7 +400,8 @@ fn give_up(
     }
 }
 
-/// Fails if `change` stays in `state` because a new node is of a lower level. Asks the node at `end`.
+/// Fails if `change` is stuck in `state` because a new node does not support the cluster's feature level. Asks the node
+/// at `end`.
 fn fail_if_refused(end: &TcpEnd, change: &Change, state: &ChangeState) -> anyhow::Result<()> {
     let ChangeState::CatchingUp(nodes) = state else { return Ok(()) };
     if nodes.iter().all(|node| node.match_index > 0) {

@@ -1,4 +1,4 @@
-//! Follows a change of members: what there is to say of it, and when its time is over.
+//! Tracks a membership change: decides which progress lines to print, and when to time out.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,8 +11,9 @@ use oarlock_shards::node::Overview;
 /// How long a change may take without progress, unless the operator gives a time.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// For this long the leader may say that too few voters answer. It goes by its latest contacts, and so
-/// takes a moment to notice a node that has just started.
+/// How long to keep retrying while the leader reports too few reachable voters.
+///
+/// The leader judges by its most recent contacts, so it needs a moment to notice a node that has just started.
 const UNREACHABLE_FOR_MAX: Duration = Duration::from_secs(2);
 
 const NO_LEADER: &str =
@@ -20,7 +21,7 @@ const NO_LEADER: &str =
 
 pub(super) struct Watch {
     began: Instant,
-    /// The operator's limit, which no progress extends.
+    /// The operator's `--timeout`. Unlike the default timeout, it is not extended by progress.
     timeout: Option<Duration>,
     retry: Retry,
     /// The latest lines.
@@ -50,8 +51,8 @@ impl Watch {
         }
     }
 
-    /// Takes the `state` of the change, and the `overview` of a cluster with several groups. Returns the
-    /// lines to print.
+    /// Records the `state` of the change and, with several groups, the cluster's `overview`. Returns the lines to
+    /// print.
     pub(super) fn observe(
         &mut self,
         state: &ChangeState,
@@ -80,13 +81,13 @@ impl Watch {
         self.lines.iter().filter(|line| !earlier.contains(line)).cloned().collect()
     }
 
-    /// Takes the answer that no node leads. Returns the line to print, unless that is the latest one.
+    /// Records a reply that there is no leader. Returns the line to print, unless it was just printed.
     pub(super) fn observe_no_leader(&mut self) -> Option<&'static str> {
         let earlier = std::mem::replace(&mut self.lines, vec![NO_LEADER.to_owned()]);
         (earlier != self.lines).then_some(NO_LEADER)
     }
 
-    /// Takes the leader's answer that too few voters answer. Returns whether that is final.
+    /// Records the leader's reply that too few voters are reachable. Returns whether to give up.
     pub(super) fn observe_unreachable(&mut self, now: Instant) -> bool {
         let since = *self.unreachable_since.get_or_insert(now);
         now >= since + UNREACHABLE_FOR_MAX || self.is_over(now)
@@ -101,7 +102,7 @@ impl Watch {
         self.retry.pause();
     }
 
-    /// The time that the change has had, in seconds.
+    /// The total time that the change was allowed, in seconds.
     pub(super) fn seconds(&self) -> u64 {
         self.retry.end().duration_since(self.began).as_secs()
     }

@@ -1,4 +1,4 @@
-//! `oarlock restore --follow`: keeps a stand-by current, and shows its lag, until a signal comes.
+//! `oarlock restore --follow`: keeps a standby up to date and shows its lag, until a signal promotes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,24 +14,28 @@ use oarlock_sync::threads::Thread;
 
 use crate::cmd::backup::observer::OnTerminal;
 
-/// The time between two looks at the archive. Each is a request for each group.
+/// How often the archive is polled. Each poll costs one request per group.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time between two looks at the backups, while the log stands still; and while it breaks off.
+/// How often to look for a newer backup while the archived log is not growing. `BLOCKED_INTERVAL` applies instead while
+/// the replay is blocked.
 const BACKUPS_INTERVAL: Duration = Duration::from_secs(120);
 const BLOCKED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A log without news for this long stands still. Its cluster is idle, or another has replaced it.
+/// The log counts as not growing once the standby lags by more than this. Either its cluster is idle, or another
+/// cluster has replaced it.
 const STILL_AFTER: Duration = Duration::from_secs(30);
 
-/// The archive of an idle cluster is not older than this.
+/// The maximum age of the newest archived entry of a cluster that is running but idle.
 const IDLE_MAX: Duration = Duration::from_secs(330);
 
-/// Looks at the sources anew.
+/// Lists the backups and archives again.
 pub(super) type Find = Arc<dyn Fn() -> Result<Sources, backup::Error> + Send + Sync>;
 
-/// Follows `sources` until a signal. Returns the stand-by with all that the archive has then, and why it may lack
-/// writes. Further signals have no effect.
+/// Replays the archived log from `sources` as it grows, until a stop signal arrives.
+///
+/// Returns the standby with everything that the archive holds at that time, and a reason if writes may be missing.
+/// Additional signals have no effect.
 pub(super) fn follow(
     sources: Sources,
     find: &Find,
@@ -82,7 +86,7 @@ pub(super) fn follow(
         }
     }
 
-    // If the last look has waited for a bucket that fails, another would only delay the switch.
+    // Skip the final poll if the last one waited for a failing bucket, because it would only delay the promotion.
     observer.0.print("ending");
     if obstacle.is_none() || looked_at.elapsed() < 2 * LOOK_INTERVAL {
         standby.catch_up()?;
@@ -99,7 +103,8 @@ pub(super) fn follow(
     Ok((standby, doubt))
 }
 
-/// Names a cluster that `sources` did not have among its `neighbours` at first. A restore makes such a one.
+/// Returns a warning if `sources` has a cluster that was not among the original `neighbours`. A restore creates such a
+/// cluster.
 fn successor_in(sources: &Sources, neighbours: &BTreeSet<u64>) -> Option<String> {
     let id = sources.neighbours.difference(neighbours).next()?;
     Some(format!(
@@ -107,7 +112,8 @@ fn successor_in(sources: &Sources, neighbours: &BTreeSet<u64>) -> Option<String>
     ))
 }
 
-/// Starts a thread that makes another stand-by, if there is a backup from after the moment `after`. No signal waits for it.
+/// Starts a thread that builds a replacement standby, if there is a backup newer than `after`. A promotion does not
+/// wait for this thread.
 fn renew(
     after: Option<Moment>,
     neighbours: BTreeSet<u64>,
@@ -115,7 +121,7 @@ fn renew(
     scratch: Arc<Scratch>,
 ) -> std::io::Result<Thread<Option<Standby>>> {
     let thread = Thread::optional("standby-renewal").spawn(move || {
-        // If the bucket fails, the obstacle says so.
+        // Ignore the error: a failing bucket is already reported as the standby's `obstacle`.
         let sources = find().ok()?;
         let observer = OnTerminal::new();
         if let Some(successor) = successor_in(&sources, &neighbours) {

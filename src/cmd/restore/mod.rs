@@ -1,4 +1,5 @@
-//! `oarlock restore`: makes the first node of a new cluster from backups and the archived log.
+//! `oarlock restore`: point-in-time recovery. Creates the first node of a new cluster from backups and the archived
+//! log.
 
 mod follow;
 
@@ -127,14 +128,16 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Follows `sources` until a signal, and then lets `write` make what becomes `dir`. Also returns why writes may be missing.
+/// Runs a standby until a signal arrives, then builds the directory with `write` and renames it to `dir`. Also returns
+/// a reason if writes may be missing.
 fn stand_by(
     sources: Sources,
     find: &Find,
     dir: &Path,
     write: impl FnOnce(&Restored, &Incomplete) -> anyhow::Result<(PathBuf, Identity)>,
 ) -> anyhow::Result<(Restored, Identity, Option<String>)> {
-    // The directory must be writable now, and not only when the site is lost. This also keeps a second stand-by away.
+    // Find out now whether the directory is writable, instead of during the disaster. This also locks out a second
+    // standby.
     let incomplete = Incomplete::begin_over(dir)?;
     let (standby, doubt) = follow(sources, find, &scratch_beside(dir))?;
     let restored = standby.end(&OnTerminal::new())?;
@@ -143,7 +146,7 @@ fn stand_by(
     Ok((restored, identity, doubt))
 }
 
-/// Says what was restored. If no log was read, the backup is of the time `without_log_after`.
+/// Prints what was restored. `without_log_after` is the backup's time if no archived log was read.
 fn report(
     restored: &Restored,
     cluster_id: u64,
@@ -173,7 +176,7 @@ fn report(
     Ok(())
 }
 
-/// The place of `dir`, if the restored directory can be renamed to it.
+/// Returns the absolute path of `dir`. Fails if the restored directory could not be renamed to it.
 fn unused(dir: &Path) -> anyhow::Result<PathBuf> {
     let name = dir.display();
     let mut entries = match dir.read_dir() {
@@ -191,7 +194,8 @@ fn unused(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(place)
 }
 
-/// Under `sudo`, gives the files in `built` to the owner of `dir`, or of the directory above, as whom the node will run.
+/// When run as root, gives the files in `built` to the owner of `dir`, or of its nearest existing ancestor. The node
+/// will run as that user.
 fn hand_over(built: &Path, dir: &Path) -> std::io::Result<()> {
     let is_root = built.metadata()?.uid() == 0;
     let owner =

@@ -202,7 +202,7 @@ impl Args {
     }
 }
 
-// The flags of a node that finds its number and its cluster by itself.
+// The flags for discovery, in which a node finds its id and its cluster automatically.
 #[derive(clap::Args)]
 #[group(skip)]
 struct ListArgs {

@@ -19,11 +19,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let _allocator = memory::settle(args.memory);
     oarlock_server::check_memory().map_err(with_exit_code)?;
 
-    // The node also needs the threads for its log and its signals.
+    // Enter the node's supervisor first, so that it also covers the logging and signal threads.
     let handle = Handle::default();
     let _entered = handle.thread_supervisor().enter();
     let logging = logging::start(&args.log).context("cannot start the thread that logs")?;
-    // A service manager does not restart a node with this code. Faults of the machine show later, and may pass.
+    // The service manager does not restart a node that exits with `WRONG_USAGE`. Faults of the machine, which may be
+    // temporary, are detected later.
     let config =
         args.config()?.checked().map_err(|error| Failure(WRONG_USAGE, error.to_string()))?;
     if args.lease_reads.is_some() {
@@ -35,7 +36,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     open_files::raise();
 
     logging::name_node(handle.clone(), !group_dirs(&args.dir).is_empty());
-    // A node with a list of members may wait for the others without end.
+    // A node that uses discovery may wait for the others indefinitely, so it must not outlive its parent to finish
+    // starting.
     let finishes_start = matches!(config.membership, Membership::Fixed(_));
     stop::at_requests(handle.clone(), args.stop_with_stdin, finishes_start)
         .context("cannot listen for signals")?;
@@ -46,14 +48,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     write_stages();
     drop(logging);
     match ended {
-        // The new run would not know of the request. The node joins anew at its next start.
+        // A restart would lose the pending stop request. The node rejoins at its next start instead.
         Err(Error::MustRejoin) if handle.has_pending_stop() => Ok(()),
         Err(Error::MustRejoin) => Err(start_again()),
         ended => ended.map_err(with_exit_code),
     }
 }
 
-/// The tools take a password from the environment, so it is natural to expect that of a node too.
+/// Warns about `OARLOCK_PASSWORD` and `OARLOCK_SECRET`, which a node ignores. Users may expect them to work, because
+/// the tools read a password from the environment.
 fn warn_of_ignored_variables(config: &Config) {
     let secrets = [("password", config.password.is_some()), ("secret", config.secret.is_some())];
     for (what, is_given) in secrets {
@@ -67,7 +70,7 @@ fn warn_of_ignored_variables(config: &Config) {
     }
 }
 
-/// Gives `error` the type by which the exit code is chosen.
+/// Wraps `error` in the type that selects its exit code.
 fn with_exit_code(error: Error) -> anyhow::Error {
     let is_restart_useless = error.is_restart_useless();
     let error = anyhow::Error::from(error);
@@ -78,7 +81,7 @@ fn with_exit_code(error: Error) -> anyhow::Error {
 fn start_again() -> anyhow::Error {
     let mut arguments = std::env::args_os();
     let as_called = arguments.next().unwrap_or_default();
-    // The program's file has another name here if an upgrade has replaced it.
+    // If an upgrade has replaced the executable, `current_exe` returns a path that does not exist.
     let program = std::env::current_exe().ok().filter(|program| program.exists());
     let mut command = Command::new(program.unwrap_or_else(|| as_called.clone().into()));
     let error = command.arg0(as_called).args(arguments).exec();

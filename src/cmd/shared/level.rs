@@ -2,7 +2,9 @@
 
 use oarlock_kvserver::Level;
 
-/// Parses a level that this build knows. A mistyped hold would let the level rise for good.
+/// Parses a feature level that this build knows.
+///
+/// Other numbers are refused, because a mistyped `--hold-level` would let the cluster raise its level irreversibly.
 pub(crate) fn parse(text: &str) -> Result<u32, String> {
     let known = Level::ONE.number()..=Level::HIGHEST.number();
     let level = text.parse().ok().filter(|level| known.contains(level));

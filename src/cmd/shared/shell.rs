@@ -1,8 +1,8 @@
-//! Words for commands that the user pastes into a shell.
+//! Quoting for suggested commands that the user pastes into a shell.
 
 use std::ffi::OsStr;
 
-/// `argument` as one word of a shell.
+/// Quotes `argument` so that a shell reads it as one word.
 pub(crate) fn quoted(argument: impl AsRef<OsStr>) -> String {
     let argument = argument.as_ref().to_string_lossy();
     // An `=` within an argument needs no quotes, and `--peer 2=host` is easier to read without them.

@@ -40,7 +40,7 @@ impl Groups {
         Some(Self { overview, replicas })
     }
 
-    /// A row for each replica, followed by what is under way.
+    /// A row for each replica, followed by the operations in progress.
     pub(super) fn table(&self) -> String {
         let members = self.replicas.iter().flat_map(|(group, it)| it.iter().map(|it| (*group, it)));
         let rows: Vec<_> = members.map(|(group, member)| self.row(group, member)).collect();
@@ -64,7 +64,7 @@ impl Groups {
                 status.commit_index.to_string(),
                 status.last_applied.to_string(),
                 status.last_index.to_string(),
-                // A new replica counts as lost until it has heard of its group.
+                // A new replica would be shown as having lost its data until it first hears from its group.
                 if member.role == MemberRole::Learner && status.has_room {
                     "ok"
                 } else {

@@ -1,4 +1,4 @@
-//! The versions and levels in `oarlock status`, and the notes on what holds the level.
+//! The versions and feature levels in `oarlock status`, and notes on what prevents the level from rising.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Levels {
             return Self::new(cluster, told);
         }
 
-        // No node has told its levels. That shows its version only if the question has reached it.
+        // No node reported its levels. That implies version 0.1.0 only for the nodes that the request reached.
         let mut levels = Self::new(cluster, ClusterLevels::default());
         levels.0.retain(|id, node| {
             node.is_none() || *id == cluster.asked || ends.get(id).is_some_and(TcpEnd::is_connected)
@@ -59,7 +59,7 @@ impl Levels {
         levels
     }
 
-    /// A member that has told its status but not its levels is of release 0.1.0.
+    /// A member that reported its status but not its levels is assumed to run release 0.1.0.
     pub(super) fn new(cluster: &ClusterStatus, ClusterLevels(mut told): ClusterLevels) -> Self {
         let of_first_release = || NodeLevels {
             report: LevelReport::of_first_release(),
@@ -101,7 +101,8 @@ impl Levels {
         cluster["level_notes"] = json!(self.notes());
     }
 
-    /// Sentences on what keeps a group from the highest level, and on holds that come too late.
+    /// Notes on what keeps a group below the highest level, and on any `--hold-level` that the cluster has already
+    /// passed.
     pub(super) fn notes(&self) -> Vec<String> {
         let groups = self.of_groups();
         let Some(&level) = groups.get(&FIRST) else { return Vec::new() };
@@ -155,8 +156,9 @@ impl Levels {
     }
 }
 
-/// The client address of a member that has answered. A node knows its own address best, unless it
-/// listens on all addresses and knows only its port.
+/// The client address of a member that has answered.
+///
+/// The address that the member reports itself is preferred, unless it listens on all addresses and reports only a port.
 fn client_addr(member: &MemberReport) -> Option<&str> {
     let own = member.status.as_ref()?.members.iter().find(|own| own.id.0 == member.id);
     let own = own.and_then(|own| own.client_addr.as_deref()).filter(|addr| !addr.starts_with(':'));

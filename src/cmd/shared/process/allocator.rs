@@ -1,18 +1,18 @@
-//! Makes glibc's `malloc` and the stacks economical when memory is small: the only `unsafe` of this
-//! program.
+//! Reduces the memory use of glibc's `malloc` and of thread stacks when memory is small. This is the program's only
+//! `unsafe` code.
 //!
-//! By default each thread allocates from an arena of its own, large blocks too. What one arena has
-//! freed is of no use to the others, so a process comes to hold the sum of its threads' peaks. Each
-//! arena also reserves 64 MiB of address space.
+//! By default each thread allocates from its own arena, even for large blocks. Memory that is freed in one arena cannot
+//! be reused by the others, so the process grows to the sum of its threads' peaks. Each arena also reserves 64 MiB of
+//! address space.
 #![expect(unsafe_code, reason = "`mallopt` and `setenv` are functions of C")]
 
 /// With more memory than this the defaults stay, because they are faster.
 const SMALL_MEMORY_BYTES: u64 = 2 << 30;
 
-/// The memory for which the process gets one more arena.
+/// The number of arenas is the memory limit divided by this, rounded up.
 const BYTES_PER_ARENA: u64 = 1 << 30;
 
-/// A block of this size is mapped by itself, and returned to the system when it is freed.
+/// A block of at least this size gets its own mapping, which is returned to the system when the block is freed.
 const MAPPED_BLOCK_BYTES: i32 = 2 << 20;
 
 /// An arena keeps this much free memory at its top.
@@ -20,8 +20,10 @@ const KEPT_BYTES: i32 = 8 << 20;
 
 const STACK_BYTES: usize = 512 << 10;
 
-/// Sets the allocator up for a process with `memory_bytes`. After a later call, the arenas that exist
-/// stay, but large blocks no longer come from them. No call brings the defaults back.
+/// Tunes the allocator for a process with `memory_bytes`.
+///
+/// If this is called after threads have started, their arenas remain, but large blocks are mapped separately from then
+/// on. The defaults are never restored.
 pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
     if memory_bytes > SMALL_MEMORY_BYTES && !has_address_limit {
         return;
@@ -40,8 +42,10 @@ pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
     }
 }
 
-/// Gives threads small stacks, since a resource limit counts a stack in full and each group has a
-/// dozen threads. Appliers keep the room that scripts need. Call it before a thread is started.
+/// Gives threads small stacks. Must be called before any thread is started.
+///
+/// A resource limit counts each stack at its full size, and each group has a dozen threads. Applier threads keep the
+/// larger stack that scripts need.
 pub(super) fn shrink_stacks() {
     if std::env::var_os("RUST_MIN_STACK").is_none() {
         // SAFETY: there is no other thread that could read the environment.

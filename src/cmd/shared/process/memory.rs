@@ -1,4 +1,4 @@
-//! Settles how much memory the process of a node or a gateway has, and fits the allocator to that.
+//! Sets the memory limit of a node's or gateway's process, and tunes the allocator for it.
 
 use oarlock_raft::memory::{self, Watch};
 

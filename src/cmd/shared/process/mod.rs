@@ -1,4 +1,4 @@
-//! What belongs to the program's process as a whole: its exit code, its logger and its memory.
+//! Process-wide concerns: the exit code, logging, memory, signals and the service manager.
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod allocator;

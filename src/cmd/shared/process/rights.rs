@@ -1,4 +1,4 @@
-//! Says what to type when the files of the service may not be read or written.
+//! Suggests a fix when a file of the installed service cannot be accessed because of its permissions.
 
 /// The service's directories, each with the command that lets the node use it.
 const DIRECTORIES: [(&str, &str); 3] = [
@@ -7,7 +7,8 @@ const DIRECTORIES: [(&str, &str); 3] = [
     ("/var/backups/oarlock", "sudo chown -R oarlock: /var/backups/oarlock"),
 ];
 
-/// Adds the cure to the `message` of an error. Some layers pass errors on as text, so the cause is found by its words.
+/// Appends the fix to the `message` of a permission error. It matches on the text, because some layers pass errors on
+/// as strings.
 pub(crate) fn with_cure(message: String) -> String {
     let is_denied = message.contains(&format!("(os error {})", libc::EACCES));
     match DIRECTORIES.iter().find(|(dir, _)| is_denied && message.contains(dir)) {

@@ -1,6 +1,6 @@
-//! Passes the process's requests to stop on to its node or gateway.
+//! Forwards stop requests (signals, or the end of standard input) to the process's node or gateway.
 //!
-//! A node that is still opening may hang in the look-up of a name, so the process then ends at once.
+//! A node that is still opening may be blocked in a DNS lookup, so in that phase the process exits immediately.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -12,10 +12,11 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{read, retry_on_intr};
 use signal_hook::low_level::pipe;
 
-/// Stops `node` at each signal that asks for it.
+/// Starts a thread that stops `node` when a stop signal arrives.
 ///
-/// If it `watches_stdin`, also stops the node when standard input ends, which happens when the parent process ends. A
-/// node that `finishes_start` does that first, so that it still reports why it cannot start.
+/// With `watches_stdin`, it also stops the node when standard input closes, which happens when the parent process
+/// exits. In that case `finishes_start` lets the node finish opening first, so that it still reports why it cannot
+/// start.
 pub(crate) fn at_requests(
     node: Handle,
     mut watches_stdin: bool,

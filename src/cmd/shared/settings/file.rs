@@ -14,7 +14,7 @@ pub(super) struct Entry {
 
 /// The entries of `text` in the order of their lines, or a line and what is wrong with it.
 pub(super) fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
-    // Curly quotes may be part of a value, so they are replaced only in a file that is no TOML.
+    // Curly quotes may be part of a value, so they are replaced only if the file is not valid TOML.
     let plain = if DeTable::parse(text).is_ok() { text.to_owned() } else { straightened(text) };
     let line_at = |offset: usize| plain.bytes().take(offset).filter(|&it| it == b'\n').count() + 1;
 
@@ -30,7 +30,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
     Ok(entries)
 }
 
-/// Undoes what word processors and web pages make of quotes, spaces and hyphens.
+/// Replaces the typographic quotes, spaces and hyphens of word processors and web pages with ASCII ones.
 fn straightened(text: &str) -> String {
     let text = text.replace(['“', '”', '„', '‟', '«', '»'], "\"").replace(['‘', '’', '‚'], "'");
     text.replace(['\u{a0}', '\u{202f}'], " ").replace(['‐', '‑', '–'], "-").replace('\u{200b}', "")
@@ -61,7 +61,7 @@ fn collect(
     Ok(())
 }
 
-/// The value as a command line has it.
+/// Formats the value as a command-line argument.
 fn word_of(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),

@@ -1,8 +1,8 @@
 //! Lets every flag of `oarlock serve` and `oarlock gateway` come from the environment or from a file.
 //!
-//! The settings become further arguments before clap parses the command line. They follow from clap's
-//! description of the command, so a new flag needs no code here. A flag hides the variable of its name,
-//! and both hide the file's entry. They also hide settings that conflict with them.
+//! The settings are appended to the arguments before clap parses the command line. They are derived from clap's
+//! description of the command, so a new flag needs no code here. A flag overrides the environment variable of the same
+//! name, and both override the file's entry. They also override lower-priority settings that conflict with them.
 
 mod file;
 #[cfg(test)]
@@ -24,7 +24,7 @@ use oarlock_server::text;
 
 const PREFIX: &str = "OARLOCK_";
 
-/// The usual lines of a `redis.conf`, with what takes their place.
+/// Common `redis.conf` directives, each with advice on what to use instead.
 const REDIS_SETTINGS: [(&str, &str); 7] = [
     ("aclfile", "name that file as users-file"),
     ("requirepass", "put the password into a file, and name that as password-file"),
@@ -121,7 +121,7 @@ fn check_needs(
     Ok(())
 }
 
-/// What clap requires beside `arguments`: each is the name of a flag, or several with `or` between them.
+/// The required flags that `arguments` lack. Each item is a flag's name, or several alternatives joined by `or`.
 fn missing(command: &Command, arguments: &[OsString]) -> Vec<String> {
     // The values are not parsed here, since some parsers print warnings.
     let unparsed = |flag: Arg| {
@@ -147,7 +147,8 @@ fn missing(command: &Command, arguments: &[OsString]) -> Vec<String> {
     usages.iter().map(names_in).collect()
 }
 
-/// A variable that the tools read too may have been set for them, so the node says that it takes it.
+/// Prints a note if the node takes `flag` from a variable that the tools also read, because it may have been set only
+/// for them.
 fn note_if_tools_read(cli: &Command, flag: &Arg) {
     let variable = variable_of(flag);
     let mut tools_flags = cli.get_subcommands().flat_map(Command::get_arguments);
@@ -182,8 +183,8 @@ fn value_in(arguments: &[OsString], name: &str) -> Option<OsString> {
     })
 }
 
-/// Appends the `settings` of one source, except those that the flags `given` so far hide. Returns
-/// those that it has appended.
+/// Appends the `settings` of one source to `arguments`, except those that the flags `given` so far override. Returns
+/// the appended settings.
 fn add<'a>(
     command: &Command,
     settings: Vec<Setting<'a>>,
@@ -250,13 +251,15 @@ fn arguments_of(Setting { flag, values, .. }: &Setting<'_>) -> Result<Vec<OsStri
     values.iter().map(argument_of).collect()
 }
 
-/// The settings among the variables. Others with the prefix belong to the tools, the tests or
-/// Kubernetes, so only a name that is nearly a flag's gets a warning. An empty variable is unset.
+/// Collects the settings from the environment. An empty variable counts as unset.
+///
+/// Other `OARLOCK_` variables belong to the tools, the tests or Kubernetes, so an unknown name causes a warning only if
+/// it looks like a misspelt flag.
 fn from_environment<'a>(
     command: &'a Command,
     environment: &BTreeMap<String, OsString>,
 ) -> Vec<Setting<'a>> {
-    /// So many letters of a name allow for one that is wrong.
+    /// The number of tolerated typos is the name's length divided by this, but at least one and at most two.
     const LETTERS_PER_SLIP: usize = 5;
 
     let mut settings = Vec::new();
@@ -320,12 +323,12 @@ fn from_file<'a>(command: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, 
 /// The flag whose name is nearest to `name`, and its distance.
 fn nearest<'a>(command: &'a Command, name: &str) -> Option<(usize, &'a Arg)> {
     let measured = settable(command).map(|flag| (distance(name, name_of(flag)), flag));
-    // A name that contains the flag's, as `data-dir` does, is nearer than its distance says.
+    // Prefer a flag whose name is one of the words, as `dir` is in `data-dir`, even if its edit distance is large.
     let contains = |flag: &Arg| name.split('-').any(|word| word == name_of(flag));
     measured.min_by_key(|&(distance, flag)| (distance > 2 && !contains(flag), distance))
 }
 
-/// How many letters must be added, removed or changed to make `one` into `other`.
+/// The Levenshtein distance between `one` and `other`.
 fn distance(one: &str, other: &str) -> usize {
     let mut row: Vec<usize> = (0..=other.chars().count()).collect();
     for (done, letter) in one.chars().enumerate() {

@@ -19,7 +19,7 @@ pub(super) struct Event {
     pub(super) topic: String,
     pub(super) group: Option<u64>,
     pub(super) message: String,
-    /// How many earlier events of the same site and group this one stands for too.
+    /// How many earlier events with the same source location and group were suppressed in favour of this one.
     pub(super) repeats: u64,
 }
 
@@ -31,7 +31,8 @@ impl Event {
         Self { time, level, site: ("", 0), topic: String::new(), group, message, repeats: 0 }
     }
 
-    /// The event's line, with its line break. Text names the group only if the node `has_groups`.
+    /// Formats the event as a line, including the line break. The text format names the group only if `has_groups` is
+    /// set.
     pub(super) fn line(&self, format: Format, node: Option<u64>, has_groups: bool) -> String {
         match format {
             Format::Text => self.text(node, has_groups),

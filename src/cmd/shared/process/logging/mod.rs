@@ -30,8 +30,9 @@ use oarlock_cli::output;
 /// The capacity of the queue.
 const EVENTS_MAX: usize = 4096;
 
-/// How long all threads together may wait for room in a full queue. The allowance is renewed when
-/// the queue is half empty. It is shorter than any election time-out.
+/// The total time for which threads may wait for space in a full queue.
+///
+/// The allowance is renewed when the queue is half empty. It is shorter than any election timeout.
 const WAIT_ALLOWANCE: Duration = Duration::from_millis(50);
 
 /// How long the program waits at its end for the last lines to be written.
@@ -39,7 +40,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The format of this process's log, once it has one.
 static FORMAT: OnceLock<Format> = OnceLock::new();
-/// The node of this process, which knows its id sooner or later.
+/// This process's node. Its id may not be known until some time after the start.
 static NODE: OnceLock<Handle> = OnceLock::new();
 static HAS_GROUPS: AtomicBool = AtomicBool::new(false);
 
@@ -57,7 +58,7 @@ enum Queued {
 pub(crate) fn start(args: &LogArgs) -> io::Result<Logging> {
     let format = *FORMAT.get_or_init(|| args.log_format.unwrap_or_default());
     let mut builder = env_logger::Builder::new();
-    // The requests to a bucket have keys and signatures in them.
+    // Never log the HTTP client's output: requests to a bucket contain keys and signatures.
     let filter =
         builder.parse_filters(&args.filter()).filter_module("ureq", log::LevelFilter::Off).build();
     let level_max = filter.filter();
@@ -80,8 +81,9 @@ pub(crate) fn start(args: &LogArgs) -> io::Result<Logging> {
     Ok(Logging(sender))
 }
 
-/// From now on each line names `node`, once that knows its id. It names its group too if the node `has_groups`, or
-/// once a second group has logged a line.
+/// Makes each later line include the id of `node`, once it is known.
+///
+/// Text lines also include their group if `has_groups` is set, or once a group other than group 1 has logged a line.
 pub(crate) fn name_node(node: Handle, has_groups: bool) {
     NODE.get_or_init(|| node);
     HAS_GROUPS.fetch_or(has_groups, Ordering::Relaxed);
@@ -151,7 +153,7 @@ fn write_all(queue: &Receiver<Queued>, format: Format, holds_repeats: bool, mut 
 }
 
 struct Logger {
-    /// It only decides which events are logged.
+    /// Used only to filter events, never to write them.
     filter: env_logger::Logger,
     queue: Mutex<Queue>,
 }

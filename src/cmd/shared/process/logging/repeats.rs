@@ -1,9 +1,11 @@
-//! Keeps a repeated event from filling the log.
+//! Rate-limits repeated log events.
 //!
-//! Events are alike if the same place in the source logs them for the same group. Of a run of such
-//! events the first few are written at once, unless they are the same trouble word for word. From then
-//! on only the last of each period is written, with the number of the others. So the log always ends
-//! with the present state.
+//! Events are similar if they come from the same source line and the same group. The first `BURST` similar events are
+//! written immediately, unless a warning or error repeats the previous message exactly. After that, only the last event
+//! of each period is written, with a count of the suppressed ones. Writing the last one means that the log always ends
+//! with the current state.
+//!
+//! Audit, debug and trace events are never limited.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,10 +17,10 @@ use super::line::{Event, Site};
 
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// So many events may be written at once: one for each other node of the largest usual cluster.
+/// How many similar events are written immediately: one for each other node of the largest common cluster.
 const BURST: u32 = 8;
 
-/// The runs of events whose periods have not ended.
+/// The rate limit's state for each source line and group whose period has not ended.
 #[derive(Default)]
 pub(super) struct Repeats(BTreeMap<(Site, Option<u64>), Run>);
 
