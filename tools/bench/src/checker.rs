@@ -1,8 +1,8 @@
-//! Checks during the measurement that every read returns a value that is recent enough.
+//! Checks during the measurement that no read returns a stale value.
 //!
-//! Every value names its key and the number of its write. A read is *stale* if it returns write A,
-//! although a write B began after A was answered, and B was answered before the read was sent. This
-//! is the part of linearizability that can be checked cheaply and online.
+//! Every value contains its key and the sequence number of its write. A read is *stale* if it returns write A, although
+//! a write B began after A was acknowledged, and B was acknowledged before the read was sent. This is the part of
+//! linearizability that can be checked cheaply and online.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -26,10 +26,10 @@ struct Write {
 struct KeyHistory {
     /// The key's recent writes, oldest first.
     writes: VecDeque<Write>,
-    /// The latest send time among the key's answered writes. A write that was answered before this
-    /// time has been overwritten.
+    /// The latest send time among the key's acknowledged writes. A write that was acknowledged before this time has
+    /// been overwritten.
     settled: Option<Instant>,
-    /// The latest answer to a write that is no longer remembered.
+    /// The latest acknowledgement time among the writes that were dropped from `writes`.
     forgotten_until: Option<Instant>,
 }
 
@@ -124,7 +124,8 @@ impl Checker {
         let is_stale = match writes.iter().find(|write| write.number == number) {
             Some(write) => write.answered.zip(settled).is_some_and(|(end, settled)| end < settled),
             None if number >= self.next => settled.is_some(),
-            // Many writes may pass while the answer to a read is under way.
+            // The write is no longer remembered. That alone does not make the read stale, because many writes may
+            // complete while its reply is in transit.
             None => *forgotten_until < settled,
         };
         if is_stale { Err(format!("{name}: write {number}, which is too old")) } else { Ok(()) }

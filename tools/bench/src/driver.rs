@@ -27,7 +27,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client waits before it connects again.
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
-/// A node is prompted when an answer is this late, and again at this interval.
+/// If a reply is this late, a reminder is sent to the node, and repeated at this interval. Only some protocols need
+/// that.
 const REMIND_AFTER: Duration = Duration::from_millis(100);
 /// How long outstanding answers are awaited after the measurement.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -37,9 +38,10 @@ const SWEEP_MAX: Duration = Duration::from_secs(300);
 const SWEEP_PIPELINE: usize = 16;
 /// The removal of the keys is given up when no answer has come for this long.
 const REMOVAL_PATIENCE: Duration = Duration::from_secs(2);
-/// The shortest sleep of an open loop between due requests. Waking for each of 20,000 requests a
-/// second would take a fifth of a processor from the nodes. Latencies still count from the due
-/// time.
+/// The shortest sleep of an open loop between due requests.
+///
+/// Waking for each of 20,000 requests per second would take a fifth of a CPU from the nodes. Latencies still count from
+/// the due time.
 const TICK: Duration = Duration::from_micros(500);
 /// The most events that one wait returns. The next wait returns the others.
 const EVENTS_MAX: usize = 1024;
@@ -219,8 +221,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// One turn of the event loop: waits for a socket or a timer, at most until `deadline`, and
-    /// serves it.
+    /// One iteration of the event loop: waits for a socket or a timer, at most until `deadline`, and handles it.
     fn turn(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let mut until = deadline;
         if let Some((at, _)) = self.lost.front() {
@@ -266,8 +267,8 @@ impl Driver<'_> {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error),
         };
-        // `epoll::wait` rounds its time-out to milliseconds, too coarse for an open loop. So that
-        // sleeps in `poll` on the epoll descriptor.
+        // `epoll::wait` rounds its timeout to milliseconds, which is too coarse for an open loop. So an open loop
+        // sleeps in `poll` on the epoll descriptor instead.
         let is_open = self.is_open_loop();
         if is_open {
             ignore_interrupt(event::poll(

@@ -32,9 +32,10 @@ impl ProtocolKind {
         self != Self::Etcd
     }
 
-    /// Whether all keys must be created before puts are measured. In ZooKeeper, creating a znode is
-    /// a different request from changing it. Opening a session is a write too, and is then over as
-    /// well.
+    /// Whether all keys must be created before puts are measured.
+    ///
+    /// In ZooKeeper, creating a znode is a different request from changing it. Opening a session is also a write, and
+    /// this way it completes before the measurement too.
     pub(super) fn creates_first(self) -> bool {
         self == Self::ZooKeeper
     }

@@ -48,7 +48,7 @@ impl Protocol for Redis {
     }
 }
 
-/// A client that sends `WAITAOF` behind each put. It has one request in flight.
+/// A client that sends `WAITAOF` after each put. It has one request in flight.
 #[derive(Default)]
 pub(super) struct WaitingRedis {
     is_putting: bool,

@@ -1,7 +1,7 @@
-//! The flags with which every tool says who it is, and how it encrypts its connections.
+//! The authentication and TLS flags that all tools share.
 //!
-//! A tool often runs in a node's own environment, and `oarlock serve` reads variables of the same
-//! names. The tool then gives the node's password, and trusts the node's certificate.
+//! A tool often runs in a node's environment, and `oarlock serve` reads variables of the same names. The tool then uses
+//! the node's password, and trusts the node's certificate.
 
 mod any_node;
 mod connector;
@@ -61,8 +61,9 @@ impl Access {
         credentials(self.user.as_deref(), own_file, file)
     }
 
-    /// Like [`connector`](Self::connector), for a tool that needs no user. It ignores the password, so
-    /// that a wrong one cannot hide how the cluster is.
+    /// Like [`connector`](Self::connector), for a tool that needs no authentication.
+    ///
+    /// It ignores the password, so that a wrong one cannot prevent the user from seeing the cluster's state.
     pub fn anonymous_connector(&self) -> anyhow::Result<Connector> {
         Connector::new(None, self.tls_files())
     }

@@ -11,9 +11,9 @@ pub const FAILED: u8 = 1;
 pub const WRONG_USAGE: u8 = 2;
 /// The node cannot run, and restarting it unchanged would fail again.
 pub const USELESS_TO_RESTART: u8 = 3;
-/// No node answered in time, or none led: nothing was done.
+/// No node answered in time, or there was no leader. Nothing was changed.
 pub const NO_ANSWER: u8 = 4;
-/// A write was sent and not answered: it may have been done, or may still be.
+/// A write was sent but not acknowledged. It may have taken effect, or may still do so.
 pub const UNKNOWN_RESULT: u8 = 5;
 /// `lock`: the lock was lost while the command ran.
 pub const LOCK_LOST: u8 = 6;
@@ -23,7 +23,7 @@ pub const LOCK_TAKEN: u8 = 7;
 pub const NO_NODE_TO_SPARE: u8 = 8;
 /// `health`: some keys cannot be read or cannot be written, or a replica's data is wrong.
 pub const KEYS_NOT_SERVED: u8 = 9;
-/// `import`: all else is imported, but some keys or functions cannot be taken.
+/// `import`: some keys or functions could not be imported, but everything else was.
 pub const LEFT_OUT: u8 = 10;
 /// `verify`: replicas differ, or a file is damaged.
 pub const DAMAGE_FOUND: u8 = 11;

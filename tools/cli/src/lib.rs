@@ -1,5 +1,5 @@
-//! What the subcommands of the program `oarlock` share. This crate is not for users: all its names are
-//! hidden, and any release may change them.
+//! Code that the subcommands of `oarlock` share. This crate is not a public API: all its items are hidden, and any
+//! release may change them.
 //!
 //! | module | job |
 //! |---|---|

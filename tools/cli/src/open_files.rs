@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The files that a tool needs beside its connections.
+/// The file descriptors that a tool needs in addition to its connections.
 const RESERVED_FILES: u64 = 256;
 
 /// Raises the limit of open files as far as allowed, and warns if it is too low for `connections`.

@@ -7,12 +7,12 @@ use std::io::{self, ErrorKind, Write};
 use serde::Serialize;
 use serde_json::Value;
 
-/// Prints a line on standard output. A closed pipe is no error.
+/// Prints a line on standard output. A closed pipe is not an error.
 pub fn say(line: impl Display) -> io::Result<()> {
     write(format!("{line}\n").as_bytes())
 }
 
-/// Writes `bytes` to standard output. A closed pipe is no error.
+/// Writes `bytes` to standard output. A closed pipe is not an error.
 pub fn write(bytes: &[u8]) -> io::Result<()> {
     write_to(&mut io::stdout().lock(), bytes)
 }

@@ -20,7 +20,9 @@ pub fn read_secret(file: &Path) -> anyhow::Result<Secret> {
         .with_context(|| format!("{} has no secret in its first line", file.display()))
 }
 
-/// Blanks belong to the password, since clients may have been given it so. They get a warning.
+/// Reads the password from the first line of `file`.
+///
+/// Surrounding whitespace causes a warning but is kept, because clients may have been configured with it.
 pub fn read_password(file: &Path) -> anyhow::Result<String> {
     let password = first_line_of(file, "password")?;
     ensure!(!password.is_empty(), "{} has no password in its first line", file.display());

@@ -97,7 +97,7 @@ fn export(
 ) -> anyhow::Result<(Exported, usize)> {
     let scratch = groups::scratch_beside(path);
     let first = Salvage::read(dir)?;
-    // The groups of a node may be in the middle of a move.
+    // Accept only a backup: the groups in a node's directory may be in the middle of a slot migration.
     let is_backup = first.identity.node_id == NO_NODE;
     ensure!(
         is_backup,

@@ -21,7 +21,8 @@ impl AnyNode {
         self.0.iter().map(String::as_str)
     }
 
-    /// The first address at which a node answers, even with a denial; or else the last.
+    /// Returns the first address at which a node answers, even if it denies access. The last address is the fallback,
+    /// and is not probed.
     pub fn choose(&self, connector: &Connector) -> &str {
         let answers = |addr: &&String| {
             let dialled = try_connect(&connector.anonymous().end_options(addr));

@@ -27,7 +27,8 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Reads the files for `tls`. Takes no password from the environment, so it suits a foreign server.
+    /// Loads the files for `tls`. It takes no password from the environment, so it also suits servers other than
+    /// Oarlock.
     pub fn new(credentials: Option<Credentials>, tls: Option<TlsFiles>) -> anyhow::Result<Self> {
         Ok(Self { credentials, tls: tls.map(TlsClient::load).transpose()?.map(Arc::new) })
     }
@@ -43,7 +44,7 @@ impl Connector {
         self.credentials.is_none() && self.tls.is_none()
     }
 
-    /// The options for an end to the client address `addr`.
+    /// The options for an RPC connection to the client address `addr`.
     pub fn end_options(&self, addr: &str) -> EndOptions {
         let mut options = EndOptions::client(addr);
         options.credentials.clone_from(&self.credentials);

@@ -94,7 +94,7 @@ pub fn unexpected(line: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("it has replied {beginning:?}"))
 }
 
-/// The system calls a socket's time-out "resource temporarily unavailable".
+/// Gives a socket timeout a clear message. The system reports it as "resource temporarily unavailable".
 pub fn name_silence(error: io::Error) -> io::Error {
     if error.kind() != ErrorKind::WouldBlock {
         return error;

@@ -1,5 +1,5 @@
-//! One run of `oarlock backup`, `export` or `restore`. A request to stop leaves nothing of it behind,
-//! neither on the disk nor at the node.
+//! One run of `oarlock backup`, `export` or `restore`. If a signal interrupts it, its temporary files are deleted, and
+//! the node's backup state is released.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -21,8 +21,10 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    /// Lets `build` make a file or a directory, which `build` returns beside its result, and renames that
-    /// to the destination of the directory that `begin` makes.
+    /// Builds a file or directory in a temporary place, and renames it to its destination on success.
+    ///
+    /// `begin` creates the temporary directory, which knows the destination. `build` returns the path that it has
+    /// created there, and its own result.
     pub fn run<T>(
         begin: impl FnOnce() -> Result<Incomplete, backup::Error>,
         build: impl FnOnce(&Self) -> anyhow::Result<(PathBuf, T)>,
@@ -32,7 +34,7 @@ impl Attempt {
         Ok(result)
     }
 
-    /// Gives `work` a private directory among the temporary files, of which nothing stays.
+    /// Runs `work` with a private temporary directory, which is deleted afterwards.
     pub fn in_temporary_dir<T>(work: impl FnOnce(&Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let name = std::env::temp_dir().join(format!("oarlock-{:016x}", fastrand::u64(..)));
         Self::guard(|| Incomplete::begin(&name), work).map(|(_, result)| result)
@@ -47,7 +49,8 @@ impl Attempt {
         let incomplete = begin().map_err(|error| for_tool(error.into()))?;
         let attempt = Self { incomplete, node: OnceLock::new() };
 
-        // After a request the scope does not end, so the error that `build` then gets is never shown.
+        // After a signal, the listener ends the process before the scope can return. So the error that the cleanup
+        // causes in `build` is never shown.
         let outcome = Thread::scope(|scope| {
             let _listening = Listening(requests.handle());
             let listen = || requests.forever().for_each(|signal| attempt.abandon(signal));
@@ -59,9 +62,9 @@ impl Attempt {
         Ok((attempt, outcome.map_err(for_tool)?))
     }
 
-    /// Cleans up while the other thread still works, and lets `signal` end the process.
+    /// Cleans up while the main thread is still working, and then lets `signal` terminate the process.
     fn abandon(&self, signal: i32) {
-        // The node would refuse other backups for a minute.
+        // Otherwise the node would refuse other backups for a minute.
         if let Some(node) = self.node.get() {
             self.incomplete.pinned().for_each(|pin| release(&**node, pin));
         }
@@ -71,7 +74,7 @@ impl Attempt {
     }
 }
 
-/// Dropping this value ends the thread that waits for a request, also after a panic.
+/// Dropping this value ends the thread that waits for signals, even after a panic.
 struct Listening(Handle);
 
 impl Drop for Listening {
@@ -80,7 +83,7 @@ impl Drop for Listening {
     }
 }
 
-/// Rewords an `error` of the storage engine for files that no node runs on.
+/// Rewords a storage engine `error` for the user of a tool, where no node is running on the files.
 pub fn for_tool(error: anyhow::Error) -> anyhow::Error {
     disk_error::for_tool(error.as_ref()).map_or(error, anyhow::Error::msg)
 }

@@ -1,4 +1,4 @@
-//! The flags that say how a bucket is reached, and the copy of a backup in it for the tools that read a directory.
+//! The flags for accessing an S3 bucket, and the download of a backup for tools that need a local directory.
 
 use std::path::{Path, PathBuf};
 
@@ -70,7 +70,8 @@ impl BucketArgs {
     }
 }
 
-/// Makes the new directory `dir` a copy of the backup at `address`, or of the newest one there, and returns that one's address.
+/// Downloads the backup at `address`, or the newest one under it, into the new directory `dir`. Returns the address of
+/// that backup.
 pub fn fetch(address: &Bucket, dir: &Path) -> anyhow::Result<PathBuf> {
     let progress = ProgressReporter::new(Stream::Stderr);
     let tell = |what: &str| progress.update(|| format!("{what}, {}", clock(progress.elapsed())));

@@ -11,8 +11,9 @@ use oarlock_shards::{GroupId, Slots};
 use oarlock_storage::DiskPersister;
 use oarlock_storage::inspect::{Salvage, Scratch};
 
-/// A replay holds changes in this fraction of the process's memory, and in at most
-/// [`REPLAY_BYTES_MAX`]. The rest is for the segments that are read, and for the largest command.
+/// A replay keeps changes in memory up to the memory limit divided by this, and at most [`REPLAY_BYTES_MAX`].
+///
+/// The remaining memory is for the log segments being read, and for the largest command.
 const MEMORY_PER_REPLAY_BYTE: u64 = 8;
 const REPLAY_BYTES_MAX: u64 = 256 << 20;
 
@@ -21,7 +22,7 @@ const REPLAY_BYTES_MAX: u64 = 256 << 20;
 #[error("{0}")]
 pub struct MissingGroups(String);
 
-/// Temporary files beside `path`, for the changes of a replay that exceed its memory.
+/// Creates scratch space next to `path`, to which a replay spills the changes that exceed its memory.
 pub fn scratch_beside(path: &Path) -> Arc<Scratch> {
     let memory_bytes_max = (memory::limit().bytes / MEMORY_PER_REPLAY_BYTE).min(REPLAY_BYTES_MAX);
     Arc::new(Scratch::beside(path, memory_bytes_max))

@@ -35,7 +35,8 @@ pub struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// Makes a backup within the directory of `attempt`, and reads it again. Returns its path, and what it has.
+    /// Makes a backup in the directory of `attempt`, and verifies it by reading it back. Returns its path and a
+    /// description.
     pub fn back_up(&self, attempt: &Attempt) -> anyhow::Result<(PathBuf, String)> {
         self.copy(attempt, |source, _, tell| {
             let Copied { dir, summary } = copy::copy(source, &attempt.incomplete)?;
@@ -44,7 +45,7 @@ impl NodeArgs {
         })
     }
 
-    /// Makes a backup at `place`. Returns its address, and what it has.
+    /// Makes a backup in the bucket `place`. Returns its address and a description.
     pub fn back_up_to(&self, place: &Bucket) -> anyhow::Result<(String, String)> {
         Attempt::in_temporary_dir(|attempt| {
             self.copy(attempt, |source, cluster_id, _| {

@@ -1,9 +1,11 @@
-//! The connections whose writes may have got no answer.
+//! Tracks the import's connections that may have unacknowledged writes.
 //!
-//! A node that was frozen or cut off executes such writes when it returns, and would overwrite those of clients. So each
-//! connection gets a name and a file in the state directory before its first write. The file goes when the import
-//! closes the connection with all replies read. Any other connection is *abandoned*, as are those of a killed import.
-//! No import succeeds before `closing` has shown that the abandoned connections have ended at their nodes.
+//! A node that was frozen or partitioned executes such writes when it recovers. If the import had finished by then,
+//! they would overwrite newer writes of clients. So each connection gets a name, and a file in the state directory
+//! before its first write. The file is deleted when the import closes the connection after reading all replies. Any
+//! other connection is *abandoned*, including those of an import that was killed.
+//!
+//! An import succeeds only after `closing` has shown that every abandoned connection is closed at its node.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -21,7 +23,7 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Node {
     pub(super) cluster_id: u64,
     pub(super) id: u64,
-    /// The address that the import has connected to, which may be that of a relay.
+    /// The address that the import connected to, which may belong to a proxy.
     pub(super) addr: String,
     pub(super) own_addr: Option<String>,
 }
@@ -49,12 +51,12 @@ impl Abandoned {
         Self { dir: dir.to_owned(), state: Mutex::default() }
     }
 
-    /// Takes over the connections that earlier imports into this cluster have left. The directory must be locked.
+    /// Loads the connections that earlier imports into this cluster abandoned. The directory must be locked.
     pub(super) fn recall(&self, cluster_id: u64) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let is_record = entry.file_name().to_string_lossy().starts_with(IMPORT_NAME_PREFIX);
-            // No write was sent before the file was whole.
+            // An incomplete file can be ignored, because no write is sent before its file is complete.
             if is_record
                 && let Ok(named) =
                     serde_json::from_slice::<NamedConnection>(&fs::read(entry.path())?)
@@ -77,11 +79,11 @@ impl Abandoned {
     }
 
     fn remove_record(&self, name: &str) {
-        // A file that stays only makes the next import ask the node.
+        // If this fails, the next import merely asks the node about the connection.
         _ = fs::remove_file(self.dir.join(name));
     }
 
-    /// Reads the late replies, so that no node waits for room to send them.
+    /// Reads and discards late replies, so that no node blocks on a full socket buffer.
     pub(super) fn discard_replies(&self) {
         for socket in self.state.lock().open.iter_mut().filter_map(|(_, socket)| socket.as_mut()) {
             _ = io::copy(socket, &mut io::sink());
@@ -105,13 +107,14 @@ impl Abandoned {
         state.has_any_ended = true;
     }
 
-    /// Whether a connection has ended since the previous call. Its writes may have followed a comparison.
+    /// Whether an abandoned connection was confirmed closed since the previous call. Its writes may have been executed
+    /// after a comparison of the keys.
     pub(super) fn take_has_any_ended(&self) -> bool {
         std::mem::take(&mut self.state.lock().has_any_ended)
     }
 }
 
-/// A connection to a node. Drop it only when all its writes are answered, and abandon it otherwise.
+/// A connection to a node. Drop it only when all its writes are acknowledged; otherwise call `abandon`.
 pub(super) struct Channel<'a> {
     pub(super) connection: Connection,
     named: NamedConnection,

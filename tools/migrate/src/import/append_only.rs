@@ -1,5 +1,7 @@
-//! Tells the files of an append-only directory from a snapshot. Such a directory has an RDB file as its base, and the
-//! later writes as commands in further files, which an import does not read.
+//! Detects Redis's append-only files (AOF), so that they are not mistaken for a complete snapshot.
+//!
+//! An AOF directory has an RDB file as its base. Later writes are commands in additional files, which an import does
+//! not read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +21,7 @@ pub(super) fn refuse_directory(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails if writes have followed the base file at `path`, and warns if that cannot be told.
+/// Fails if the AOF has writes after the base file at `path`, and warns if that cannot be determined.
 pub(super) fn check_base(path: &Path) -> anyhow::Result<()> {
     let increments = path.parent().map(increments_in).unwrap_or_default();
     let is_empty = |file: &PathBuf| file.metadata().is_ok_and(|it| it.len() == 0);
@@ -39,7 +41,7 @@ pub(super) fn check_base(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A directory that cannot be listed has none.
+/// The incremental AOF files in `dir`. The result is empty if the directory cannot be listed.
 fn increments_in(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.filter(|path| path.as_os_str().as_encoded_bytes().ends_with(b".incr.aof")).collect()

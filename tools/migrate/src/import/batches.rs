@@ -16,11 +16,11 @@ use super::target::{Session, Target};
 
 const WORKERS: usize = 4;
 
-/// A batch is full with so many keys, or with so many bytes of keys and values.
+/// A batch is full at `KEYS_MAX` keys, or at `FULL_BYTES` bytes of keys and values.
 const KEYS_MAX: usize = 4096;
 const FULL_BYTES: u64 = 1 << 20;
 
-/// A key with its number in the files, and with what a worker needs for it.
+/// A key with its sequence number in the RDB files, and the data that a worker needs for it.
 pub(super) struct Item<T> {
     pub(super) number: u64,
     pub(super) record: KeyRecord,
@@ -56,7 +56,8 @@ pub(super) fn run<T: Send>(
         let mut session = target.session();
         for mut batch in queue.iter().filter(|_| shared.failure.lock().is_none()) {
             let first = batch[0].number;
-            // A node executes one connection's commands in order, so each change of group would wait.
+            // Sort by slot. A node executes a connection's commands in order, so every switch to another group would
+            // wait.
             batch.sort_by_cached_key(|item| key_slot(&item.record.key));
             match work(&mut session, batch[0].record.db, batch) {
                 Ok(()) => _ = shared.open.lock().remove(&first),

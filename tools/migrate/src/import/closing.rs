@@ -1,7 +1,7 @@
-//! Finds out whether abandoned connections have ended at their node.
+//! Determines whether abandoned connections are closed at their node, so that their writes can no longer be executed.
 //!
-//! They have ended if the node says so, if its process is dead, or if it has left the cluster. The end of the import's
-//! own socket proves nothing, since a relay or a time-out may cause that while the node is frozen.
+//! That is the case if the node confirms it, if its process is dead, or if it has left the cluster. It is not enough
+//! that the import's own socket is closed, because a proxy or a timeout can close it while the node is frozen.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset};
@@ -21,7 +21,7 @@ use super::abandoned::Node;
 /// A node waits two seconds for its peers before it tells the status.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A refusal takes one round trip.
+/// How long to wait for a connection to be refused, which takes one round trip.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Whether the connections with these `names` have ended at `node`. `cluster` is the status from any node.
@@ -41,14 +41,16 @@ pub(super) fn have_ended(
 
     let is_silent = member.is_none_or(|member| member.status.is_none());
     if is_silent {
-        // One refusal may come from a firewall, while a load balancer at another address leads past a frozen node.
+        // Every address must refuse. One refusal may come from a firewall, and a load balancer at another address may
+        // bypass a frozen node.
         addrs.iter().all(|addr| refuses(addr))
     } else {
         addrs.iter().any(|addr| confirms(connector, addr, node, names))
     }
 }
 
-/// Whether the node at `addr` numbers its clients apart from other nodes, as all versions with level 3 do.
+/// Whether the client ids of the node at `addr` are distinct from those of other nodes, as in all versions that support
+/// feature level 3.
 pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> anyhow::Result<bool> {
     let end = TcpEnd::connect(connector.end_options(addr))?;
     let deadline = Instant::now() + STATUS_TIMEOUT;
@@ -78,12 +80,12 @@ fn confirms(connector: &Connector, addr: &str, node: &Node, names: &[String]) ->
     let deadline = Instant::now() + STATUS_TIMEOUT;
     match messages::ask(&end, CLOSE_CONNECTIONS, &ConnectionNames(names.to_vec()), deadline) {
         Ok(Some(ConnectionNames(left))) => left.is_empty(),
-        // A node of version 0.2 or earlier lacks the call, and can only show that it runs again.
+        // Version 0.2 and earlier lack this call. For them, it has to suffice that the node is responding again.
         _ => Instant::now() < deadline && is_node_there(),
     }
 }
 
-/// Whether no process listens at `addr`. A relay shows that by closing a new connection at once.
+/// Whether no process listens at `addr`. A proxy shows that by closing a new connection immediately.
 fn refuses(addr: &str) -> bool {
     let is_refused = |addr| {
         let read = TcpStream::connect_timeout(&addr, REFUSAL_TIMEOUT).and_then(|mut socket| {
@@ -98,7 +100,7 @@ fn refuses(addr: &str) -> bool {
     addr.to_socket_addrs().is_ok_and(|mut addrs| addrs.all(is_refused))
 }
 
-/// A node knows its own client address, even if the other nodes were not given it.
+/// A member's client address. The one that it reports itself is preferred, because the other nodes may not know it.
 pub(super) fn client_addr_of(member: MemberReport) -> Option<String> {
     let listed = member.status.into_iter().flat_map(|status| status.members);
     let mut own = listed.filter(|listed| listed.id.0 == member.id);

@@ -1,7 +1,7 @@
-//! Reads every imported key back, and compares it with the file, and with a running source.
+//! Reads every imported key back, and compares it with the RDB file and, if the source is running, with the source.
 //!
-//! A small key is dumped, and both values are reduced to a digest that does not depend on their
-//! encodings. A large one is read in the same pieces in which it was written.
+//! A small key is read with `DUMP`, and both values are reduced to a digest that does not depend on their encodings. A
+//! large key is read in the same pieces in which it was written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -68,7 +68,7 @@ fn compare_small(
             let kind = RdbReader::visit_payload(payload, |part| digest.add(part)).ok()?;
             Some(digest.finish(kind))
         });
-        // A hash goes with its last field.
+        // A missing key counts as an empty hash, because a hash is deleted when its last field expires.
         let found = digest.unwrap_or_else(|| Digest::default().finish(Some(Kind::Hash)));
         judge(&item.record, item.load.has_become(&found, report), &replies[1], report);
     }
@@ -99,16 +99,16 @@ fn is_due(unix_millis: u64, report: &Report<'_>) -> bool {
     unix_millis <= report.clock.millis() + CLOCK_ERROR_MILLIS
 }
 
-/// What is compared of a small value.
+/// The data by which two small values are compared.
 struct Summary {
-    /// Of all parts but the expiring fields.
+    /// The digest of all parts except the expiring fields.
     digest: u64,
-    /// The time of each expiring field, by the hash of its name and its value.
+    /// The expiry time of each expiring field, keyed by the hash of its name and value.
     expiring: BTreeMap<u64, u64>,
 }
 
 impl Summary {
-    /// Whether `found` is the same value, without fields that have expired since.
+    /// Whether `found` is the same value, except for fields that have expired since.
     fn has_become(&self, found: &Self, report: &Report<'_>) -> bool {
         let is_kept = |(field, time): (&u64, &u64)| match found.expiring.get(field) {
             Some(found_time) => found_time.abs_diff(*time) <= CLOCK_ERROR_MILLIS,
@@ -123,7 +123,7 @@ impl Summary {
 /// The digest of a value, from its parts.
 #[derive(Default)]
 struct Digest {
-    /// Of all parts in their order, which counts in a list.
+    /// A hash of all parts in order. It is used for lists, where the order matters.
     in_order: DefaultHasher,
     /// The sum of the parts' hashes.
     sum: u64,
@@ -144,7 +144,7 @@ impl Digest {
                 self.expiring.insert(hasher.finish(), unix_millis);
                 return;
             }
-            // The sum makes 0 of -0.
+            // Adding 0.0 normalises -0 to 0.
             Part::Scored(member, score) => (member, (score + 0.0).to_bits()).hash(&mut hasher),
             Part::Entry(id, items) => (id.to_string(), items).hash(&mut hasher),
             Part::History { last_id, max_deleted_id, entries_added } => {
@@ -174,7 +174,7 @@ impl Digest {
     }
 }
 
-/// A consumer group of a large stream, as far as it is compared.
+/// The compared properties of a large stream's consumer group.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     name: Vec<u8>,
@@ -229,7 +229,10 @@ fn is_large_same(
     Ok(is_same && expiring.zip(further).is_some_and(|(counts, further)| counts.contains(&further)))
 }
 
-/// How many expiring fields a large hash may have had before this call; `None` if one of them differs.
+/// Compares the expiring fields of a large hash. Returns `None` if one differs.
+///
+/// Otherwise returns the range of how many of them the hash may have had just before this call, since fields can expire
+/// at any moment.
 fn count_expiring_fields(
     session: &mut Session<'_>,
     reader: &mut Reader,
@@ -270,7 +273,7 @@ fn group_of(info: &Reply) -> Option<Group> {
     })
 }
 
-/// Whether the collection has these elements; a list has them after `before` others.
+/// Whether the collection contains `elements`. In a list, they must start at index `before`.
 fn has_elements(
     session: &mut Session<'_>,
     record: &KeyRecord,

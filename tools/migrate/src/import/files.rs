@@ -13,13 +13,13 @@ use super::{append_only, sizes};
 
 pub(super) type Reader = RdbReader<File>;
 
-/// A larger collection goes in pieces, so that no command keeps the store busy for long.
+/// A larger collection is written in pieces, so that no single command keeps the store busy for long.
 const RESTORE_BYTES_MAX: u64 = 1 << 20;
 
-/// Files that were read to their ends, and are whole.
+/// RDB files that have been read completely and verified.
 pub(super) struct Files {
     paths: Vec<PathBuf>,
-    /// The only database that is to be taken.
+    /// If set, only this database is imported.
     only_db: Option<u64>,
     /// The longest value that the cluster takes.
     value_bytes_max: usize,
@@ -104,8 +104,7 @@ impl Files {
         self.key_counts.values().sum()
     }
 
-    /// Calls `take` with each record, and with the number of keys before it. The progress says that
-    /// the import is `doing` this.
+    /// Calls `take` with each record and the number of keys before it. `doing` is the label of the progress line.
     pub(super) fn for_each(
         &self,
         (doing, progress): (&str, &ProgressReporter),
@@ -141,7 +140,9 @@ struct Section {
 }
 
 impl Section {
-    /// Only warns, since Redis loads such a file, and a tool that filters keys may write one.
+    /// Warns if the number of keys differs from the one that the file declares.
+    ///
+    /// This is not an error, because Redis loads such a file, and a tool that filters keys may write one.
     fn check_count(&self, path: &Path, db: u64, progress: &ProgressReporter) {
         if let Some(declared) = sizes::declared(path, self.offset, db)
             && !declared.contains(&self.key_count)
@@ -171,7 +172,7 @@ fn with_cure(error: FileError) -> anyhow::Error {
     }
 }
 
-/// Whether the key goes in one `RESTORE`, and not in pieces.
+/// Whether the key is written with one `RESTORE`, instead of in pieces.
 pub(super) fn is_small(record: &KeyRecord) -> bool {
     record.kind() == Some(Kind::String)
         || (record.fits_restore() && record.unpacked_bytes <= RESTORE_BYTES_MAX)

@@ -1,9 +1,9 @@
 //! Writes one large collection, piece by piece.
 //!
-//! `RPUSH` must not take effect twice, and a command whose reply was lost may still take effect later.
-//! So each piece is a transaction that watches the key, and is sent only if the collection has exactly
-//! the elements before the piece. Of all attempts at a piece, by this process or by one that was
-//! killed, the first that takes effect aborts the others.
+//! `RPUSH` must not take effect twice, but a command whose reply was lost may still be executed later. So each piece is
+//! a transaction under `WATCH`, and is sent only if the collection's length equals the number of elements before the
+//! piece. There may be several attempts at one piece, from this process or from one that was killed. The first that
+//! takes effect changes the watched key, which aborts all others.
 
 use anyhow::bail;
 use oarlock_cli::progress::{ProgressReporter, clock};
@@ -17,10 +17,11 @@ use super::pieces::{self, Element, ExpiringField, Piece, commands_for};
 use super::report::name_of;
 use super::target::{Session, passing_error};
 
-/// An element may be twice as long as a value. Its command's frame takes some of that.
+/// The allowance for a command's protocol overhead. It counts towards a command's size limit, which is twice the
+/// longest value.
 const FRAME_BYTES: usize = 1024;
 
-/// So many pending entries are claimed at once.
+/// The number of `XCLAIM` commands for pending entries that are sent together.
 const CLAIMS_MAX: usize = 4096;
 
 /// The cluster does not take this key. Other keys are not affected.
@@ -34,7 +35,7 @@ pub(super) struct LargeKey<'a, 't> {
 }
 
 impl LargeKey<'_, '_> {
-    /// Replaces the key by the collection in the file. After a [`Refused`] some of it may be there.
+    /// Replaces the key with the collection in the file. After a [`Refused`] error, part of the collection may exist.
     pub(super) fn write(
         &mut self,
         reader: &mut Reader,
@@ -139,8 +140,10 @@ impl LargeKey<'_, '_> {
         self.transact(Some((before, before + elements.len() as u64)), &commands)
     }
 
-    /// Executes `commands` as one transaction. With `lengths`, they change the number of elements from
-    /// the first to the second, exactly once.
+    /// Executes `commands` as one transaction.
+    ///
+    /// If `lengths` is given, the commands change the collection's length from the first value to the second, and take
+    /// effect exactly once.
     fn transact(
         &mut self,
         lengths: Option<(u64, u64)>,
@@ -176,7 +179,7 @@ impl LargeKey<'_, '_> {
         Ok(())
     }
 
-    /// Sends `commands` once, and returns the last reply. `None` if they may succeed another time.
+    /// Sends `commands` once, and returns the last reply. Returns `None` if they should be retried.
     fn attempt(&mut self, db: u64, commands: &[&Command]) -> anyhow::Result<Option<Reply>> {
         let Some(mut replies) = self.session.attempt(db, commands)? else { return Ok(None) };
         if let Some(why) = replies.iter().find_map(passing_error) {

@@ -1,4 +1,4 @@
-//! Loads the source's libraries of functions into the cluster. Each step may be repeated.
+//! Loads the source's function libraries (`FUNCTION LOAD`) into the cluster. Every step is idempotent.
 
 use oarlock_cli::resp::Reply;
 use oarlock_keyspace::reply::Writer;
@@ -11,7 +11,7 @@ use super::target::Target;
 
 const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
 
-/// Loads the libraries of `files`. Unless the import `replaces`, the cluster keeps its own of the same name.
+/// Loads the libraries of `files`. Unless `replaces` is set, an existing library of the same name is kept.
 pub(super) fn load(
     files: &Files,
     target: &Target,
@@ -30,8 +30,9 @@ pub(super) fn load(
     Ok(())
 }
 
-/// Names the libraries of `files` that [`load`] would leave out. It tries them in a store in memory, after those of the
-/// cluster if the user may list them.
+/// Reports the libraries of `files` that [`load`] would leave out.
+///
+/// It loads them into a temporary in-memory store, after the cluster's own libraries if the user may list those.
 pub(super) fn check(
     files: &Files,
     target: &Target,
@@ -47,7 +48,7 @@ pub(super) fn check(
     let mut trial = Keyspace::default();
     trial.raise_level(Level::HIGHEST);
     for code in codes_in(&listed) {
-        // The cluster has taken this library within the same limits.
+        // The result can be ignored: the cluster accepted this library under the same limits.
         refusal_of(&mut trial, &words_to_load(code, true));
     }
     for code in files.libraries.iter().filter(|code| !has_code(&listed, code)) {
@@ -118,7 +119,7 @@ pub(super) fn compare(
         return Ok(());
     }
     let ours = target.lenient_session().execute_one(0, &LIST)?;
-    // A user may have the right to load libraries, and lack the right to list them.
+    // A user may have permission to load libraries, but not to list them.
     if ours.error().is_some_and(|error| error.starts_with("NOPERM")) {
         return Ok(());
     }

@@ -1,5 +1,6 @@
-//! Compares keys of a running source with those of the cluster, as an application would: it sends the same reading
-//! commands to both. No RDB code takes part, so a mistake in that cannot hide itself.
+//! Compares the keys of a running source with those of the cluster, by sending the same read commands to both.
+//!
+//! No RDB code is involved, so a bug in that code cannot hide its own effects.
 
 mod expiring_fields;
 
@@ -13,11 +14,11 @@ use super::server::{SourceSession, refusal_in};
 use super::target::Session;
 use super::time::{NO_KEY, UnixClock};
 
-/// So many keys are looked at together, and so many elements of one key.
+/// The number of keys that are compared together. `PAGE_LEN_MAX` is the number of elements read from one key at once.
 const KEYS_MAX: usize = 1000;
 const PAGE_LEN_MAX: u64 = 1000;
 
-/// A sample has about so many keys, and reads values of up to so many bytes.
+/// The approximate number of keys in a sample. A sample reads only values of up to `SAMPLE_BYTES_MAX`.
 const SAMPLE_KEYS: usize = 200;
 const SAMPLE_BYTES_MAX: u64 = 16 << 10;
 
@@ -27,7 +28,7 @@ const PAGE_BYTES: u64 = 1 << 20;
 /// An element of a reply takes about this much memory beside its bytes.
 const ELEMENT_OVERHEAD_BYTES: u64 = 64;
 
-/// The cluster does not execute a reading command, as if its reply is too long.
+/// The cluster refused a read command, for example because its reply would be too long.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster has replied: {0}")]
 struct Refused(String);
@@ -38,8 +39,8 @@ pub(super) type Key = (u64, Vec<u8>);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
     Whole,
-    /// Takes a bounded time: of a stream or a long value only the length counts. A time of expiry may differ, since a
-    /// change of the leader can postpone it.
+    /// A comparison that takes bounded time: for a stream or a long value, only the length is compared. Expiry times
+    /// may differ, because a leader change can postpone them.
     Sample,
 }
 
@@ -56,7 +57,8 @@ pub(super) struct Comparison<'a> {
     pub(super) clock: Option<UnixClock>,
     /// The keys that have differed so far.
     pub(super) different: BTreeSet<Key>,
-    /// The databases in which the source has had expiring fields. The last may stay in the cluster a moment longer.
+    /// The databases in which the source has ever had expiring fields. The cluster may keep such a field slightly
+    /// longer than the source.
     pub(super) with_expiring_fields: BTreeSet<u64>,
 }
 
@@ -130,8 +132,9 @@ fn text_of(reply: &Reply) -> &str {
 }
 
 impl Comparison<'_> {
-    /// Compares all keys that one `side` has in `db`. Of the cluster's keys, it only checks that the source has them.
-    /// `on_page` is told how many more are done, and may end the work with an error.
+    /// Compares all keys that one `side` has in `db`. For the cluster's keys, it only checks that the source has them.
+    ///
+    /// `on_page` gets the number of keys in each page, and can stop the comparison by returning an error.
     pub(super) fn all_of(
         &mut self,
         side: Side,
@@ -184,11 +187,11 @@ impl Comparison<'_> {
         mut keys: Vec<&[u8]>,
         depth: Depth,
     ) -> anyhow::Result<()> {
-        // A node executes one connection's commands in order, so each change of group would wait.
+        // Sort by slot. A node executes a connection's commands in order, so every switch to another group would wait.
         keys.sort_by_cached_key(|key| key_slot(key));
         for keys in keys.chunks(KEYS_MAX) {
             let mut different = match self.differing_values(db, keys, PAGE_LEN_MAX, depth) {
-                // Some elements are far longer than the others of their key.
+                // A page was too large, because some elements are far above their key's average. Read one at a time.
                 Err(error) if error.is::<Refused>() => self.differing_values(db, keys, 1, depth)?,
                 compared => compared?,
             };
@@ -197,7 +200,8 @@ impl Comparison<'_> {
                     self.ask_both(db, keys.iter().map(|key| command("PEXPIRETIME", &[key], "")))?;
                 for (&key, expiries) in keys.iter().zip(&expiries) {
                     let time_count = expiries.iter().filter_map(Reply::count).count();
-                    // The values have shown whether both sides have the key. A hash goes with its last field.
+                    // The value comparison already checked that both sides have the key. A hash disappears when its
+                    // last field expires.
                     let may_differ = (self.with_expiring_fields.contains(&db)
                         && expiries.contains(&NO_KEY))
                         || (depth == Depth::Sample && time_count == expiries.len());

@@ -7,11 +7,16 @@
 //!    `state` lets an interrupted import go on. `libraries` loads the functions.
 //! 4. `compare` reads all keys back, and `live` reads them at a running source too.
 //!
-//! With `--follow`, `follow` applies the later writes of the source as well.
+//! With `--follow`, the module `follow` also applies the source's later writes.
 //!
-//! `target` talks to the cluster, and `report` to the user. `room` serves `--check`, `single` lets the cluster appear as one server, and `time` says
-//! which keys have expired. `abandoned` has the writes that may still arrive, and `closing` rules that out. `tally` counts the
-//! writes that were sent.
+//! The supporting modules are:
+//!
+//! - `target` communicates with the cluster, and `report` with the user.
+//! - `room` checks whether the keys fit into `maxmemory`.
+//! - `single` makes the cluster appear as a single server.
+//! - `time` decides which keys have expired.
+//! - `abandoned` tracks connections whose writes may still be executed, and `closing` confirms that they are closed.
+//! - `tally` counts the writes that were sent.
 
 mod abandoned;
 mod append_only;
@@ -123,7 +128,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     if args.follow {
         return follow::run(&source, &target, state, (args.timeout, args.replace), progress);
     }
-    // The source may be stopped once it is copied.
+    // Ask now, because the source may be stopped once it has been copied.
     let is_single_server = earlier.is_none() && single::is_single_server(&source);
     let unix_clock = target.clock()?;
     let (files, write_counts) =
@@ -201,7 +206,8 @@ fn warn_of_later_writes(check: SourceCheck, old_copy_at: Option<&str>) {
     }
 }
 
-/// What has become of the comparison with a running source. No other is independent of the code that copies.
+/// The outcome of the comparison with a running source, which is the only check that is independent of the copying
+/// code.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SourceCheck {
     Compared,
@@ -233,7 +239,7 @@ fn check_source(
     if source.was_written(before) { SourceCheck::WasWritten } else { SourceCheck::Skipped }
 }
 
-/// Names what would be left out, and returns the room that the other keys need.
+/// Reports what would be left out, and returns the space that the other keys need.
 fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<Demand> {
     let mut demand = Demand::new();
     files.for_each(("checking", report.progress), |reader, record, _| match transfer::takable(
@@ -246,7 +252,7 @@ fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<
     Ok(demand)
 }
 
-/// The checked files of a new import, or of the `earlier` one that goes on.
+/// Returns the verified files for a new import, or for the `earlier` one that is being resumed.
 fn read(
     source: &Source,
     (state, earlier): (&StateDir, Option<&Bookmark>),

@@ -31,7 +31,7 @@ pub(super) fn for_each(
     let bytes_per_element = if record.kind() == Some(Kind::Stream) { record.key.len() } else { 0 };
     let mut filling = Filling::default();
     reader.visit(record, |part| {
-        // They would change the length by which a piece takes effect once.
+        // Skip expiring fields. Their expiry would change the length, which is used to apply each piece exactly once.
         if matches!(part, Part::ExpiringField(..)) {
             return Ok(());
         }

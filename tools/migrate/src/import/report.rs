@@ -127,7 +127,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Prints a line on standard output. If that fails, the exit code still tells.
+    /// Prints a line on standard output. Errors are ignored, because the exit code still reports the outcome.
     pub(super) fn print(&self, line: impl Display) {
         self.progress.erase();
         _ = say(line);

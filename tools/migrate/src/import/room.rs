@@ -1,6 +1,6 @@
-//! Foresees whether the keys of an import fit within the cluster's `maxmemory`.
+//! Estimates whether the keys of an import fit within the cluster's `maxmemory`.
 //!
-//! The count is of the strings alone, so it is exact for strings, and never too high for collections.
+//! Only the bytes of keys and values are counted. That is exact for strings, and a lower bound for collections.
 
 use anyhow::{Context as _, ensure};
 use oarlock_cli::output::remark;
@@ -12,7 +12,7 @@ use super::files::Reader;
 use super::report::Report;
 use super::target::Target;
 
-/// A collection of short elements takes about this many times their bytes, if it is a sorted set.
+/// The safety factor for collections: a sorted set of short elements takes about this many times their bytes.
 const COLLECTION_FACTOR: u64 = 3;
 
 pub(super) struct Demand {
@@ -42,8 +42,8 @@ impl Demand {
         Ok(())
     }
 
-    /// Fails if the keys do not fit into the `target`. If they `may_replace` keys that it has, those do
-    /// not count against them.
+    /// Fails if the keys do not fit into the `target`. With `may_replace`, the target's existing keys do not count,
+    /// because the import may overwrite them.
     pub(super) fn check(
         &self,
         target: &Target,
@@ -94,7 +94,7 @@ impl Demand {
     }
 }
 
-/// Fails if the `target` would evict keys for those of an import: its own, or imported ones.
+/// Fails if the import could make the `target` evict keys, whether existing or imported.
 pub(super) fn refuse_eviction(target: &Target) -> anyhow::Result<()> {
     let Some(info) = target.memory_info()? else {
         remark("note: maxmemory-policy is not checked, because this user lacks +info");
@@ -115,7 +115,7 @@ fn len_of(part: Part<'_>) -> usize {
     match part {
         Part::Bytes(bytes) => bytes.len(),
         Part::Field(field, value) => field.len() + value.len(),
-        // The two trees of deadlines each have the field and its time.
+        // The field and its expiry time are also stored in each of the two expiry trees.
         Part::ExpiringField(field, value, time) => {
             3 * field.len() + value.len() + 2 * size_of_val(&time)
         }

@@ -1,7 +1,7 @@
 //! Copies a running Redis or Valkey into RDB files, one for each master.
 //!
-//! The import then has one path for all sources, and can go on without asking the source again.
-//! `SYNC` gives a copy of one moment. A server that refuses it is read key by key.
+//! The import then has one code path for all sources, and can resume without contacting the source again. `SYNC` gives
+//! a point-in-time snapshot. A server that refuses `SYNC` is read key by key.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -21,7 +21,7 @@ use super::time::UnixClock;
 /// A server that prepares a snapshot sends a line break every second.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The source holds the payloads of so many keys for this client at a time.
+/// The number of keys dumped at once, whose payloads the source has to buffer for this client.
 const SCAN_COUNT: usize = 200;
 
 /// The length of the random mark that ends a snapshot whose size was not known in advance.
@@ -54,7 +54,8 @@ impl From<io::Error> for SourceLost {
 pub(super) struct SourceSession(pub(super) Connection);
 
 impl SourceSession {
-    /// An error among the replies means that a key has changed since an earlier command.
+    /// Executes `commands` in `db`. The only errors left among the replies are those that mean that a key has changed
+    /// since an earlier command.
     pub(super) fn execute(&mut self, db: u64, commands: &[Command]) -> anyhow::Result<Vec<Reply>> {
         if commands.is_empty() {
             return Ok(Vec::new());
@@ -132,7 +133,7 @@ impl Info {
         Self(String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into())
     }
 
-    /// How many bytes of commands the server has made for its replicas.
+    /// The replication offset: how many bytes of commands the server has produced for its replicas.
     pub(super) fn offset(&self) -> anyhow::Result<u64> {
         self.get("master_repl_offset")
             .and_then(|it| it.parse().ok())
@@ -211,8 +212,8 @@ impl<'a> Server<'a> {
             .collect())
     }
 
-    /// The server that the Sentinel at `addr` names as the master of that `name`. Only a Sentinel that asks for a password
-    /// gets the source's.
+    /// Asks the Sentinel at `addr` for the master called `name`. The source's password is sent only if the Sentinel
+    /// requires one.
     pub(super) fn of_sentinel(
         connector: &'a Connector,
         addr: &str,
@@ -253,7 +254,8 @@ impl<'a> Server<'a> {
         match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
             text @ Reply::Bulk(_) => {
                 let info = Info::of(&text);
-                // Reads would make every key look recently used. A user may lack the right to this command.
+                // Otherwise reads would make every key look recently used. An error reply is ignored, because the user
+                // may lack the permission.
                 if info.version() >= Some((7, 2)) {
                     connection.ask("CLIENT NO-TOUCH ON")?;
                 }
@@ -371,15 +373,17 @@ fn master_of(range: &Reply, asked: &str) -> Option<(u64, String)> {
 
 /// Asks for a snapshot, and returns the line that announces it, without its `$`.
 fn begin_sync(connection: &mut Connection, info: &Info) -> io::Result<String> {
-    // A server that knows this keeps no writes for this client.
+    // A server that supports this option does not buffer later writes for this client.
     connection.ask("REPLCONF rdb-only 1")?;
     introduce_replica(connection, info)?;
     connection.send([&Command::of_text("SYNC")])?;
     line_after(connection, "$")?.map_err(io::Error::other)
 }
 
-/// A server that knows these sends the snapshot without a file. Valkey sends its own types only to a client that names
-/// a version which has them.
+/// Announces the import's replica capabilities.
+///
+/// A server that supports them can send the snapshot without writing a file. Valkey sends its own value types only to a
+/// replica that announces a version that has them.
 pub(super) fn introduce_replica(connection: &mut Connection, info: &Info) -> io::Result<()> {
     connection.ask("REPLCONF capa eof capa psync2")?;
     if info.get("valkey_version").is_some() {
@@ -440,8 +444,9 @@ fn scan(
     }
 }
 
-/// Takes a reply with the key's expiry, counted from the Unix time `origin_millis`, and the reply to `DUMP`. The payload
-/// goes to the file as it arrives.
+/// Reads the replies to a key's expiry query and `DUMP`, and streams the payload into the file.
+///
+/// The expiry is relative to the Unix time `origin_millis`.
 pub(super) fn copy_key(
     connection: &mut Connection,
     key: (u64, &[u8]),

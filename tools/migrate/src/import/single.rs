@@ -1,7 +1,7 @@
-//! Lets a new cluster appear as the single server that it replaces.
+//! Makes a new cluster appear as the single server that it replaces.
 //!
-//! Some programs ask `CLUSTER INFO` at a plain address, and give their keys other names if it succeeds. They would not
-//! find the keys that were imported.
+//! Some programs send `CLUSTER INFO` to their server, and name their keys differently if it succeeds. They would not
+//! find the imported keys.
 
 use oarlock_cli::progress::ProgressReporter;
 use oarlock_cli::resp::Reply;
@@ -34,7 +34,8 @@ pub(super) fn appear_as_one(target: &Target, progress: &ProgressReporter) -> any
     Ok(())
 }
 
-/// The import itself reports a source that does not answer.
+/// Whether the source is a server without cluster mode. Connection errors are ignored here, because the import reports
+/// them.
 pub(super) fn is_single_server(source: &Source) -> bool {
     let info = source.masters().ok().and_then(|masters| masters.first()?.connect().ok());
     info.is_some_and(|(_, info)| info.get("cluster_enabled") == Some("0"))

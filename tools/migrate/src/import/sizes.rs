@@ -1,6 +1,6 @@
-//! The numbers of keys that a server has written in front of each database of an RDB file.
+//! Reads the key count that a server writes before each database in an RDB file.
 //!
-//! They are a check on the reader of the keys, so this file shares no code with that reader.
+//! The counts are a cross-check of the RDB reader, so this file shares no code with that reader.
 
 use std::fs::File;
 use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
@@ -20,8 +20,9 @@ const INTEGER_8_BITS: u8 = 0xc0;
 const INTEGER_32_BITS: u8 = 0xc2;
 const COMPRESSED: u8 = 0xc3;
 
-/// How many keys `db` may have, if the records between `offset` and its first key tell that. Before version 5, Redis
-/// counts expired keys that it does not write.
+/// The range of key counts that `db` may have, if the records between `offset` and its first key declare a count.
+///
+/// It is a range because Redis before version 5 counts expired keys that it does not write.
 pub(super) fn declared(path: &Path, offset: u64, db: u64) -> Option<RangeInclusive<u64>> {
     let mut input = Input(BufReader::new(File::open(path).ok()?));
     input.0.seek(SeekFrom::Start(offset)).ok()?;

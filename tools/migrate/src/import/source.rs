@@ -53,7 +53,7 @@ pub(super) enum Source {
         tries_sync: bool,
         /// The name of the master, if the URL is that of a Sentinel.
         master: Option<String>,
-        /// What may be missing from the credentials, for the case that the source refuses them.
+        /// A hint on what may be missing from the credentials, shown if the source refuses them.
         hint: Option<&'static str>,
     },
 }
@@ -107,8 +107,8 @@ impl SourceArgs {
     }
 }
 
-/// What to say if the source refuses the credentials of `url` alone. The word may be a password, so
-/// the hint does not repeat it.
+/// The hint to show if the source refuses the credentials in `url`. It never quotes them, because they may contain a
+/// password.
 fn hint_for(url: &Url) -> Option<&'static str> {
     match url.password {
         Some(_) if url.is_one_word => Some(
@@ -139,7 +139,7 @@ fn credentials(url: &Url, apart: Option<Vec<u8>>) -> Option<Credentials> {
 }
 
 impl Source {
-    /// The name by which a later run knows the same source. It has no password.
+    /// The name by which a resumed import recognises the same source. It contains no password.
     pub(super) fn name(&self) -> String {
         match self {
             Self::File(path) => path.display().to_string(),
@@ -152,12 +152,12 @@ impl Source {
         matches!(self, Self::Running { .. })
     }
 
-    /// The only database that is to be taken.
+    /// If set, only this database is imported.
     pub(super) fn only_db(&self) -> Option<u64> {
         if let Self::Running { url, .. } = self { url.db } else { None }
     }
 
-    /// The files, of which an earlier run has had `count`.
+    /// The paths of the RDB files. For a running source, `count` is the number of its copies.
     pub(super) fn paths(&self, state: &StateDir, count: usize) -> Vec<PathBuf> {
         match self {
             Self::File(path) => vec![path.clone()],
@@ -208,8 +208,9 @@ impl Source {
         Ok((paths, counts))
     }
 
-    /// Whether the source has surely taken writes since it had these counts. A count begins anew when
-    /// its server saves, so some writes go unnoticed.
+    /// Whether the source has definitely accepted writes since it had the counts `before`.
+    ///
+    /// A server resets its count when it saves, so some writes go unnoticed.
     pub(super) fn was_written(&self, before: &WriteCounts) -> bool {
         if before.0.is_empty() {
             return false;
@@ -224,8 +225,8 @@ impl Source {
     }
 }
 
-/// Puts the `hint` in the place of a refusal of the credentials, and the source's flags in the place of
-/// those for Oarlock's nodes, which the errors of TLS name.
+/// Rewords `error` for the source. An authentication failure is replaced by `hint`, and the `--tls-` flags in TLS
+/// errors by the `--source-tls-` flags.
 fn explain(error: anyhow::Error, hint: Option<&str>) -> anyhow::Error {
     let text = format!("{error:#}");
     if let Some(hint) = hint.filter(|_| text.contains("WRONGPASS")) {

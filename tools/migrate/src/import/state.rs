@@ -1,7 +1,7 @@
-//! The state directory, from which an interrupted import goes on: the copies of a running source, and
-//! a bookmark.
+//! The state directory, from which an interrupted import resumes. It holds the copies of a running source, and a
+//! checkpoint (the *bookmark*).
 //!
-//! The bookmark may lag, because importing a key twice does no harm.
+//! The bookmark may lag behind the real progress, because importing a key twice is harmless.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -49,11 +49,11 @@ pub(super) struct Following {
 pub(super) struct Baseline {
     /// `None` for a member that has not answered.
     pub(super) run_ids: BTreeMap<u64, Option<u64>>,
-    /// Their sum less the import's tally, modulo 2⁶⁴.
+    /// The sum of the nodes' counters minus the number of writes that the import has sent, modulo 2⁶⁴.
     pub(super) surplus: u64,
 }
 
-/// A place in the stream of commands that a source sends to its replicas.
+/// A position in the source's replication stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) replication_id: String,
@@ -70,7 +70,7 @@ impl Bookmark {
     }
 }
 
-/// The directory, which no other import uses meanwhile. Without a bookmark it goes with this value.
+/// The state directory, locked against other imports. If it has no bookmark, dropping this value deletes it.
 pub(super) struct StateDir {
     pub(super) path: PathBuf,
     _lock: File,
@@ -126,7 +126,7 @@ impl Drop for StateDir {
         if self.path.join(BOOKMARK).exists() {
             return;
         }
-        // The directory may have been there before, with files of the user. Those stay, and it too.
+        // The directory may have existed before. If it contains files of the user, they and the directory are kept.
         let mut nth = 0;
         while fs::remove_file(self.copy_path(nth)).is_ok() {
             nth += 1;

@@ -1,7 +1,8 @@
-//! Counts the writes that an import has sent, in a file that outlasts its process.
+//! Counts the writes that an import has sent, in a file that survives its process.
 //!
-//! The count is written before the writes are sent, and is never synced. So it is never too low after a kill. After a loss
-//! of power it may be, and the next run then takes some of its own writes for those of other clients, which is the safe side.
+//! The count is written before the writes are sent, so it is never too low after the process is killed. It is never
+//! synced, so it may be too low after a power failure. The next run then attributes some of its own writes to other
+//! clients, which is the safe direction.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! The cluster that is imported into, and sessions with it that outlast the death of a node.
+//! The cluster that is imported into, and sessions with it that fail over to another node.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -31,11 +31,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How often the user is told that the import waits for the cluster.
 const REMARK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The errors after which the same command may succeed.
+/// The transient errors, after which a retry of the same command may succeed.
 const PASSING_ERRORS: [&str; 5] =
     ["TRYAGAIN", "CLUSTERDOWN", "UNKNOWNRESULT", "OOM not executed", "ERR max number of clients"];
 
-/// The errors that are about the cluster or the user, and that further keys would get too.
+/// The errors that concern the cluster or the user instead of one key, and so would recur for other keys.
 const FINAL_ERRORS: [&str; 4] = ["OOM", "MISCONF", "NOAUTH", "NOPERM"];
 
 /// What `EXEC` puts in front of the error that has refused its transaction.
@@ -52,7 +52,7 @@ pub(super) struct Target {
     remarked_at: Mutex<Option<Instant>>,
     /// How many writes of all sessions the cluster has surely executed.
     write_count: AtomicU64,
-    /// How many they have sent.
+    /// How many writes all sessions have sent.
     pub(super) tally: Tally,
     /// The index of the address to use, so that only one session waits for a silent node.
     preferred: AtomicUsize,
@@ -78,7 +78,7 @@ impl Target {
                     addrs.push(other);
                 }
             }
-            // Wrong credentials must fail now, and not after the patience.
+            // Report wrong credentials now, instead of after retrying until the timeout.
             drop(connector.redis_connection(addr, SILENCE_MAX)?);
             return Ok(Self {
                 connector,
@@ -101,13 +101,13 @@ impl Target {
         Session { target: self, channel: None, addr, db: 0, retry: None, needs_rights: true }
     }
 
-    /// A session for commands without which the import goes on, if the user lacks the right to them.
+    /// A session for optional commands, in which a permission error does not end the import.
     pub(super) fn lenient_session(&self) -> Session<'_> {
         Session { needs_rights: false, ..self.session() }
     }
 
-    /// Fails if the user lacks a right that every import needs. No command here changes anything: the
-    /// payload is no dump.
+    /// Fails if the user lacks a permission that every import needs. The probes change nothing, because the payload of
+    /// the `RESTORE` is invalid.
     pub(super) fn check_rights(&self) -> anyhow::Result<()> {
         let lines = [
             "RESTORE oarlock-import 0 none",
@@ -128,7 +128,7 @@ impl Target {
         self.write_count.load(Ordering::Relaxed)
     }
 
-    /// An end to the first node of this cluster that answers.
+    /// An RPC connection to the first node of this cluster that answers.
     pub(super) fn any_end(&self) -> Option<TcpEnd> {
         self.any_status().map(|(end, _)| end)
     }
@@ -153,7 +153,8 @@ impl Target {
         }
     }
 
-    /// Whether a node may still execute abandoned writes. If the import `is_ending`, that may last only for its patience.
+    /// Whether a node may still execute abandoned writes. With `is_ending`, this fails once that has lasted longer than
+    /// `patience`.
     pub(super) fn expects_late_writes(&self, is_ending: bool) -> anyhow::Result<bool> {
         let Some((Node { id, addr, .. }, _)) = self.abandoned.oldest() else { return Ok(false) };
         let why = format!(
@@ -192,7 +193,7 @@ impl Target {
         remark(format_args!("{erase}waiting up to {time} for the cluster: {why}"));
     }
 
-    /// The cluster's time; that of this machine if the user may not ask, which an import does not need.
+    /// The cluster's clock. If the user may not run `TIME`, this machine's clock is used instead.
     pub(super) fn clock(&self) -> anyhow::Result<UnixClock> {
         let reply = self.lenient_session().execute_one(0, &[b"TIME"])?;
         match reply.error() {
@@ -202,7 +203,8 @@ impl Target {
         }
     }
 
-    /// The longest value that the cluster takes. If the user may not ask, it is one that every cluster takes.
+    /// The longest value that the cluster accepts. If the user may not query it, returns a size that every cluster
+    /// accepts.
     pub(super) fn value_bytes_max(&self) -> anyhow::Result<usize> {
         let mut session = self.lenient_session();
         let reply = session.execute_one(0, &[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
@@ -214,7 +216,7 @@ impl Target {
         Ok(bytes.unwrap_or(oarlock_keyspace::VALUE_BYTES_MAX))
     }
 
-    /// The reply to `INFO memory`; `None` if the user lacks the right, which an import does not need.
+    /// The reply to `INFO memory`, or `None` if the user lacks that optional permission.
     pub(super) fn memory_info(&self) -> anyhow::Result<Option<String>> {
         let reply = self.lenient_session().execute_one(0, &[b"INFO", b"memory"])?;
         match reply.error() {
@@ -245,21 +247,21 @@ impl Target {
     }
 
     fn connect(&self, addr: &str) -> anyhow::Result<Channel<'_>> {
-        // Behind a tunnel, a member's own address may be that of another cluster here.
+        // If the cluster is reached through a tunnel, a member's own address may lead to another cluster from here.
         let cluster = status_at(&self.connector, addr)?;
         let cluster = cluster.with_context(|| format!("no answer from {addr}"))?;
         ensure!(cluster.cluster_id == self.cluster_id, "{addr} is a node of another cluster");
         let mut connection = self.connector.redis_connection(addr, SILENCE_MAX)?;
 
-        // Unlike `CLIENT SETNAME`, this command needs no right.
+        // Unlike `CLIENT SETNAME`, this command needs no permission.
         let name = writes::new_import_name();
         let hello = connection.ask(&format!("HELLO 2 SETNAME {name}"))?;
-        // Without a login the connection can write nothing, and the reply to its first command names the cure.
+        // Tolerate `NOAUTH`: such a connection cannot write, and the error of its first command explains the fix.
         if let Some(error) = hello.error().filter(|error| !error.starts_with("NOAUTH")) {
             bail!("{error}");
         }
 
-        // Behind a load balancer, another node may have told the status.
+        // Behind a load balancer, the status may have come from a different node than this connection reached.
         let client_id = hello.field("id").and_then(Reply::count);
         let of_other_node = match client_id.filter(|id| !FrontEnd::is_client_of(cluster.asked, *id))
         {
@@ -316,15 +318,16 @@ pub(super) struct Session<'t> {
     addr: usize,
     /// The database that the connection has selected.
     db: u64,
-    /// The time for further attempts, if the last command has failed.
+    /// The retry timer, if the last command failed.
     retry: Option<Retry>,
     /// Whether `NOPERM` ends the import. Otherwise it is a reply like any other.
     needs_rights: bool,
 }
 
 impl Session<'_> {
-    /// Executes commands that may take effect any number of times, in any order, and returns their
-    /// replies. An error among those is about that command alone.
+    /// Executes `commands` with retries, and returns their replies. An error among those concerns only its own command.
+    ///
+    /// The commands must be safe to execute any number of times, in any order.
     pub(super) fn execute(&mut self, db: u64, commands: &[Command]) -> anyhow::Result<Vec<Reply>> {
         let mut replies = vec![Reply::Null; commands.len()];
         let mut open: Vec<usize> = (0..commands.len()).collect();
@@ -357,7 +360,7 @@ impl Session<'_> {
         db: u64,
         commands: &[&Command],
     ) -> anyhow::Result<Option<Vec<Reply>>> {
-        // A write may depend on a `WATCH` of its connection.
+        // Switch to the preferred node only for reads, because a write may depend on a `WATCH` on this connection.
         let has_write = commands.iter().any(|command| may_write(command));
         if !has_write && self.addr != self.target.preferred.load(Ordering::Relaxed) {
             self.leave_node();

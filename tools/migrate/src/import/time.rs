@@ -1,7 +1,7 @@
-//! The time by which an import judges expiry.
+//! The clock by which an import decides whether keys have expired.
 //!
-//! It is the cluster's. By a wrong clock of this machine, the import would leave out keys that are alive,
-//! or give them too early an expiry.
+//! It is the cluster's clock. With this machine's clock, an error in it could make the import leave out live keys, or
+//! let them expire too early.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,7 +14,7 @@ pub(super) const EXPIRY_ERROR_MILLIS: u64 = 1000;
 /// The reply to `PEXPIRETIME` for a key that does not exist.
 pub(super) const NO_KEY: Reply = Reply::Integer(-2);
 
-/// A Unix time, which runs on by this machine's monotonic clock.
+/// A Unix time that is read once, and then advanced by this machine's monotonic clock.
 #[derive(Clone, Copy)]
 pub(super) struct UnixClock {
     unix: Duration,
@@ -22,7 +22,7 @@ pub(super) struct UnixClock {
 }
 
 impl UnixClock {
-    /// The clock that shows the `reply` to `TIME` now; `None` if the reply is no time.
+    /// Creates a clock from the `reply` to `TIME`. Returns `None` if the reply is malformed.
     pub(super) fn of_reply(reply: &Reply) -> Option<Self> {
         let number = |item: &Reply| str::from_utf8(item.bytes()?).ok()?.parse().ok();
         let [seconds, micros] = reply.items() else { return None };
@@ -39,8 +39,8 @@ impl UnixClock {
         (self.unix + self.read_at.elapsed()).as_millis() as u64
     }
 
-    /// Whether two replies to `PEXPIRETIME` agree. `None` if both keys are gone or about to go, one of which may have
-    /// been there a moment ago.
+    /// Whether two replies to `PEXPIRETIME` agree. Returns `None` if the key is missing on one side, and missing or
+    /// about to expire on the other.
     pub(super) fn compare_expiries(self, replies: &[Reply; 2]) -> Option<bool> {
         let is_due = |reply: &Reply| {
             reply.count().is_some_and(|at| at <= self.millis() + EXPIRY_ERROR_MILLIS)

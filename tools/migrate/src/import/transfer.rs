@@ -1,7 +1,7 @@
-//! Writes the keys of the files to the cluster, and keeps the bookmark.
+//! Writes the keys of the files to the cluster, and keeps the bookmark up to date.
 //!
-//! A small key is one `RESTORE … REPLACE` with an absolute time, which may be repeated after any
-//! failure. The large keys go one after the other.
+//! A small key is one `RESTORE … REPLACE` with an absolute expiry time, which is safe to retry after any failure. Large
+//! keys are written one at a time.
 
 use std::time::{Duration, Instant};
 
@@ -16,8 +16,9 @@ use super::target::{Session, Target};
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Writes the keys from the number `first` on, and lets `save` note how many are done. Names all that is left out, also
-/// before `first`.
+/// Writes the keys, starting at number `first`, and periodically calls `save` with the number that are done.
+///
+/// Keys that must be left out are reported even if they come before `first`.
 pub(super) fn run(
     files: &Files,
     target: &Target,
@@ -40,7 +41,7 @@ pub(super) fn run(
             }
 
             if !is_small(&record) {
-                // The bookmark cannot pass a batch that is being filled.
+                // Send the partial batch first, because the bookmark cannot advance past it.
                 batches.flush()?;
                 return write_large(&mut session, reader, (number, &record), report);
             }

@@ -13,7 +13,7 @@ pub(super) struct Url {
     /// Whether the credentials have no colon.
     pub(super) is_one_word: bool,
     pub(super) addr: String,
-    /// The only database that is to be taken.
+    /// If set, only this database is imported.
     pub(super) db: Option<u64>,
 }
 

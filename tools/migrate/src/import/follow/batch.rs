@@ -1,4 +1,5 @@
-//! Turns the commands of the source's stream into those for the cluster, and sends each at most once.
+//! Translates the commands of the source's replication stream into commands for the cluster, and sends each at most
+//! once.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,7 +15,8 @@ use crate::import::time::EXPIRY_ERROR_MILLIS;
 
 /// What a command of the stream means for the import.
 pub(super) enum Effect {
-    /// It changes no key. No client reads the cluster yet, so the bounds of transactions do not matter either.
+    /// It changes no key. This includes `MULTI` and `EXEC`: no client reads the cluster yet, so atomicity does not
+    /// matter.
     None,
     Select(u64),
     /// It changes the libraries of functions.
@@ -22,7 +24,8 @@ pub(super) enum Effect {
     /// It empties this database, or all.
     Flush(Option<u64>),
     SwapDatabases([u64; 2]),
-    /// It changes these keys, which must be copied: they may be of two databases, or the result may differ here.
+    /// It changes these keys, but cannot be replayed, so they must be copied again. Either the command may span two
+    /// databases, or its result may differ in the cluster.
     Stale(Vec<Key>),
     /// It changes keys of the selected database.
     Write,
@@ -53,7 +56,7 @@ impl Effect {
                 let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"));
                 Self::Stale(vec![(to.map_or(Ok(db), |pair| number(&pair[1]))?, key.to_vec())])
             }
-            // Which of several members at one distance a search takes is not specified.
+            // It is unspecified which of several members at the same distance a search selects.
             (b"geosearchstore", [key, ..]) => Self::Stale(vec![(db, key.to_vec())]),
             (b"georadius" | b"georadiusbymember", _) => {
                 Self::Stale(Write::new(words, db)?.keys.split_off(1))
@@ -65,7 +68,7 @@ impl Effect {
 
 /// A command on keys of one database.
 pub(super) struct Write {
-    /// As in the table of commands.
+    /// The command's name in the command table.
     name: &'static str,
     pub(super) keys: Vec<Key>,
     command: Command,
@@ -95,7 +98,7 @@ impl Write {
         })
     }
 
-    /// Whether the source makes such commands by itself, for keys or fields that expire.
+    /// Whether the source may have generated this command itself, to propagate the expiry of keys or fields.
     fn may_be_expiry(&self) -> bool {
         matches!(self.name, "del" | "unlink" | "hdel")
     }
@@ -115,7 +118,8 @@ impl Write {
             .collect()
     }
 
-    /// The source sends only commands that have succeeded there.
+    /// Whether `replies` show that the write failed in the cluster. It succeeded at the source, which replicates only
+    /// successful commands.
     fn has_failed(&self, replies: &[Reply]) -> bool {
         let has_missed_key =
             matches!(self.name, "pexpireat" | "persist") && replies == [Reply::Integer(0)];
@@ -123,10 +127,12 @@ impl Write {
     }
 }
 
-/// The `words` of the command `name`, without those that only a master passes on, or that Oarlock lacks.
+/// Returns the `words` of the command `name`, without options that are valid only in a replication stream or that
+/// Oarlock lacks.
 ///
-/// A master turns `~ N` into `= N` with the length that it has trimmed to, and keeps a `LIMIT` that no longer applies. The
-/// other options only decide which entries come or go. If one matters, the comparison finds the stream.
+/// For `XADD` and `XTRIM`, a master rewrites `~ N` to `= N` with the length that it trimmed to, but keeps a `LIMIT`
+/// that no longer applies. The other removed options only affect which entries are added or deleted. If one of them
+/// makes a difference, the comparison detects it.
 fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
     if !matches!(name, "xadd" | "xtrim") {
@@ -152,7 +158,9 @@ fn as_from_client<'a>(name: &str, words: &'a [Bytes]) -> Vec<&'a [u8]> {
     kept
 }
 
-/// Whether a client has made any of the `writes`, which have not been sent yet.
+/// Whether any of `writes` came from a client of the source, as opposed to expiry. Call it before they are sent.
+///
+/// A deletion counts as expiry only if its key or field is already gone in the cluster, or is about to expire there.
 pub(super) fn has_write_of_client(
     session: &mut Session<'_>,
     db: u64,
@@ -174,16 +182,18 @@ pub(super) fn has_write_of_client(
         .any(is_alive))
 }
 
-/// The keys of the writes that may not have had their effect.
+/// The keys of the writes that may not have taken effect.
 #[derive(Default)]
 pub(super) struct Missed {
     pub(super) keys: Vec<Key>,
-    /// Whether the cluster has not answered some, which may then take effect later.
+    /// Whether some writes have an unknown outcome, and so may still take effect later.
     pub(super) is_in_doubt: bool,
 }
 
-/// Puts the writes of each group together, since a node waits for a commit wherever a pipeline changes the group.
-/// Writes that may depend on each other keep their order.
+/// Sorts the writes by slot, because a node waits for a commit wherever a pipeline switches to another group.
+///
+/// Writes that may depend on each other keep their order: the sort is stable, and all slots that a multi-slot write
+/// touches share one sort key.
 pub(super) fn sort_by_slot(writes: &mut [Write]) {
     let slots_of =
         |write: &Write| write.keys.iter().map(|(_, key)| key_slot(key)).collect::<BTreeSet<_>>();

@@ -1,7 +1,7 @@
-//! The thread that compares keys while the stream is applied.
+//! The thread that compares keys while the replication stream is being applied.
 //!
-//! The two sides are read at different moments. That is sound for a key which the stream does not write afterwards,
-//! and any other key is compared again.
+//! The source and the cluster are read at different moments. The result is still valid for a key that the stream does
+//! not write afterwards. Any other key is compared again in a later round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -13,13 +13,13 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
 
 use crate::import::live::{Comparison, Depth, Key, Side};
 
-/// The thread sees whether it is still wanted after this many keys.
+/// How many keys the thread compares between two checks of whether it should stop.
 const KEYS_PER_STEP: usize = 10_000;
 
 /// A source may close idle connections.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What one round compares, beside a sample.
+/// The keys that one round compares, in addition to a sample.
 #[derive(PartialEq)]
 pub(super) enum Round {
     All,
@@ -29,13 +29,14 @@ pub(super) enum Round {
 /// The result of one round.
 pub(super) struct Checked {
     pub(super) different: BTreeSet<Key>,
-    /// Those of them that only the sample has found.
+    /// The keys in `different` that only the sample found.
     pub(super) of_sample: BTreeSet<Key>,
     /// The round has seen no write beyond this offset of the stream.
     pub(super) offset: u64,
 }
 
-/// Compares all keys of the `databases`, and then the keys of each of the `rounds`. A round of all counts in `done`.
+/// Compares all keys of the `databases`, and then runs each of the `rounds`. During a round of all keys, `done` counts
+/// the compared keys.
 pub(super) fn run(
     mut live: Comparison<'_>,
     databases: &[u64],
@@ -43,7 +44,7 @@ pub(super) fn run(
     rounds: &Receiver<Round>,
     results: &Sender<anyhow::Result<Checked>>,
 ) {
-    // No round is sent before the result of the previous one.
+    // No round is sent before the previous one has a result, so `try_recv` cannot consume one here.
     let mut go_on = |count| {
         done.fetch_add(count, Ordering::Relaxed);
         ensure!(rounds.try_recv() != Err(TryRecvError::Disconnected), "the follower has ended");
@@ -72,7 +73,7 @@ pub(super) fn run(
         round = loop {
             match rounds.recv_timeout(KEEP_ALIVE_INTERVAL) {
                 Ok(round) => break round,
-                // The next round meets an error again.
+                // An error can be ignored here, because the next round encounters it again.
                 Err(RecvTimeoutError::Timeout) => drop(live.source.info("replication")),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -109,7 +110,7 @@ pub(super) fn all(
     Ok(())
 }
 
-/// Compares the next few keys of each side. That finds changes which the nodes' counts of writes cannot show.
+/// Compares the next few keys of each side. This detects changes that the nodes' write counters cannot reveal.
 fn sample(
     live: &mut Comparison<'_>,
     databases: &[u64],

@@ -1,4 +1,4 @@
-//! Applies the stream of one connection, copies stale keys anew, and decides when the import has ended.
+//! Applies the replication stream of one connection, copies stale keys again, and decides when the import is complete.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -23,7 +23,7 @@ use crate::import::server::{Server, SourceLost, SourceSession};
 use crate::import::state::{Baseline, Following};
 use crate::import::target::Session;
 
-/// How long one turn waits for the stream.
+/// How long one iteration of the main loop waits for the stream.
 const TURN_WAIT: Duration = Duration::from_millis(20);
 
 /// How often the lag is measured.
@@ -35,29 +35,31 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// The writers count as stopped after this time without a write.
 const QUIET_MIN: Duration = Duration::from_secs(1);
 
-/// The switch is quick once the lag and a round of the comparison are this short, or the rounds get no shorter.
+/// The cutover counts as quick once the lag and a comparison round are both this short. A longer round is accepted if
+/// the rounds have stopped getting shorter.
 const READY_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The stream counts as broken if it brings nothing for this long, while the source is ahead.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// The source is held up for the dumps of at most this many keys.
+/// The maximum number of stale keys that are dumped at once, which limits how long the source is kept busy.
 const RECOPY_KEYS_MAX: usize = 1000;
 
-/// The import fails once keys have differed, or another client has written, in this many rounds after the last write.
+/// During the cutover, the import fails after this many rounds in which keys differed or another client wrote to the
+/// cluster, although the source was idle.
 const FAILED_ROUNDS_MAX: usize = 3;
 
 type Save<'a> = &'a dyn Fn(Following) -> anyhow::Result<()>;
 
-/// What all connections of one import have in common.
+/// The state of an import that is kept across reconnections to the source.
 pub(super) struct Sides<'a> {
-    /// A Sentinel may name another one later.
+    /// The followed server. A Sentinel may name another one after a failover.
     pub(super) server: Mutex<Server<'a>>,
     pub(super) copier: Copier<'a>,
     /// The followed databases that the cluster has.
     pub(super) databases: Vec<u64>,
     pub(super) is_ending: &'a AtomicBool,
-    /// What the Sentinels have said at that server. A new connection must not forget a failover.
+    /// The Sentinel messages seen at that server. They are kept here so that a reconnection does not forget a failover.
     pub(super) sentinels: Mutex<Sentinels>,
 }
 
@@ -90,15 +92,15 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// The keys that are not known to be the same at both sides, beside those that the checker has.
+/// The keys that are not known to be equal on both sides, apart from those that the checker is comparing.
 #[derive(Default)]
 struct OpenKeys {
     /// Written since the checker's present round began.
     unchecked: BTreeSet<Key>,
     stale: BTreeSet<Key>,
-    /// Waits for the stream to reach its offset.
+    /// A dump of stale keys, which is installed once the stream has been applied up to its offset.
     recopy: Option<Recopy>,
-    /// A write to these has got no answer, and may take effect late. They are compared once more at the end.
+    /// Keys with an unacknowledged write, which may take effect late. They are compared once more at the end.
     doubted: BTreeSet<Key>,
     /// The databases that the stream has emptied since the checker's present round began.
     flushed: BTreeSet<u64>,
@@ -111,14 +113,15 @@ struct Rounds<'a> {
     /// How many keys the present round has compared, if it is one of all keys.
     done: &'a AtomicUsize,
     began: Instant,
-    /// Whether the present round has all keys that were open when the end was asked for.
+    /// Whether the current round can be the final one: it began after the user asked for the cutover, with no stale
+    /// keys left.
     may_be_last: bool,
-    /// Waits for the stream to reach its offset.
+    /// The result of the last round, which is used once the stream has been applied up to its offset.
     result: Option<Checked>,
     last_took: Duration,
     failed: usize,
     is_ready: bool,
-    /// When the follower has first seen that the end is asked for.
+    /// When the follower first saw the request for the cutover.
     ending_since: Option<Instant>,
 }
 
@@ -138,20 +141,22 @@ pub(super) struct Follower<'a> {
     source: SourceSession,
     is_valkey: bool,
     session: Session<'a>,
-    /// An earlier connection may have applied the commands up to this offset.
+    /// An earlier connection may already have applied the commands up to this offset. They are not sent again; their
+    /// keys are marked stale instead.
     doubtful_until: u64,
-    /// Whether the stream has changed keys that it does not name.
+    /// Whether the stream has changed keys without naming them (`SWAPDB`), so that a full copy is needed.
     must_copy_all: bool,
     open: OpenKeys,
     other_writers: OtherWriters<'a>,
-    /// When the source had offsets that the cluster has not reached.
+    /// The source's sampled offsets that the cluster has not reached yet, with their times. The oldest one gives the
+    /// lag.
     samples: VecDeque<(Instant, u64)>,
     /// When the last write of a client was applied.
     written_at: Instant,
     active_at: SystemTime,
 }
 
-/// What is left to say when the import has ended.
+/// Information for the messages at the end of the import.
 pub(super) struct Ending {
     /// Why a write of another client may have gone unnoticed, if it may.
     pub(super) blind_spot: Option<String>,
@@ -195,11 +200,11 @@ impl<'a> Follower<'a> {
         self.other_writers.look_back_to(baseline);
     }
 
-    /// Returns once the end was asked for, the writers have stopped, and both sides are the same.
+    /// Returns once the user has asked for the cutover, the source's writers have stopped, and both sides are equal.
     pub(super) fn run(mut self, save: Save<'_>) -> anyhow::Result<Ending> {
         let followed = self.follow(save);
         if followed.as_ref().is_err_and(anyhow::Error::is::<SourceLost>) {
-            // The source may never send again what has arrived.
+            // Apply everything that has arrived, because the source may never send it again.
             self.link.close();
             self.open.recopy = None;
             while !self.must_copy_all && self.apply().is_ok() {}
@@ -291,7 +296,8 @@ impl<'a> Follower<'a> {
                 "the source has become a replica of {host}:{port}, which gets the writes now"
             )));
         }
-        // A server that shuts down waits until each replica has named its exact offset, or has gone.
+        // A server that shuts down waits until each replica has acknowledged its exact offset or has disconnected. The
+        // import never acknowledges an exact offset (see `link`), so it must disconnect.
         ensure!(
             info.get("shutdown_in_milliseconds").is_none() || self.link.position.offset < offset,
             SourceLost("it is shutting down".to_owned())
@@ -300,7 +306,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Applies the commands that have arrived, up to the offset of a waiting copy.
+    /// Applies the commands that have arrived. If a dump of stale keys is pending, it stops at that dump's offset.
     fn apply(&mut self) -> anyhow::Result<()> {
         let limit = self.open.recopy.as_ref().map_or(u64::MAX, |it| it.offset);
         self.link.wait(if self.link.position.offset < limit {
@@ -386,8 +392,8 @@ impl<'a> Follower<'a> {
             }
             self.open.stale.extend(missed.keys);
 
-            // The comparison allows for expired fields. If each counted as a write, a hash that keeps losing fields
-            // would never be copied anew.
+            // The comparison tolerates expired fields. If each expiry counted as a write, a hash whose fields keep
+            // expiring would never be copied again, because differences in recently written keys are ignored.
             writes.retain(|write| has_write_of_client || !write.deletes_fields());
             self.open.unchecked.extend(writes.into_iter().flat_map(|write| write.keys));
         }
@@ -417,7 +423,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Takes the result of the checker's round, if that is due, and begins the next. Returns whether it was the last.
+    /// Processes the result of the checker's round if it is due, and starts the next round. Returns whether the import
+    /// is complete.
     fn take_round(&mut self, rounds: &mut Rounds<'_>) -> anyhow::Result<bool> {
         match rounds.results.try_recv() {
             Ok(result) => rounds.result = Some(result?),
@@ -435,7 +442,7 @@ impl<'a> Follower<'a> {
 
         let is_quiet = rounds.began >= self.written_at + QUIET_MIN;
         let target = self.sides.copier.target;
-        // In this order, a connection that ends meanwhile shows in at least one of the two values.
+        // The order matters: it ensures that a connection that closes between these calls affects at least one result.
         let is_settled = !target.expects_late_writes(is_ending)?;
         let has_late_writes = target.abandoned.take_has_any_ended();
         rounds.is_ready &= is_settled;
@@ -483,7 +490,9 @@ impl<'a> Follower<'a> {
         self.begin_round(rounds, is_ending, is_settled).map(|()| false)
     }
 
-    /// Whether a Sentinel has named the source as the master since the end was asked for, if it has any.
+    /// Whether the source is confirmed to still be the master.
+    ///
+    /// If it has Sentinels, the cutover requires a message from one of them after the user asked for it.
     fn is_still_master(&self, rounds: &mut Rounds<'_>, is_ending: bool) -> anyhow::Result<bool> {
         let sentinels = self.sides.sentinels.lock();
         let is_trusted = sentinels.is_earlier_failover_ruled_out(Instant::now());
@@ -500,7 +509,7 @@ impl<'a> Follower<'a> {
         Ok(is_confirmed)
     }
 
-    /// Lets the checker compare the written keys. The user is told once a switch would be quick.
+    /// Starts a round that compares the recently written keys. Also tells the user when a cutover would be quick.
     fn begin_round(
         &mut self,
         rounds: &mut Rounds<'_>,
@@ -528,7 +537,7 @@ impl<'a> Follower<'a> {
         Ok(rounds.keys.send(Round::Keys(take(&mut self.open.unchecked)))?)
     }
 
-    /// Names the `different` keys, and returns the error that ends the import.
+    /// Reports the `different` keys, and returns the error that ends the import.
     fn give_up(&self, different: &BTreeSet<Key>) -> anyhow::Error {
         for key in different {
             self.sides.copier.report.differs_from_source(key);

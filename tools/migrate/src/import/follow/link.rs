@@ -1,8 +1,9 @@
-//! The connection on which the import is a replica of the source: `PSYNC`, the snapshot, and the stream of commands.
+//! The connection on which the import acts as a replica of the source: `PSYNC`, the snapshot, and the replication
+//! stream.
 //!
-//! The import acknowledges what it has received, at once if it is asked, so that `WAIT` at the source is not held up. But
-//! it names an offset at which no command ends. `FAILOVER` chooses a replica whose offset equals the master's, and the
-//! import takes no connections.
+//! The import acknowledges what it has received, and does so immediately on `REPLCONF GETACK`, so that it does not
+//! delay `WAIT` at the source. But it never reports an offset at which a command ends. Redis's `FAILOVER` chooses a
+//! replica whose offset equals the master's, and it must not choose the import, which accepts no connections.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -25,23 +26,25 @@ use crate::import::server::{
 use crate::import::state::Position;
 use crate::import::time::{EXPIRY_ERROR_MILLIS, UnixClock};
 
-/// How often the source is told how far the import is, unless it asks.
+/// How often the import sends `REPLCONF ACK` without being asked.
 const ACKNOWLEDGEMENT_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) fn connect(server: &Server<'_>) -> Result<(Connection, Info), SourceLost> {
     server.connect().map_err(|error| SourceLost(format!("{error:#}")))
 }
 
-/// The followed server is no master any more.
+/// The followed server is no longer the master.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Deposed(pub(super) String);
 
-/// Fails if `server` has no `PSYNC` for this user. Call it only after [`check_source`] has passed: before Redis 7.0, these
-/// commands would begin a replication.
+/// Fails if `server` does not allow this user to run `PSYNC`.
+///
+/// Call it only after [`check_source`] has passed, because before Redis 7.0 these commands would start a replication.
 pub(super) fn check_replication(server: &Server<'_>) -> anyhow::Result<()> {
     let (mut connection, _) = connect(server)?;
-    // Redis counts the arguments, then checks the rights, and then refuses an offset that is no number.
+    // Both commands are invalid on purpose. Redis checks the argument count, then the permissions, and only then
+    // rejects an offset that is not a number.
     let replies = [connection.ask("PSYNC ? none")?, connection.ask("REPLCONF")?];
     let mut errors = replies.iter().filter_map(Reply::error);
     errors
@@ -78,7 +81,7 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
         bail!(Deposed(format!("{addr} is a replica; follow its master {host}:{port}")));
     }
 
-    // The later commands show now whether the user has the rights for the comparison and for copies of keys.
+    // `SCAN` and `DUMP` check early that the user has the permissions for comparing and copying keys.
     let commands = ["TIME", "SCAN 0 COUNT 1", "DUMP oarlock-import"].map(Command::of_text);
     let earliest = clock.millis().saturating_sub(EXPIRY_ERROR_MILLIS);
     let replies = SourceSession(connection).execute(0, &commands)?;
@@ -94,12 +97,12 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
 
 /// Dropping this value ends the connection.
 pub(super) struct Link {
-    /// Whether the stream begins after a snapshot, and not where an earlier one has ended.
+    /// Whether the stream follows a snapshot (a full resynchronisation), instead of continuing an earlier stream.
     pub(super) has_snapshot: bool,
-    /// The place after the last command that was taken.
+    /// The position after the last command that `take` returned.
     pub(super) position: Position,
     spool: Arc<Spool>,
-    /// Bytes of the stream, of which the first `taken` are before that place.
+    /// Bytes of the stream. The first `taken` of them are before `position`.
     buffer: Vec<u8>,
     taken: usize,
     /// How long the follower has waited since the last byte.
@@ -108,7 +111,10 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Asks for the stream `from` a position on. If the source sends a snapshot instead, it goes to that file, and counts in `snapshots`.
+    /// Requests the replication stream, starting at `from` if that is given.
+    ///
+    /// If the source performs a full resynchronisation instead, its snapshot is written to `snapshot`, and `snapshots`
+    /// is incremented.
     pub(super) fn open(
         server: &Server<'_>,
         from: Option<&Position>,
@@ -123,7 +129,7 @@ impl Link {
         let answer = introduce_replica(&mut connection, &info)
             .and_then(|()| connection.send([&Command::of_text(&format!("PSYNC {wanted}"))]))
             .and_then(|()| line_after(&mut connection, "+"));
-        // The source may fork and cut the connection before its answer has left.
+        // Count a missing reply as a snapshot: the source may fork, and drop the connection before its reply is sent.
         let is_refused_or_partial = answer
             .as_ref()
             .is_ok_and(|it| it.as_ref().map_or(true, |line| line.starts_with("CONTINUE")));
@@ -166,7 +172,7 @@ impl Link {
         })
     }
 
-    /// Waits for `time_max`, unless a further command is there.
+    /// Waits up to `time_max` for more data, unless a complete command is already buffered.
     pub(super) fn wait(&mut self, time_max: Duration) -> anyhow::Result<()> {
         if parse(&self.buffer[self.taken..])?.is_some() {
             return Ok(());
@@ -193,18 +199,20 @@ impl Link {
     }
 }
 
-/// Moves the stream after `offset` to the `spool`, and returns why that has ended. A source pings its replicas every ten seconds.
+/// Copies the stream after `offset` into the `spool`, and returns the reason why it ended.
+///
+/// A source pings its replicas every ten seconds, so a long silence means that it is lost.
 fn receive(connection: &mut Connection, spool: &Spool, mut offset: u64) -> anyhow::Error {
     const QUESTION: &[u8] = b"GETACK";
 
-    // The last bytes, in which a question may have begun.
+    // The last few bytes, kept because a `GETACK` may be split across two reads.
     let mut tail = Vec::new();
     let mut heard_at = Instant::now();
     let mut acknowledges_at = heard_at;
     let error = loop {
         if Instant::now() >= acknowledges_at {
             acknowledges_at = Instant::now() + ACKNOWLEDGEMENT_INTERVAL;
-            // The next read shows a broken connection, after the bytes that have still arrived.
+            // Ignore errors. A later read reports a broken connection, after returning the bytes that did arrive.
             _ = connection.send([&Command::of_text(&format!(
                 "REPLCONF ACK {}",
                 off_the_commands(offset, &tail)
@@ -236,14 +244,17 @@ fn receive(connection: &mut Connection, spool: &Spool, mut offset: u64) -> anyho
     SourceLost::from(error).into()
 }
 
-/// The `offset` after the bytes `tail`, or the next one, so that no command ends there. Each ends with `\r\n`.
+/// Returns an offset at which no command can end: `offset` itself, or the next one.
+///
+/// `tail` holds the bytes before `offset`. Every command ends with `\r\n`. If the last byte is `\r`, no command ends at
+/// `offset`. Otherwise none can end at `offset + 1`.
 fn off_the_commands(offset: u64, tail: &[u8]) -> u64 {
     offset + u64::from(tail.last() != Some(&b'\r'))
 }
 
 type Words<'a> = Vec<&'a [u8]>;
 
-/// The words and the length of the command at the beginning of `bytes`, if it is whole.
+/// Parses the command at the start of `bytes` into its words and its length. Returns `None` if it is incomplete.
 fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Words<'_>, usize)>> {
     let mut rest = bytes;
     let mut words = Vec::new();

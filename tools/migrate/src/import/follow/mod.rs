@@ -1,10 +1,12 @@
-//! `oarlock import --follow`: follows a running Redis or Valkey as its replica.
+//! `oarlock import --follow`: live migration from a running Redis or Valkey, by acting as its replica.
 //!
-//! The import copies a snapshot, and then sends the source's stream of commands to the cluster. That alone would not
-//! be exact: a command's reply may be lost, and a key may expire here before its renewal arrives. So no command is
-//! ever sent twice. Instead a key in doubt is *stale*, and is copied anew at an exact place of the stream. Beside that,
-//! every key is compared after its last write, and is stale if it differs. At the end only the last writes remain to be
-//! compared.
+//! The import copies a snapshot, and then forwards the source's replication stream to the cluster. That alone would not
+//! give an exact copy: a command's reply may be lost, and a key may expire in the cluster before the command that
+//! extends its TTL arrives. Retrying could execute a command twice, so no command is ever resent. Instead, a key whose
+//! state is uncertain is marked *stale*, and is copied again at a known offset of the stream.
+//!
+//! In addition, every key is compared after its last write, and is marked stale if it differs. So at the cutover, when
+//! the user stops the writers and presses Ctrl-C, only the most recent writes remain to be compared.
 //!
 //! | file | job |
 //! |---|---|
@@ -53,13 +55,15 @@ use super::state::{Bookmark, Following, StateDir};
 use super::target::Target;
 use super::time::UnixClock;
 
-/// After this time without a write at the source, its clients may have moved to the cluster. Following the source
-/// anew would then undo their writes.
+/// An interrupted import refuses to resume if it has seen no write at the source for this long.
+///
+/// The clients may have moved to the cluster by then, and following the source again would undo their writes.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The source forks for each snapshot. If it cuts the import off after so many, it will do so again.
+/// The source forks for each snapshot. After this many snapshots that each ended in a disconnection, the import gives
+/// up.
 const SNAPSHOTS_MAX: u32 = 3;
 
 /// For `--check`: says why `source` could not be followed, if it is a running server.
@@ -74,8 +78,10 @@ pub(super) fn check(source: &Source, clock: UnixClock, report: &Report<'_>) {
     }
 }
 
-/// Follows `source` until the user asks for the end. It may fail to answer for the time `patience`. If the import `replaces`,
-/// it goes on after an interruption whatever other clients have written.
+/// Follows `source` until the user asks for the cutover.
+///
+/// `patience` is how long the source may be unreachable. With `replaces`, an interrupted import resumes even if other
+/// clients have written to the cluster.
 pub(super) fn run(
     source: &Source,
     target: &Target,
@@ -115,7 +121,7 @@ pub(super) fn run(
         resumption::check(&sides, &baseline)?;
     }
 
-    // The first Ctrl-C asks for the end, and the second ends the process.
+    // The first Ctrl-C asks for the cutover, and the second terminates the process.
     flag::register_conditional_default(SIGINT, Arc::clone(&is_ending))?;
     flag::register(SIGINT, Arc::clone(&is_ending))?;
     let Ending { blind_spot, watched_as } = follow_and_reconnect(&sides, source, &state, patience)?;
@@ -145,7 +151,7 @@ fn master_of(source: &Source, patience: Duration) -> anyhow::Result<Server<'_>> 
     Ok(server)
 }
 
-/// Follows the source on one connection after the other, with the result of [`Follower::run`].
+/// Follows the source, and reconnects whenever the connection is lost. Returns the result of [`Follower::run`].
 fn follow_and_reconnect<'a>(
     sides: &'a Sides<'a>,
     source: &'a Source,
@@ -193,7 +199,8 @@ fn follow_and_reconnect<'a>(
     }
 }
 
-/// The snapshots that one run of the source has made since the import last kept its connection for long.
+/// Counts the snapshots that the source has made for the import. The count is reset when the source restarts, or when a
+/// connection lasts for `IDLE_MAX`.
 #[derive(Default)]
 struct Attempts {
     run_id: Option<String>,
@@ -232,7 +239,8 @@ fn tell_result(key_count: u64, time: Duration, blind_spot: Option<&str>) -> std:
     ))
 }
 
-/// Follows the source on one connection, with the result of [`Follower::run`]. `retry` ends once that is made.
+/// Follows the source on one connection, and returns the result of [`Follower::run`]. `retry` is reset once the
+/// connection is established.
 fn follow<'a>(
     sides: &'a Sides<'a>,
     source: &Source,
@@ -300,7 +308,8 @@ fn follow<'a>(
     ending
 }
 
-/// How far the import has come that has written the cluster's keys. Fails if they may be those of clients.
+/// Returns the progress of the earlier import that wrote the cluster's keys. Fails if the keys may have been written by
+/// clients instead.
 fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::Result<Following> {
     let cure =
         "If no client uses the cluster yet, run FLUSHALL in Oarlock, and start the import again";

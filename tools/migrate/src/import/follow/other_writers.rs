@@ -1,8 +1,9 @@
-//! Finds out whether another client has written to the cluster, without reading a key.
+//! Detects whether another client has written to the cluster, without reading any key.
 //!
-//! Each node counts the writes of its clients, and the import counts its own. While the import is the only writer, the
-//! difference stays the same. It is read while no write of the import is in flight. A lost reply changes the difference
-//! too, and a node that ends takes its count with it. In all these cases, only a comparison of all keys is sure.
+//! Each node counts the writes of its clients, and the import counts its own. As long as the import is the only writer,
+//! the difference between the two is constant. It is sampled while the import has no write in flight. A lost reply also
+//! changes the difference, and so does a node that exits and loses its counter. After any change, only a comparison of
+//! all keys gives certainty.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +20,8 @@ use crate::import::target::Target;
 /// The node that is asked waits two seconds for its peers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The stream waits during a reading. So the pause after a reading is this many times as long as the reading.
+/// The stream is not applied while the counters are read. To limit that cost, the next reading is due only after this
+/// many times the duration of the last.
 const PAUSE_FACTOR: u32 = 20;
 
 /// The counts at one moment.
@@ -27,7 +29,7 @@ const PAUSE_FACTOR: u32 = 20;
 struct Reading {
     /// `None` for a member that has not answered.
     run_ids: BTreeMap<u64, Option<u64>>,
-    /// The nodes' counts less that of the import, modulo 2⁶⁴.
+    /// The sum of the nodes' counters minus the import's count, modulo 2⁶⁴.
     surplus: u64,
 }
 
@@ -35,14 +37,15 @@ pub(super) struct OtherWriters<'a> {
     target: &'a Target,
     only_db: Option<u64>,
     end: Option<TcpEnd>,
-    /// `None` if no node has told the counts.
+    /// `None` if no node has reported the counters.
     last: Option<Reading>,
-    /// The last reading, as a later run needs it.
+    /// The last reading, in the form that a resumed import needs. It is relative to the persistent count of sent
+    /// writes.
     reading_for_later: Option<Baseline>,
-    /// The last such reading before which no other client has left a write.
+    /// The last such reading at which the cluster was known to contain no writes of other clients.
     pub(super) baseline: Option<Baseline>,
     due_at: Instant,
-    /// Whether writes were put down to the clients of a database that is not followed.
+    /// Whether unexpected writes were attributed to the clients of a database that is not followed.
     has_excused_writes: bool,
 }
 
@@ -69,7 +72,7 @@ impl<'a> OtherWriters<'a> {
         this
     }
 
-    /// Counts the writes since an `earlier` connection's baseline too.
+    /// Makes the next check also cover the time since the baseline of an `earlier` connection.
     pub(super) fn look_back_to(&mut self, earlier: Baseline) {
         if !self.is_as_at(&earlier) {
             (self.last, self.due_at, self.baseline) = (None, Instant::now(), Some(earlier));

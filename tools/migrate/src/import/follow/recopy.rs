@@ -1,4 +1,4 @@
-//! Copies the source's snapshot to the cluster, and single keys anew.
+//! Copies the source's snapshot to the cluster, and copies individual stale keys again.
 
 use std::fs::File;
 use std::io;
@@ -40,7 +40,8 @@ impl Copier<'_> {
         )
     }
 
-    /// Fails if a key is left out, since the stream could make a part of it.
+    /// Writes `files` to the cluster. Fails if a key is left out, because later commands of the stream could then
+    /// create an incomplete version of it.
     pub(super) fn write(
         &self,
         files: &Files,
@@ -55,10 +56,11 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Dumps `keys` to the file, and then asks for the offset.
+    /// Dumps `keys` to the file, and then asks for the source's replication offset.
     ///
-    /// That is no transaction, which a full Redis 7.0 would refuse. A server executes a short pipeline in one go anyway. In a
-    /// long one a write may come between a dump and the offset; the next comparison then finds that key.
+    /// This is a pipeline and not a transaction, because Redis 7.0 refuses transactions when it is out of memory. A
+    /// server executes a short pipeline without interruption anyway. In a long one, a write may occur between a dump
+    /// and the offset; the next comparison then detects that key.
     pub(super) fn fetch(
         &self,
         source: &mut Connection,
@@ -96,7 +98,8 @@ impl Copier<'_> {
         Ok(Recopy { keys, offset: Info::of(&info).offset()? })
     }
 
-    /// Replaces the keys of `recopy`. The cluster must have the stream up to its offset, and no more.
+    /// Replaces the keys of `recopy` in the cluster. The stream must have been applied exactly up to the offset of
+    /// `recopy`.
     pub(super) fn install(&self, session: &mut Session<'_>, recopy: &Recopy) -> anyhow::Result<()> {
         let deletions: Vec<_> =
             recopy.keys.iter().map(|(_, key)| Command::new(&[b"DEL", key])).collect();

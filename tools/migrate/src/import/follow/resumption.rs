@@ -1,5 +1,7 @@
-//! Decides whether an interrupted import may go on. Its clients may have been switched meanwhile, and the import would
-//! undo all that they have written to the cluster.
+//! Decides whether an interrupted import may resume.
+//!
+//! The clients may have been switched to the cluster in the meantime. Resuming would then undo everything that they
+//! have written.
 
 use std::collections::BTreeSet;
 

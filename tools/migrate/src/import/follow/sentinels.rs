@@ -1,7 +1,8 @@
-//! Notices that the source's Sentinels have chosen another master.
+//! Detects that the source's Sentinels have failed over to another master.
 //!
-//! A deposed master takes writes for ten seconds or more, and does not know its fate. But each Sentinel publishes its view
-//! there every two seconds, and a replica gets those messages in its stream.
+//! The old master does not know that it was replaced, and keeps accepting writes for ten seconds or more. But each
+//! Sentinel publishes a hello message with its view of the master there every two seconds, and replicas receive those
+//! messages in the replication stream.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -26,10 +27,10 @@ pub(super) struct Sentinels {
     first: Option<View>,
     /// The followed server, if a Sentinel has named it. Its backlog may still have older views.
     followed: Option<String>,
-    /// Where the import has reached the server, and when.
+    /// The address at which the import first reached the server, and when.
     reached: Option<(SocketAddr, Instant)>,
-    /// When a first view was heard that names another address. That may be a second one of the same server, or be from
-    /// after a failover.
+    /// Set if the first view named a different address: when that view was received. The address may be a second one of
+    /// the same server, or a failover may already have happened.
     doubted_at: Option<Instant>,
     pub(super) heard_at: Option<Instant>,
 }
@@ -39,7 +40,7 @@ pub(super) struct View {
     /// The Sentinels' name for the master.
     pub(super) name: String,
     pub(super) master: String,
-    /// It rises with each failover.
+    /// The master's configuration epoch, which increases with each failover.
     epoch: u64,
 }
 
@@ -58,7 +59,7 @@ impl View {
 }
 
 impl Sentinels {
-    /// Takes a command of the stream. Returns the view in it, if that has a new master.
+    /// Handles a command of the stream. If it is a hello message that announces a new master, returns its view.
     pub(super) fn hear(&mut self, words: &[Bytes]) -> Option<View> {
         let view = View::of(words)?;
         self.note_message(Instant::now());
@@ -79,7 +80,10 @@ impl Sentinels {
             .then_some(view)
     }
 
-    /// A doubt that is still open begins anew after a time in which the Sentinels have not reached the server.
+    /// Records a hello message.
+    ///
+    /// If the Sentinels were silent for a while, and an earlier failover is not yet ruled out, the wait starts again,
+    /// because they could not have demoted the server in that time.
     fn note_message(&mut self, now: Instant) {
         let was_silent = self.heard_at.is_some_and(|at| now > at + 2 * HELLO_INTERVAL_MAX);
         if was_silent && !self.is_earlier_failover_ruled_out(now) {
@@ -93,7 +97,7 @@ impl Sentinels {
         self.reached.get_or_insert((addr, Instant::now()));
     }
 
-    /// Whether a failover from before the import began would have shown by `now`.
+    /// Whether a failover that happened before the import began would have been detected by `now`.
     pub(super) fn is_earlier_failover_ruled_out(&self, now: Instant) -> bool {
         match self.doubted_at {
             // Sentinels that have lost the server cannot demote it.
@@ -102,7 +106,7 @@ impl Sentinels {
         }
     }
 
-    /// Notes that the server at `addr` is followed from now on. The end still waits for a view.
+    /// Switches to the server at `addr`. The cutover still waits for a hello message.
     pub(super) fn turn_to(&mut self, addr: &str) {
         self.first = None;
         self.followed = Some(addr.replace(['[', ']'], ""));

@@ -1,5 +1,7 @@
-//! The stream's bytes between the source and the follower, in a file without a name. A source disconnects a replica
-//! that reads slowly, and the stream goes on while the snapshot is imported.
+//! Buffers the replication stream in an unlinked file, between the receiving thread and the follower.
+//!
+//! The buffer is needed because the source disconnects a replica that reads slowly, and the stream continues while the
+//! snapshot is being imported.
 
 use std::fs::{self, File};
 use std::io;
@@ -60,7 +62,8 @@ impl Spool {
         self.arrived.notify_one();
     }
 
-    /// Appends the next bytes to `buffer`, if some come within `time_max`. Fails after the last ones.
+    /// Appends the next bytes to `buffer`, if any arrive within `time_max`. Fails once the stream has ended and all
+    /// bytes have been read.
     pub(super) fn read(&self, buffer: &mut Vec<u8>, time_max: Duration) -> anyhow::Result<()> {
         let mut state = self.state.lock();
         self.arrived.wait_while_for(

@@ -1,5 +1,6 @@
-//! Compares hashes field by field, with their times. Lengths prove nothing here, since a field expires at each side at
-//! a slightly different moment.
+//! Compares hashes with expiring fields one field at a time, including the expiry times.
+//!
+//! Their lengths cannot be compared, because a field expires at a slightly different moment on each side.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::import::time::UnixClock;
 /// So many hashes are scanned together. A small hash is one page, whatever the scan asks for.
 const HASHES_MAX: usize = 100;
 
-/// Whether these replies to `TYPE` fit a hash, which may have gone with its last field.
+/// Whether these replies to `TYPE` are consistent with a hash. One side may lack the key, because its last field has
+/// expired.
 pub(super) fn may_be_one_hash(kinds: [&Reply; 2]) -> bool {
     let count =
         |name| kinds.iter().filter(|kind| matches!(kind, Reply::Status(it) if it == name)).count();
