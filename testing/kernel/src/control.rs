@@ -1,6 +1,6 @@
-//! What a test calls: it begins a run, starts threads on hosts, and causes faults.
+//! The API for tests: starts a run, starts threads on hosts, and injects faults.
 //!
-//! All but [`run`] panic on a thread that is not simulated.
+//! Every function that acts on a run panics on a thread that is not simulated. Start a simulation with [`run`].
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -14,11 +14,11 @@ use crate::kernel::{Kernel, WALL_START, new_process_id};
 use crate::processes::ProcessId;
 use crate::turn::{Call, Identity};
 
-/// Runs `main` as the first thread of a new simulation. The threads that are left when it returns never run
-/// again, and keep their memory and their files.
+/// Runs `main` as the first thread of a new simulation. Threads that remain when it returns never run again, and their
+/// memory and files are leaked.
 ///
-/// No other thread of the process may work meanwhile. The standard library has locks for the whole process, and a
-/// simulated thread that waits for one is woken only by a thread of its own run.
+/// No other thread of the process may be active during a run. The standard library has process-wide locks, and a
+/// simulated thread that waits for one can be woken only by a thread of its own run.
 pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
     struct Leave;
 
@@ -28,7 +28,7 @@ pub fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
         }
     }
 
-    // A new thread has drawn no keys for hash maps yet.
+    // Use a new thread, so that its random keys for hash maps are drawn from the seed.
     let result = thread::scope(|scope| {
         let simulate = || {
             c_library::enter(first_thread_of_new_kernel(seed));
@@ -61,7 +61,7 @@ pub fn elapsed() -> Duration {
     call().kernel().scheduler.now
 }
 
-/// What a wall clock shows that is right.
+/// The simulated wall-clock time, without any host's clock error.
 pub fn true_wall_time() -> SystemTime {
     SystemTime::UNIX_EPOCH + WALL_START + elapsed()
 }
@@ -88,7 +88,7 @@ pub fn cut_one_way(from: Host, to: Host) {
     call().kernel().network.links.link(from, to).is_cut = true;
 }
 
-/// Ends a [`cut`] or a [`cut_one_way`]. A connection goes on at its next retransmission.
+/// Heals a [`cut`] or a [`cut_one_way`]. A connection resumes at its next retransmission.
 pub fn mend(one: Host, other: Host) {
     for (from, to) in [(one, other), (other, one)] {
         call().kernel().network.links.link(from, to).is_cut = false;
@@ -201,9 +201,10 @@ impl Host {
         call().kernel().wall_errors.insert(self, millis);
     }
 
-    /// Sets the memory that the host's next threads find, and how long they take for one step of a script. The defaults
-    /// are 8 GiB and 20 ns. Host 0 is the real machine, on which a script takes no virtual time. A child process has
-    /// that machine's hardware on every host.
+    /// Sets the memory size that the host's future threads see, and the virtual time that one step of a script takes.
+    ///
+    /// The defaults are 8 GiB and 20 ns. Host 0 is the real machine, on which a script takes no virtual time. A child
+    /// process sees the real machine's hardware on every host.
     pub fn set_hardware(self, memory_bytes: u64, step_time: Duration) {
         let call = call();
         let mut kernel = call.kernel();
@@ -224,7 +225,8 @@ impl Host {
         let mut kernel = call.kernel();
         let mut disk = kernel.disk(self).clone();
         change(&mut disk);
-        // The copy is allocated while the kernel is locked, unlike a string that `change` may have moved in.
+        // Clone again so that all of the disk's strings are in shared memory. `change` may have moved in one that was
+        // allocated without the kernel's lock.
         *kernel.disk(self) = disk.clone();
     }
 }

@@ -8,7 +8,7 @@ use crate::processes::ProcessId;
 use crate::scheduler::ObjectId;
 use crate::tcp::{Errno, Network};
 
-/// Simulated descriptors begin here, far above the real ones. None is given twice.
+/// Simulated descriptors begin here, far above the real ones. They are never reused.
 const FIRST: c_int = 1 << 30;
 
 pub(crate) fn is_simulated(descriptor: c_int) -> bool {
@@ -167,7 +167,7 @@ impl Descriptors {
             flags != 0
         });
 
-        // The reported objects go to the end, so that the next wait begins with those that found no room.
+        // Move the reported objects to the end, so that the next wait starts with those that did not fit into this one.
         ready_list.rotate_left(events.len());
         self.ready_lists.insert(epoll, ready_list);
         Ok(events)

@@ -1,4 +1,4 @@
-//! The speed and the room of each host's disk. The files themselves are real.
+//! The speed and capacity of each host's simulated disk. The files themselves are real.
 
 use std::collections::BTreeMap;
 use std::ffi::c_int;
@@ -17,15 +17,15 @@ pub(crate) const BLOCK_BYTES: u64 = 4096;
 pub struct Disk {
     /// How long a sync takes.
     pub sync_time: Range<Duration>,
-    /// A part of a path, and how much longer each write and each sync of such a file takes.
+    /// A substring of a path, and the extra delay of each write and sync of a matching file.
     pub slow_files: Option<(String, Duration)>,
     /// Whether each sync fails with `EIO`.
     pub fails_syncs: bool,
     /// The size of the file system.
     pub total_bytes: u64,
-    /// By how much the files may still grow. A file that is deleted makes room.
+    /// The free space. Deleting a file increases it.
     pub free_bytes: u64,
-    /// Whether another program takes that room at once.
+    /// If set, deleting a file frees no space, as if another program took it immediately.
     pub has_rival: bool,
 }
 

@@ -15,7 +15,7 @@ use crate::processes::{ProcessId, Processes};
 use crate::scheduler::{ObjectId, Scheduler, Signal, ThreadId, Timer};
 use crate::tcp::{Errno, Network};
 
-/// What the monotonic clock of every host shows at the start. Programs subtract from that clock.
+/// The initial value of every host's monotonic clock. It is large because programs subtract durations from that clock.
 pub(crate) const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
 
 /// The true Unix time at the start.
@@ -23,7 +23,7 @@ pub(crate) const WALL_START: Duration = Duration::from_secs(1_800_000_000);
 
 const DEFAULT_MEMORY_BYTES: u64 = 8 << 30;
 
-/// The time for which the prices of a script's steps are calibrated.
+/// The time per step for which the cost of scripts is calibrated.
 const DEFAULT_STEP_TIME: Duration = Duration::from_nanos(20);
 
 /// An id that no process of this run, or of an earlier one, has had.

@@ -1,4 +1,4 @@
-//! A simulated operating system, under code that does not know of it.
+//! A simulated operating system, for deterministic tests of unmodified code.
 //!
 //! A program that links this crate gets its own versions of some sixty functions of the C library. On a
 //! thread that was started within [`run`] they are simulated, and on all other threads they call the real
@@ -43,10 +43,13 @@
 //! # std::io::Result::Ok(())
 //! ```
 //!
+//! The one simulated thread that is running, and its process, are said to have the *turn*.
+//!
 //! The modules, from the top down:
-//! - `control`: what a test calls.
-//! - `c_library`: the replaced functions. They turn pointers into values, and have all `unsafe` code.
-//! - `turn`: passes the turn from thread to thread, with the contexts and the shared memory of `c_library`.
+//!
+//! - `control`: the API for tests.
+//! - `c_library`: the replaced functions. They convert pointers into values, and contain all `unsafe` code.
+//! - `turn`: passes the turn from thread to thread, using the contexts and the shared memory of `c_library`.
 //! - `kernel`: the whole state, made of `descriptors`, `tcp` with its `links`, `disk`, `processes` and `scheduler`.
 
 mod c_library;

@@ -9,7 +9,8 @@ use std::ops::{Deref, DerefMut};
 pub(crate) struct NumberMap<K, V>(HashMap<K, V, BuildHasherDefault<NumberHasher>>);
 
 impl<K, V> Default for NumberMap<K, V> {
-    /// A map without capacity points to a static variable, whose address differs in the other processes of a run.
+    /// Always allocates. A map without capacity points to a static variable, whose address differs in the other
+    /// processes of a run.
     fn default() -> Self {
         Self(HashMap::with_capacity_and_hasher(1, BuildHasherDefault::new()))
     }

@@ -8,11 +8,11 @@ use libc::pid_t;
 
 use crate::host::Host;
 
-/// The ids of simulated children begin here. Linux gives no id above 2²², so a call that is not simulated
-/// cannot reach an unrelated process through one.
+/// The first simulated process id. Linux assigns no id above 2²², so passing one to an unsimulated call cannot affect
+/// an unrelated process.
 const FIRST_SIMULATED_PID: pid_t = 1 << 30;
 
-/// The position of a process in the table. None is given twice.
+/// The index of a process in the table. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ProcessId(u32);
 

@@ -12,7 +12,7 @@ use crate::host::Host;
 use crate::number_map::NumberMap;
 use crate::processes::ProcessId;
 
-/// The position of a thread in the scheduler's table. None is given twice.
+/// The index of a thread in the scheduler's table. It is never reused.
 pub(crate) type ThreadId = usize;
 
 /// The number of a socket, an `epoll` instance or an `eventfd`.
@@ -48,7 +48,7 @@ pub(crate) enum Timer {
     Probe(ObjectId),
 }
 
-/// When a timer is due. The number keeps timers of one moment in the order of their making.
+/// When a timer is due, and a sequence number that orders simultaneous timers by their creation.
 type TimerKey = (Duration, u64);
 
 pub(crate) struct Thread {
@@ -75,7 +75,7 @@ pub(crate) struct Scheduler {
     pub(crate) stopped: BTreeSet<ProcessId>,
     /// The thread that has the turn.
     pub(crate) running: ThreadId,
-    /// The thread that gets the next turn if it can run, where that is not left to chance.
+    /// If set, this thread gets the next turn instead of a random one, provided that it can run.
     pub(crate) next: Option<ThreadId>,
     threads: Vec<Option<Thread>>,
     /// The threads by the first address of their thread-local variables.
@@ -130,7 +130,7 @@ impl Scheduler {
         self.threads[id].is_some()
     }
 
-    /// Adds a thread that is neither runnable nor waiting, as the one that runs is.
+    /// Adds a thread. Like the running thread, it is in neither the run queue nor a wait list.
     pub(crate) fn add_thread(
         &mut self,
         host: Host,

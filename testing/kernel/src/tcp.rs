@@ -226,8 +226,8 @@ impl Network {
         Ok(())
     }
 
-    /// Whether another socket of the same protocol keeps this one from `address`. As with `SO_REUSEADDR`, a TCP socket does
-    /// that only if it listens.
+    /// Whether another socket of the same protocol prevents this one from binding to `address`. As with `SO_REUSEADDR`,
+    /// only a listening TCP socket does.
     fn is_in_use(&self, id: ObjectId, address: SocketAddrV4) -> bool {
         let Socket { host, ref state, .. } = self.sockets[&id];
         if *state == State::Datagram {
@@ -388,7 +388,7 @@ impl Network {
         let socket = self.socket(id);
         if socket.options.keeps_alive && socket.lost_probes.is_none() {
             socket.lost_probes = Some(0);
-            // The option for the idle time is set right after the one that switches probes on.
+            // Defer the first probe, because programs set the idle time right after they enable keep-alive.
             scheduler.set_timer(scheduler.now + Duration::from_secs(1), Timer::Probe(id));
         }
     }
@@ -537,7 +537,7 @@ impl Network {
         let is_remote_broken = self.get(remote).is_none_or(|other| other.state == State::Broken);
         let room = match self.room_at(remote) {
             Some(room) => room,
-            // A socket that was closed in order still acknowledges the end of the stream.
+            // A socket that was closed gracefully still acknowledges the end of the stream.
             None if !has_bytes && self.sockets[&id].is_at_end => {
                 self.socket(id).sending.is_end_acknowledged = true;
                 return;
@@ -573,7 +573,7 @@ impl Network {
         self.changed.push_back(remote);
     }
 
-    /// Lets the bytes arrive that a socket sends without waiting for an acknowledgement.
+    /// Delivers the bytes that a socket can send without waiting for an acknowledgement.
     fn send_first_window(&mut self, id: ObjectId) {
         if let State::Connected(remote) = self.sockets[&id].state
             && let Some(room) = self.room_at(remote)

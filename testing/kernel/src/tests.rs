@@ -1,4 +1,4 @@
-//! Tests of the kernel. Those of TCP run on the real Linux too, and must see the same there.
+//! Tests of the simulated kernel. The TCP tests also run on real Linux, and must observe the same behaviour there.
 
 use std::collections::HashSet;
 use std::env;
@@ -67,7 +67,7 @@ fn on_both(test: fn(TcpStream, TcpStream)) {
     run(1, connect_and_test);
 }
 
-/// Waits until `stream` has any of `flags`, an error or a hang-up, and returns all that it has of those.
+/// Waits until `stream` reports any of `flags`, an error or a hang-up, and returns the reported flags.
 fn wait_for(stream: &TcpStream, flags: EventFlags) -> EventFlags {
     let epoll = epoll::create(CreateFlags::CLOEXEC).unwrap();
     epoll::add(&epoll, stream, EventData::new_u64(0), flags).unwrap();
@@ -470,7 +470,7 @@ fn a_disk_has_the_room_and_the_speed_that_it_was_given() {
 }
 
 /// `rustix` implements `poll` with `ppoll`. The real function would report a simulated socket as invalid, which a
-/// caller takes for ready.
+/// caller would mistake for readiness.
 #[test]
 fn a_file_is_modified_at_the_wall_time_of_its_host() {
     own_process!();

@@ -1,7 +1,8 @@
-//! Passes the turn from thread to thread, so that exactly one simulated thread runs.
+//! Passes the *turn* (the right to run) from thread to thread, so that exactly one simulated thread runs at a time.
 //!
-//! A thread takes its identity out of its thread-local variable while it makes a [`Call`]. So all that
-//! the kernel itself asks of the C library goes to the real one, the wait for the next turn included.
+//! During a [`Call`], a thread's identity is removed from its thread-local variable, so it looks like a real thread.
+//! The kernel's own calls of the C library therefore reach the real functions. That includes the wait for the next
+//! turn.
 
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut, Range};
@@ -115,7 +116,7 @@ impl DerefMut for LockedKernel {
     }
 }
 
-/// A simulated thread's visit to the kernel.
+/// A call of a simulated thread into the kernel, like a system call.
 pub(crate) struct Call {
     pub(crate) identity: Identity,
     pub(crate) host: Host,
@@ -158,7 +159,7 @@ impl Call {
         self.switch();
     }
 
-    /// Now and then takes the processor from the thread.
+    /// Preempts the thread with a probability of one in `PREEMPTION_RARITY`.
     pub(crate) fn maybe_preempt(&self) {
         let mut kernel = self.kernel();
         if !kernel.scheduler.random.chance(1, PREEMPTION_RARITY) {

@@ -1,10 +1,9 @@
 //! Finds the operation to blame for a key that is not linearizable.
 //!
-//! The history up to some moment is a history too: it holds the operations that were called by
-//! then, and those that had not returned may or may not have taken effect. Once such a prefix is
-//! not linearizable, no longer prefix is. So bisection finds the first return that breaks
-//! linearizability. That is always the return of a get, because a write that returns last can
-//! always be placed last.
+//! Any prefix of a history, up to some moment, is also a history. It holds the operations that were called by then, and
+//! those that had not returned may or may not have taken effect. If a prefix is not linearizable, no longer prefix is.
+//! So a binary search finds the first return that breaks linearizability. That is always the return of a get, because a
+//! write that returns last can always be ordered last.
 
 use std::collections::HashSet;
 use std::time::Instant;

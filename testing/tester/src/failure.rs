@@ -1,4 +1,4 @@
-//! A finding with the steps that lead to it, as the user reads it.
+//! A test failure and the steps that reproduce it, formatted for the user.
 
 use std::fmt::{self, Debug, Display};
 use std::time::Duration;
@@ -25,7 +25,8 @@ impl Failure {
         self.seed
     }
 
-    /// How many commands, reads and faults are left after shrinking. A failure of the long run lists none.
+    /// The number of commands, reads and faults that remain after shrinking. It is 0 for a failure in the long run,
+    /// which uses no cluster.
     pub fn steps(&self) -> usize {
         self.plan.steps.len()
     }

@@ -1,6 +1,6 @@
 //! Compares two values field by field, as `Debug` shows them.
 
-/// A field that two values do not have in common.
+/// A field in which two values differ.
 pub(crate) struct Field<'a> {
     /// Such as `books.accounts`. It is empty for the whole value.
     pub(crate) path: String,

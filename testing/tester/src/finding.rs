@@ -1,7 +1,8 @@
-//! What a run can find, and how a finding ends the run.
+//! The problems that a run can detect (*findings*), and how a finding aborts the run.
 //!
-//! Findings arise deep inside a peer's step, where no error can be returned. So they unwind, as the machine's own
-//! panics do. Raft catches some panics, and the thread therefore also remembers its first finding.
+//! Findings arise deep inside a call of a peer, where no error can be returned. So they unwind the stack, like the
+//! state machine's own panics. Because Raft catches some panics, the first finding is also stored in a thread-local
+//! variable.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
@@ -22,11 +23,11 @@ pub enum Problem {
     WrongSnapshot,
     /// A command takes effect twice, after a retry or a restart.
     AppliedTwice,
-    /// A machine on disk comes back without changes that it states to have.
+    /// After a restart, a state machine on disk lacks changes that its applied index claims to include.
     LostAtRestart,
     /// A node refuses to start with the machine's applied index.
     CannotStart,
-    /// A client gets an answer that no state between its call and its return has.
+    /// A client gets a result that matches no state between its call and its return.
     NotLinearizable,
     /// The [invariant](crate::Tester::invariant) does not hold.
     BrokenInvariant,
@@ -54,13 +55,13 @@ pub(crate) fn found(problem: Problem, text: String) -> ! {
     panic::resume_unwind(Box::new(problem))
 }
 
-/// Runs `code`, whose panic is a finding about `what`.
+/// Runs `code`, and turns a panic into a finding that names `what`.
 pub(crate) fn guard<T>(what: impl Display, code: impl FnOnce() -> T) -> T {
     panic::catch_unwind(AssertUnwindSafe(code))
         .unwrap_or_else(|_| found(Problem::Panic, format!("{what} {}", LAST_PANIC.take())))
 }
 
-/// Returns the result of `run`, or its first finding. A finding does not end an outer run.
+/// Returns the result of `run`, or its first finding. Calls may be nested: a finding aborts only the innermost.
 pub(crate) fn watch<T>(run: impl FnOnce() -> T) -> Result<T, Finding> {
     // Shrinking repeats a panic hundreds of times, so the panics of this thread are not printed meanwhile.
     static HOOK: Once = Once::new();

@@ -1,7 +1,9 @@
-//! The states and answers of a copy of the machine that applies the log once, and meets no fault.
+//! The reference history: the states and results of a copy of the state machine that applies the log once, without
+//! faults.
 //!
-//! A *position* is a number of applied commands. The log gives the order of the commands, so the check for
-//! linearizability needs no search: each answer must have a position that is not before those already answered.
+//! A *position* is a number of applied commands. The log fixes the order of the commands, so checking linearizability
+//! needs no search. Each result must match a position that is no earlier than any position that clients had observed
+//! when the operation began.
 
 use std::sync::Arc;
 
@@ -83,7 +85,10 @@ impl History {
         self.states.push(State::of(&mut *self.machine));
     }
 
-    /// A machine may keep books of the duplicates that it has seen, so the query decides if there is one.
+    /// Fails if the repeated command of `step` changed the state.
+    ///
+    /// A state machine may legitimately record the duplicates that it has seen. So if there is a query, only its result
+    /// is compared.
     fn require_no_effect(&self, step: usize) {
         let [.., before, after] = &self.states[..] else { return };
         let has_effect = match before.query {
@@ -112,7 +117,7 @@ impl History {
         }
     }
 
-    /// How `machine` and its last `answer` differ from those at `position`, as the end of a sentence.
+    /// How `machine` and its last `answer` differ from the history at `position`, as the end of a failure message.
     pub(crate) fn difference(
         &self,
         position: usize,
@@ -177,7 +182,8 @@ impl History {
         })
     }
 
-    /// The position of the `answer` to the command of `step`, which was submitted when clients knew of `floor`.
+    /// The position at which the command of `step` returned `answer`. It must be after `floor`, the latest position
+    /// that clients had observed when it was submitted.
     pub(crate) fn place_answer(&self, step: usize, answer: &str, floor: usize) -> usize {
         let nth =
             self.records[floor..].iter().position(|it| it.step == step && it.answer == answer);
@@ -193,7 +199,8 @@ impl History {
         )
     }
 
-    /// The first position from `floor` on at which the query has this `answer`. Otherwise returns the end of a sentence.
+    /// The first position from `floor` on at which the query returns `answer`. If there is none, the error is the end
+    /// of a failure message.
     pub(crate) fn place_read(&self, answer: &str, floor: usize) -> Result<usize, String> {
         let nth =
             self.states[floor..].iter().position(|state| state.query.as_deref() == Some(answer));

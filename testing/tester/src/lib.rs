@@ -27,9 +27,12 @@
 //! Tester::new(Counter::default, |random| random.u64(1..10)).query(|counter| counter.0).run();
 //! ```
 //!
-//! A seed gives a *plan* of commands, reads and faults. Three *replicas* play it in virtual time. A further copy of the
-//! machine applies the log without any fault, and its *history* is what the replicas and the clients' answers must
-//! agree with. Beside the cluster, a *pair* of copies checks large states, and that no clock has an effect.
+//! Each seed generates a *plan* of commands, reads and faults, which three *replicas* execute in virtual time. An
+//! additional copy of the state machine applies the log without any fault. Its *history* of states and results is the
+//! reference with which the replicas and the clients' results must agree.
+//!
+//! Separately from the cluster, a *pair* of copies checks large states, and checks that the state machine does not
+//! depend on a clock.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

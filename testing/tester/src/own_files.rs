@@ -1,9 +1,9 @@
-//! What a crash leaves of the files that a machine keeps by itself.
+//! Simulates a crash for a state machine that keeps its own files.
 
 use std::path::Path;
 use std::{fs, io};
 
-/// Drops `process`, and undoes what its destructors write to `dir`. A killed process runs none.
+/// Drops `process`, and undoes whatever its destructors write to `dir`, because a killed process runs no destructors.
 pub(crate) fn kill<P>(process: P, dir: &Path) -> io::Result<()> {
     let aside = tempfile::tempdir()?;
     let copy = aside.path().join("copy");

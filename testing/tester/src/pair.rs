@@ -1,7 +1,7 @@
-//! Gives the same commands to two copies of the machine, without a cluster. The second copy restores snapshots, or
-//! has a false clock.
+//! Applies the same commands to two copies of the state machine, without a cluster. The second copy restores snapshots,
+//! and may have a fake clock.
 //!
-//! A pair is far quicker than a cluster, so it also reaches large states.
+//! A pair is much faster than a cluster, so it can also reach large states.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::finding::{DETERMINISM, Finding, Problem, WHOLE_SNAPSHOT, found, watch
 use crate::state::State;
 use crate::subject::{Command, Machine, Subject, new_machine, restored_machine, stored_snapshot};
 
-/// The long run has so many commands. A slow machine gets as many as fit into the time.
+/// The minimum and maximum number of commands in the long run. Beyond the minimum, the run ends after `LONG_RUN_MAX`.
 const LONG_RUN_COMMANDS: Range<usize> = 500..10_000;
 const LONG_RUN_MAX: Duration = Duration::from_secs(1);
 
@@ -26,7 +26,7 @@ const SNAPSHOT_BYTES_MAX: usize = 4 << 20;
 /// The states are compared each time the number of commands has grown by this fraction.
 const GROWTH_DIVISOR: u64 = 8;
 
-/// A snapshot or a clock gets the blame only if so many pairs agree without it.
+/// A difference is attributed to snapshots or to a clock only if this many pairs agree without them.
 const REPLAYS: usize = 6;
 
 const NO_CLOCK: &str = "The state, its snapshot and the answers must not depend on `SystemTime` or `Instant`. Put the \
@@ -85,7 +85,7 @@ pub(crate) fn check_clocks(subject: &Arc<dyn Subject>, commands: &[Arc<Command>]
         return;
     }
     for clock in FALSE_CLOCKS {
-        // A machine may rightly give up at a clock that jumps, for example while it measures itself.
+        // Ignore panics: a state machine may legitimately fail when a clock jumps, for example while timing itself.
         let treatment = Treatment { clock, restores: true };
         if let Ok(Err(difference)) = watch(|| replay(subject, commands, treatment)) {
             blame(subject, commands, clock, &difference);
@@ -93,8 +93,9 @@ pub(crate) fn check_clocks(subject: &Arc<dyn Subject>, commands: &[Arc<Command>]
     }
 }
 
-/// Ends the run with the simplest cause that makes a pair differ. A pair that restores and has this `clock` has shown
-/// `difference`.
+/// Finds the simplest cause that makes a pair differ, and aborts the run with it.
+///
+/// `difference` was observed in a pair whose second copy restores snapshots and has `clock`.
 fn blame(
     subject: &Arc<dyn Subject>,
     commands: &[Arc<Command>],

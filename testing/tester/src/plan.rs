@@ -1,4 +1,5 @@
-//! What happens in one run. Each fault ends by itself, so any step can be left out of a plan.
+//! The plan of one run: its commands, reads and faults. Every fault heals automatically, so shrinking can remove any
+//! step.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -16,12 +17,12 @@ pub(crate) const NODES: [PeerId; 3] = [PeerId(1), PeerId(2), PeerId(3)];
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retries {
-    /// They give it up.
+    /// They do not retry it.
     #[default]
     Never,
     /// They submit the same command again, so the machine must recognise it.
     Plain,
-    /// The machine is wrapped in `Once`, and they repeat the command under its number.
+    /// The state machine is wrapped in `Once`, and they retry the command with the same sequence number.
     Once,
 }
 
@@ -32,8 +33,8 @@ pub enum Reads {
     /// With `read`, at any node.
     #[default]
     Linearizable,
-    /// With `read_stale`, at any node. The answers must be linearizable all the same, so a failure shows what a
-    /// program can see that reads this way.
+    /// With `read_stale`, at any node. The results are still checked for linearizability, so a failure shows which
+    /// anomalies a program with such reads can observe.
     Stale,
 }
 
@@ -77,7 +78,7 @@ pub(crate) enum Target {
     All,
 }
 
-/// Draws the steps around so many `commands`.
+/// Generates a random sequence of steps that contains the given number of `commands`.
 pub(crate) fn draw_steps(subject: &dyn Subject, commands: usize, random: &mut Rng) -> Vec<Step> {
     let mut actions = Vec::new();
     for _ in 0..commands {
@@ -103,7 +104,7 @@ pub(crate) fn draw_steps(subject: &dyn Subject, commands: usize, random: &mut Rn
         });
     }
 
-    // After a short pause, the next step meets the messages and writes of this one.
+    // After a short pause, the next step overlaps with the messages and writes of this one.
     let mut pause =
         || if random.bool() { micros(random.u64(..6_000)) } else { millis(random.u64(20..250)) };
     actions.into_iter().map(|action| Step { action, pause: pause() }).collect()
@@ -126,7 +127,7 @@ impl Plan {
         self.steps.iter().filter_map(command_of).collect()
     }
 
-    /// The simplest part of this plan that `still_fails`.
+    /// Shrinks the plan to a simpler one for which `still_fails` is true.
     pub(crate) fn shrunk(mut self, mut still_fails: impl FnMut(&mut Self) -> bool) -> Self {
         let mut try_change = |plan: &mut Self, change: &dyn Fn(&mut Self)| {
             let mut changed = plan.clone();
@@ -158,7 +159,7 @@ impl Plan {
         self
     }
 
-    /// The other steps keep their times.
+    /// Removes the steps `first..end`. Their pauses are added to the preceding step, so the others keep their timing.
     fn leave_out(&mut self, first: usize, end: usize) {
         let pause: Duration = self.steps.drain(first..end).map(|step| step.pause).sum();
         if let Some(before) = self.steps[..first].last_mut() {

@@ -1,4 +1,4 @@
-//! Says what a long test is doing, also if the machine hangs.
+//! Periodically prints what a long test is doing, even if the state machine hangs.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};

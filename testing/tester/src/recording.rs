@@ -1,4 +1,4 @@
-//! A file of commands, answers and snapshots, which later builds of a machine must agree with.
+//! A golden file of commands, results and snapshots, with which later builds of a state machine must stay compatible.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -33,7 +33,7 @@ struct Period {
     entries: Vec<Entry>,
     #[serde(with = "hex")]
     snapshot: Vec<u8>,
-    /// That of the machine's view, if it has one.
+    /// The digest of the state machine's view, if it has one.
     digest: Option<String>,
 }
 
@@ -46,7 +46,8 @@ struct Entry {
     encoded_answer: Vec<u8>,
 }
 
-/// Checks the machine against the file, or records that file with so many `commands` before each snapshot.
+/// Checks the state machine against the file. If the file is missing, records it, with `commands` commands before each
+/// snapshot.
 pub(crate) fn check(
     subject: &Arc<dyn Subject>,
     path: &Path,
@@ -113,8 +114,10 @@ impl Recording {
         fs::write(path, serde_json::to_string_pretty(self)? + "\n")
     }
 
-    /// A snapshot's format may change. So the bytes that are compared are both written by this build: from the
-    /// restored state, and from the replayed one.
+    /// Replays the recorded commands, and checks each recorded snapshot against the replayed state.
+    ///
+    /// The snapshot format may change, so the recorded bytes are not compared directly. Instead, this build serialises
+    /// both the restored state and the replayed one.
     fn verify(&self, subject: &Arc<dyn Subject>) -> Result<(), String> {
         let mut machine = new_machine(subject);
         let mut id = EntryId::default();

@@ -1,4 +1,4 @@
-//! A copy of the user's machine inside a peer. It is compared with the history whenever it has changed.
+//! A copy of the user's state machine inside a Raft peer. It is compared with the history after every change.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::finding::{DETERMINISM, Problem, WHOLE_SNAPSHOT, found};
 use crate::history::History;
 use crate::subject::{Machine, Source};
 
-/// A snapshot or a restart gets the blame only if so many new copies agree with the history.
+/// A difference is attributed to a snapshot or a restart only if this many fresh copies agree with the history.
 const REPLAYS: usize = 12;
 
 /// Where a replica has its state from.
@@ -24,7 +24,7 @@ pub(crate) enum Origin {
 
 pub(crate) struct Replica {
     node: PeerId,
-    /// `Once` lends its machine only for reading.
+    /// In a `RefCell`, because `Once` gives only shared access to its state machine.
     machine: RefCell<Box<dyn Machine>>,
     history: Arc<Mutex<History>>,
     origin: Origin,
@@ -45,7 +45,10 @@ impl Replica {
         Self { node, machine: machine.into(), history, origin, stated_index, position: None.into() }
     }
 
-    /// A snapshot that loses something has the same bytes again after a restore, so the loss may first show here.
+    /// Runs the query, and checks its result if the state came from a snapshot.
+    ///
+    /// If a snapshot omits some state, the restored copy produces the same snapshot bytes again. Only the query may
+    /// then reveal the loss.
     pub(crate) fn query(&self) -> Option<String> {
         let answer = self.machine.borrow().query()?;
 
@@ -60,7 +63,8 @@ impl Replica {
         Some(answer)
     }
 
-    /// Compares a state that was opened or restored, now that its peer is at `applied`. Returns its origin then.
+    /// Compares a newly opened or restored state with the history at index `applied`, and returns its origin. Returns
+    /// `None` if it was already compared.
     pub(crate) fn compare_if_new(&self, applied: Index) -> Option<Origin> {
         if self.position.get().is_some() {
             return None;

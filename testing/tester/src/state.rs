@@ -1,7 +1,7 @@
-//! What the tester sees of a machine at one moment, and how it shows the difference between two states.
+//! The observable state of a state machine at one moment, and how a difference between two states is reported.
 //!
-//! Right copies differ in what `Debug` shows: in caches, statistics and paths. So a message takes its value from the
-//! query, or from a field that the snapshots are known to hold.
+//! Even correct copies differ in their `Debug` output, for example in caches, statistics and paths. So a message shows
+//! the query's result, or a field that is known to be in the snapshots.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ impl State {
         let (expected_copy, saved_again) = restored(expected)?;
         let (twin, saved_by_twin) = restored(expected)?;
 
-        // Even twins differ in a path, in the time of their start, or in the order of a `HashMap`.
+        // Even two copies of the same snapshot can differ in a path, a start time, or the order of a `HashMap`.
         let unstable = differences(&twin, &expected_copy);
         let is_stable = |field: &&Field| unstable.iter().all(|other| other.path != field.path);
         let saved = differences(&found_copy, &expected_copy);
@@ -92,7 +92,7 @@ impl State {
             return live.iter().find(is_reordered).map(show);
         }
 
-        // If `restore` drops a field, only the live copies show it. Of several fields, any could be that one.
+        // If `restore` drops a field, only the live copies show it. It can be named only if exactly one field differs.
         let drops_field =
             saved_again == saved_by_twin && saved_again != expected.fingerprint.snapshot;
         let [field] = live.iter().filter(is_stable).collect::<Vec<_>>()[..] else { return None };

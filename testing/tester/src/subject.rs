@@ -1,4 +1,5 @@
-//! The user's machine, commands and checks, without their types. All calls of the user's code pass through here.
+//! Type-erased wrappers for the user's state machine, commands and checks. All calls into the user's code go through
+//! here.
 
 use std::fmt::{self, Debug, Display};
 use std::io::{self, Write};
@@ -32,7 +33,7 @@ impl Display for Command {
     }
 }
 
-/// What must be equal in equal states: the digest of the view, or for a machine without one the snapshot.
+/// The value by which states are compared: the digest of the view or, for a state machine without a view, the snapshot.
 pub(crate) struct Fingerprint {
     pub(crate) snapshot: Vec<u8>,
     pub(crate) digest: Option<Digest>,
@@ -88,7 +89,7 @@ pub(crate) fn stored_snapshot(machine: &mut dyn Machine) -> Vec<u8> {
     bytes
 }
 
-/// One copy of the user's machine. Its answers are texts.
+/// One copy of the user's state machine. Its results are formatted with `Debug`.
 pub(crate) trait Machine: Send {
     fn apply(&mut self, id: EntryId, command: &Command) -> String;
     /// The bytes of the last answer. They are empty unless outputs are encoded.
@@ -299,7 +300,7 @@ impl Frozen for GuardedFrozen {
         self.0.below()
     }
 
-    /// The buffer tells the machine's errors from those of the disk.
+    /// Writes into a buffer first, to distinguish the state machine's errors from those of the disk.
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut content = Vec::new();
         if let Err(error) =

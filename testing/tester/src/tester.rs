@@ -27,10 +27,10 @@ use crate::subject::{Functions, Machine, Subject, encode_output, new_machine};
 const SHRINKING_RUNS_MAX: u32 = 400;
 const SHRINKING_MAX: Duration = Duration::from_secs(60);
 
-/// A shorter plan has other timings, so it gets this many seeds to fail with.
+/// A shrunk plan has different timing, so this many seeds are tried to reproduce the failure.
 const SHRINKING_SEEDS: usize = 3;
 
-/// A clock that counts seconds has moved after this time.
+/// After this time, even a clock with a resolution of one second has advanced.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
 
 /// Tests the state machine `M`. The [front page](crate) has an example.
@@ -44,8 +44,10 @@ pub struct Tester<M: StateMachine> {
 }
 
 impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
-    /// A tester for the machines that `new` makes, in their initial state. `commands` draws one command; let it choose
-    /// among few keys and small numbers, so that commands meet.
+    /// Creates a tester for the state machines that `new` returns in their initial state.
+    ///
+    /// `commands` generates one random command. It should choose among few keys and small numbers, so that commands
+    /// interact.
     pub fn new(
         new: impl Fn() -> M + Send + Sync + 'static,
         commands: impl Fn(&mut Rng) -> M::Command + Send + Sync + 'static,
@@ -55,8 +57,10 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         tester
     }
 
-    /// Like [`new`](Self::new), for a machine with files of its own. `open` gets a temporary directory for each node,
-    /// and the same one after a restart. A crash comes between two commands, and leaves the files as they are then.
+    /// Like [`new`](Self::new), for a state machine that keeps its own files.
+    ///
+    /// `open` gets a temporary directory for each node, and the same one after a restart. A simulated crash occurs
+    /// between two commands, and leaves the files as they are at that moment.
     pub fn on_disk(
         open: impl Fn(&Path) -> M + Send + Sync + 'static,
         commands: impl Fn(&mut Rng) -> M::Command + Send + Sync + 'static,
@@ -96,7 +100,8 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         self
     }
 
-    /// Also checks and records the bytes of outputs, which a `Node` sends to others, and `Once` keeps in snapshots.
+    /// Also checks and records the encoded bytes of outputs. They matter because a `Node` sends them to other nodes,
+    /// and `Once` stores them in snapshots.
     pub fn encoded_outputs(mut self) -> Self
     where
         M::Output: Wire,
@@ -138,8 +143,10 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         }
     }
 
-    /// Makes the runs and one long run, and returns the first failure. Success takes at least a second, because the first run's log is
-    /// applied again once the clock has moved.
+    /// Performs one run per seed and one long run, and returns the first failure.
+    ///
+    /// A successful check takes at least a second, because the first run's log is applied again after the real clock
+    /// has advanced.
     pub fn check(&self) -> Result<Summary, Failure> {
         let subject = self.subject();
         let mut summary = Summary { has_false_clocks: clock::take_over(), ..Summary::default() };
@@ -157,7 +164,8 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
                     });
                 }
                 Err(finding) => {
-                    // If a clock has ticked during this run, no shorter run would fail.
+                    // Check for a dependence on the clock first. If a clock tick during this run caused the failure, no
+                    // shorter run would reproduce it.
                     first_run.map_or(Ok(()), LateReplica::replay)?;
                     return Err(shrink(&subject, Failure { seed, finding, plan }, &progress));
                 }
@@ -177,10 +185,11 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Tester<M> {
         Ok(summary)
     }
 
-    /// Panics unless the commands and snapshots in the file at `path` still mean what they meant.
+    /// Checks backward compatibility: panics unless the commands and snapshots in the file at `path` still give the
+    /// recorded results.
     ///
-    /// If there is no such file, this records one, and panics to say so. Commit the file, and keep it as long as a node
-    /// may have a log or a snapshot of that build. Record a further file for new commands.
+    /// If the file does not exist, this records it, and panics to say so. Commit the file, and keep it as long as any
+    /// node may have a log or a snapshot from that build. For new commands, record an additional file.
     #[track_caller]
     pub fn assert_recorded(&self, path: impl AsRef<Path>) {
         let path = path.as_ref();
@@ -247,7 +256,10 @@ fn shrink(
     Failure { seed, finding, plan }
 }
 
-/// Within a run, all replicas apply a command in the same moment of real time. A restart or a slow node does not.
+/// A replica that applies the first run's log later in real time, to detect a dependence on the clock.
+///
+/// Within a run, all replicas apply a command at almost the same real time. In production, a restarted or slow node
+/// does not.
 struct LateReplica {
     history: Arc<Mutex<History>>,
     machine: Result<Box<dyn Machine>, Finding>,

@@ -32,7 +32,7 @@ extern "C" fn join_run_of_parent() {
 pub fn environment() -> [(&'static str, String); 2] {
     let mut folder = env::current_exe().expect("Linux names the running executable");
     folder.pop();
-    // The dynamic linker would only print a warning, and the child would use the real network.
+    // Without this check, the dynamic linker would only print a warning, and the child would use the real network.
     assert!(
         folder.join(PRELOAD_LIBRARY).is_file(),
         "cargo has not built {PRELOAD_LIBRARY} in {}",

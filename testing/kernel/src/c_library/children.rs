@@ -4,8 +4,8 @@
 //! replaces the same functions of the C library in the child, and [joins](join_run_of_parent) the run before `main`
 //! begins. Any other child runs in real time.
 //!
-//! A process can exit, or be killed, while it has the turn. So a real thread of its parent waits for each child, removes
-//! it from the kernel, and passes the turn on.
+//! A process can exit, or be killed, while it has the turn, which would block the run forever. So for each child, a
+//! real thread in its parent waits for the exit, removes the child from the kernel, and passes the turn on.
 //!
 //! A simulated child is killed when its parent exits. It can start programs with `posix_spawn`, or replace itself with
 //! `exec`, but it must not `fork`. The standard library's `Command` forks for `pre_exec`, and before glibc 2.29 also
@@ -27,8 +27,10 @@ use crate::turn::{Call, Identity, LockedKernel};
 /// The file name of the shared library that makes a child process part of the run.
 pub const PRELOAD_LIBRARY: &str = "liboarlock_kernel_preload.so";
 
-/// How long a program takes to start. A test that polls with a tool therefore starts no more processes in each virtual
-/// second than it would in a real one.
+/// The virtual time that a program takes to start.
+///
+/// Without it, a test that polls with a tool would start more processes per virtual second than it does per real
+/// second.
 const LOAD_TIME: Duration = Duration::from_millis(50);
 
 /// Makes this process part of its parent's run, and returns at its first turn. The preloaded library calls this before
@@ -68,11 +70,12 @@ unsafe fn preloads_kernel(environment: *const *mut c_char) -> bool {
     })
 }
 
-/// Keeps this real thread, and the processes that it starts, on one processor. Only one of them runs anyway, and waking
-/// a process on another processor takes several times as long.
+/// Pins this real thread, and the processes that it starts, to one CPU.
 ///
-/// It also sets the policy `SCHED_BATCH`. By default Linux would often switch to the woken process at once, and later
-/// switch back only to let the first one go to sleep.
+/// Only one of them runs at a time anyway, and waking a process on another CPU takes several times as long.
+///
+/// It also sets the policy `SCHED_BATCH`. By default Linux would often switch to the woken process immediately, and
+/// later switch back only to let the first one go to sleep.
 fn take_turns_on_this_processor() {
     // SAFETY: a set of zeros is valid, and the size is that of the set. If a call fails, runs are only slower.
     unsafe {
@@ -97,7 +100,8 @@ struct Watched {
     real_pid: pid_t,
 }
 
-/// This does not use `std::thread`, whose threads take locks that simulated threads also take.
+/// Starts the real thread that waits for a child's exit. It does not use `std::thread`, whose threads take locks that
+/// simulated threads also take.
 fn start_watching(watched: Watched) {
     extern "C" fn watch(watched: *mut c_void) -> *mut c_void {
         // SAFETY: `start_watching` has given up this box.
@@ -152,8 +156,10 @@ fn wait_for_exit(real_pid: pid_t) {
     }
 }
 
-/// Lets a process join the run, handle a signal or die. None of its simulated threads runs meanwhile: it finds that the
-/// running thread is the caller, and so gives the turn back.
+/// Briefly gives another process the turn, so that it can join the run, handle a signal or die.
+///
+/// None of its simulated threads runs in that time: it sees that the running thread is still the caller, and gives the
+/// turn back.
 fn lend_turn(to_real_pid: pid_t) {
     pass_turn(to_real_pid);
     wait_for_turn(real_pid());

@@ -22,7 +22,8 @@ struct State {
     thread_pointer: usize,
     /// Linux's id of the real thread that owns the context.
     real_thread: libc::pid_t,
-    /// The real thread meets the running one here twice: after it has lent its context, and to get it back.
+    /// The owning real thread synchronises with the running thread here twice: after lending its context, and to get it
+    /// back.
     barrier: pthread_barrier_t,
     spare_stack: Vec<u8>,
     /// The finished thread that has switched to this one. Its real thread may resume only after that switch has saved

@@ -1,4 +1,5 @@
-//! The calls on files, and those that take any descriptor. A sync only takes time: no power is cut here.
+//! The calls on files, and those that take any descriptor. A sync does not reach the real disk, because power failures
+//! are not simulated here.
 
 use std::ffi::{CStr, OsStr, c_char, c_int};
 use std::os::unix::ffi::OsStrExt;
@@ -18,8 +19,10 @@ pub(crate) fn close_for_the_dead(descriptor: c_int) {
     unsafe { close(descriptor) };
 }
 
-/// Makes the `real` call that writes `len` bytes at `offset`, or at the file's position. That takes the disk's time and
-/// space, unless no simulated thread has opened the descriptor, as with standard output.
+/// Makes the `real` call that writes `len` bytes at `offset`, or at the file's position.
+///
+/// The write uses the simulated disk's time and space, unless the descriptor was not opened by a simulated thread, as
+/// with standard output.
 fn write_to_file(
     call: &Call,
     descriptor: c_int,
@@ -48,7 +51,7 @@ fn write_to_file(
     Ok(count)
 }
 
-/// Linux has set the real time, on which a run must not depend.
+/// Replaces the real modification time that Linux has set with the virtual time, to keep runs deterministic.
 fn set_modification_time(call: &Call, descriptor: c_int) {
     let time = in_c(call.kernel().wall_time(call.host));
     // SAFETY: the pointer is to two times. If the call fails, the file keeps the real time.

@@ -1,7 +1,8 @@
 //! [`CountingAllocator`]: counts the bytes that each host has allocated.
 //!
-//! An allocation counts for the host whose thread makes it, and so does a deallocation. That is exact enough, because
-//! hosts exchange data only through the kernel, whose own buffers are not counted. Mapped memory is not counted either.
+//! An allocation or deallocation is attributed to the host of the thread that makes it. That is accurate enough,
+//! because hosts exchange data only through the kernel, whose own buffers are not counted. Mapped memory is not counted
+//! either.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};

@@ -83,7 +83,8 @@ impl Symbol {
         Self { name, address: AtomicPtr::new(std::ptr::null_mut()) }
     }
 
-    /// It takes no lock of Rust's, because those wait through a function that is replaced.
+    /// The function's address, looked up on first use. This must not use a Rust lock, because those wait through a
+    /// function that is itself replaced.
     fn address(&self) -> *mut c_void {
         let mut address = self.address.load(Ordering::Relaxed);
         if address.is_null() {

@@ -1,7 +1,8 @@
 //! Pipes and socket pairs in a run with several processes.
 //!
-//! These are real, but a thread must not block on them in Linux, because it would keep the turn. So it waits for
-//! [`Signal::Pipes`], which is given whenever any pipe may have changed, and then looks again.
+//! These are real, but a thread must not block on them in Linux, because it would keep the turn and so stop the whole
+//! run. Instead it waits for [`Signal::Pipes`], which is raised whenever any pipe may have changed, and then polls
+//! again.
 
 use std::ffi::c_int;
 use std::time::Duration;

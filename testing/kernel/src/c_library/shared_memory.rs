@@ -207,7 +207,7 @@ pub(crate) fn wait_for_turn(real_pid: pid_t) {
     }
 }
 
-/// Each process waits with one of 32 bits, so that passing the turn seldom wakes a second process.
+/// Each process waits on one of the 32 bits of a futex bitset, so that passing the turn rarely wakes a second process.
 fn futex_on_turn(operation: c_int, value: c_int, real_pid: pid_t) {
     let bit = 1_u32 << (real_pid.cast_unsigned() % u32::BITS);
     let word = header().turn.as_ptr();

@@ -1,4 +1,5 @@
-//! The calls on sockets. They wait where `tcp` says that a program would.
+//! The calls on sockets. The module `tcp` never blocks; where it returns `EAGAIN` for a blocking socket, these calls
+//! wait.
 
 use std::ffi::{c_int, c_ulong, c_void};
 use std::net::{Ipv4Addr, SocketAddrV4};

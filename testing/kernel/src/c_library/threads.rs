@@ -14,8 +14,9 @@ use crate::scheduler::Signal;
 use crate::tcp::Errno;
 use crate::turn::{Call, Identity};
 
-/// How many processors every host has, whatever the real machine has. A control group's quota of processor
-/// time can lower the count that Rust reports, and then a seed is another run.
+/// The CPU count of every host, regardless of the real machine.
+///
+/// A cgroup's CPU quota can still lower the count that Rust reports, and the same seed then gives a different run.
 const PROCESSORS: usize = 2;
 
 type Routine = extern "C" fn(*mut c_void) -> *mut c_void;
@@ -27,8 +28,9 @@ struct Start {
     argument: *mut c_void,
 }
 
-/// Its destructor passes the turn on. The C library calls it after the destructors of Rust's thread-local
-/// variables, which may still take locks.
+/// A thread-specific key whose destructor passes the turn on when a thread exits.
+///
+/// The C library calls it after the destructors of Rust's thread-local variables, which may still take locks.
 static EXIT_KEY: LazyLock<pthread_key_t> = LazyLock::new(|| {
     extern "C" fn exit(_: *mut c_void) {
         if let Some(identity) = Identity::give_up() {
@@ -54,9 +56,11 @@ extern "C" fn start_in_turn(start: *mut c_void) -> *mut c_void {
     routine(argument)
 }
 
-/// `parking_lot` parks a thread on a futex among its thread-local variables. Now and then it hands a lock
-/// straight to the thread that it unparks, and when it does that depends on the lock's address, which differs
-/// from run to run. So that thread always runs next: it then gets the lock either way.
+/// Wakes threads that wait on the futex at `address`. A thread that `parking_lot` unparks always runs next.
+///
+/// That keeps runs deterministic. `parking_lot` occasionally hands a lock directly to the thread that it unparks, and
+/// when it does so depends on the lock's address, which differs between runs. If that thread runs next, it gets the
+/// lock in either case. Such a thread is recognised by its futex, which is one of its thread-local variables.
 fn wake(call: &Call, address: usize, count_max: usize) -> usize {
     let mut kernel = call.kernel();
     let woken = kernel.scheduler.wake(Signal::Futex(call.identity.process, address), count_max);

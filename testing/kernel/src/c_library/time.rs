@@ -9,7 +9,7 @@ use super::replace;
 use crate::kernel::MONOTONIC_START;
 use crate::scheduler::Signal;
 
-/// Reading a clock takes this long, so that a loop that only watches the clock ends.
+/// Reading a clock advances virtual time by this much, so that a loop that spins on the clock terminates.
 const READING_TIME: Duration = Duration::from_nanos(20);
 
 /// The time at `pointer`, or `None` if that is null.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oarlock_linearizability::{Action, History, Operation, Violation};
 
-/// Whether there is an order; feasible for a few operations.
+/// Whether a linearization exists. This is feasible only for a few operations.
 pub(crate) fn is_linearizable(history: &History) -> bool {
     let operations: Vec<Operation> = operations(history);
     let mut by_key: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
@@ -20,7 +20,7 @@ fn operations(history: &History) -> Vec<Operation> {
 }
 
 fn has_order(left: &mut Vec<&Operation>, state: &str) -> bool {
-    // What never returned need not have happened.
+    // An operation that never returned need not have happened.
     if left.iter().all(|operation| operation.returned.is_none()) {
         return true;
     }
@@ -50,8 +50,10 @@ fn apply(operation: &Operation, state: &str) -> Option<String> {
     }
 }
 
-/// Checks that the order of a violation is one, that it holds everything that returned before the
-/// operation to blame, and that with this one there is none.
+/// Checks a reported violation.
+///
+/// Its order must be a valid linearization that contains every operation that returned before the offending one. Once
+/// the offending operation is included, no linearization may exist.
 #[track_caller]
 pub(crate) fn assert_explained(history: &History, violation: &Violation) {
     let all = operations(history);

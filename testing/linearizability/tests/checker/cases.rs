@@ -1,4 +1,4 @@
-//! Histories that were written down by hand, with a reason for each.
+//! Small example histories from text files, whose verdicts a reader can check.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::brute_force;
 use crate::notation::{Case, cases};
 
 const BUDGET: Duration = Duration::from_secs(10);
-/// The histories that each file has at least.
+/// The minimum number of histories in each file.
 const CASES_MIN: usize = 30;
 
 #[test]

@@ -1,24 +1,24 @@
-//! Histories as large as a suite makes them, with many clients on one key: the checker must decide
-//! them within the second it has.
+//! Histories as large as those of the test suites, with many clients on one key. The checker must decide them within
+//! its time budget.
 
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use oarlock_linearizability::{Action, History, Operation, Verdict, check};
 
-/// Much more than it takes, since the machine may be busy; what it took is printed.
+/// Much longer than a check needs, because the machine may be busy. The actual time is printed.
 const BUDGET: Duration = Duration::from_secs(30);
 
 /// What the clients do.
 #[derive(Clone, Copy)]
 struct Load {
     clients: usize,
-    /// Of each client.
+    /// The number of calls per client.
     calls: usize,
     /// Of a hundred calls.
     put_percent: u32,
     get_percent: u32,
-    /// Of a thousand calls, those that are never answered; the client goes on as another.
+    /// How many of a thousand calls never get a reply. The client then continues under a new id.
     pending_permille: u32,
     /// Whether all clients append the same few texts.
     alike: bool,
@@ -33,7 +33,7 @@ const APPENDS: Load = Load {
     alike: false,
 };
 
-/// A call under way: when it will be executed, or returns.
+/// A call in progress, with the time at which it will be executed or will return.
 struct Client {
     number: usize,
     calls: usize,
@@ -110,7 +110,7 @@ fn decide(what: &str, operations: Vec<Operation>) -> Verdict {
     verdict
 }
 
-/// Decides the history of `load`, and the same with the last get but a few made stale.
+/// Checks the history of `load`, and then the same history with a stale result for a get near the end.
 fn both_ways(what: &str, load: Load) {
     for seed in 0..3 {
         let operations = history(load, seed);
@@ -147,7 +147,8 @@ fn appends_with_a_single_get_at_the_end() {
     (get.called, get.returned) = (Duration::from_secs(3600), Some(Duration::from_secs(3600)));
     operations.push(get);
     assert_eq!(decide("one get", operations.clone()), Verdict::Linearizable);
-    // The last append overtakes the one a hundred before it: no operation takes so long.
+    // The last append overtakes the one a hundred positions earlier, which is illegal because no operation takes that
+    // long.
     let (len, last) = (operations.len(), operations.len() - 2);
     operations.swap(len - 102, last);
     let actions: Vec<Action> = operations.iter().map(|o| o.action.clone()).collect();

@@ -1,5 +1,5 @@
-//! Whether the checker is right: on histories that people can judge, on random ones against a
-//! checker that tries everything, and on large ones in the time that a suite has.
+//! Tests of the checker: small example histories, random histories compared with a brute-force checker, and large
+//! histories under a time limit.
 
 mod brute_force;
 mod cases;

@@ -1,4 +1,4 @@
-//! Histories as drawings: a line a client, time from left to right, one column a millisecond.
+//! A text notation for histories: one line per client, with time from left to right at one column per millisecond.
 //!
 //! ```text
 //! A: [put a ]    [get ab!]
@@ -6,18 +6,18 @@
 //! C: [get  @other]
 //! ```
 //!
-//! An operation is called at its `[` and returns at its `]`; with `>` instead it never returns.
-//! What stands between is `put`, `app` or `get`, and the value, which may be empty. `@` and a name
-//! at the end choose another key than `k`. `!` marks the operation that has no place.
+//! An operation is called at its `[` and returns at its `]`; with `>` instead it never returns. In between is `put`,
+//! `app` or `get`, and the value, which may be empty. `@` and a name at the end select a key other than `k`. `!` marks
+//! the operation that cannot be linearized.
 
 use std::time::Duration;
 
 use oarlock_linearizability::{Action, History, Operation};
 
-/// A drawing, read.
+/// A parsed history.
 pub(crate) struct Case {
     pub(crate) name: String,
-    /// The whole of it, to be shown.
+    /// The original text, for failure messages.
     pub(crate) text: String,
     pub(crate) history: History,
     /// The number of the marked operation.

@@ -1,4 +1,4 @@
-//! Random histories, small enough to try every order of them: the checker must agree.
+//! Random histories that are small enough for brute force. The checker must give the same verdict.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::brute_force;
 
 const BUDGET: Duration = Duration::from_secs(60);
 const SEEDS: u64 = 30_000;
-/// Operations of a history at most.
+/// The maximum number of operations in a history.
 const OPERATIONS_MAX: usize = 7;
-/// Few moments, so that there are equal ones.
+/// There are few distinct times, so that ties occur.
 const MOMENTS: u64 = 14;
 const PENDING_PERCENT: u32 = 12;
 
@@ -87,7 +87,7 @@ fn executed(rng: &mut Rng) -> Vec<Operation> {
             (moments[1], operation)
         })
         .collect();
-    // Of equal moments, any order is right.
+    // Operations that execute at the same time may do so in any order.
     operations.sort_by_key(|&(moment, _)| moment);
     let mut states = vec![String::new(); keys];
     for (_, operation) in &mut operations {
@@ -105,7 +105,7 @@ fn executed(rng: &mut Rng) -> Vec<Operation> {
     operations
 }
 
-/// Changes something: most often what a get found.
+/// Mutates the history, most often the result of a get.
 fn mutate(operations: &mut [Operation], rng: &mut Rng) {
     let others: Vec<Action> = operations.iter().map(|o| o.action.clone()).collect();
     let texts = others.iter().map(|action| match action {

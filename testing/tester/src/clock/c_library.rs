@@ -1,8 +1,8 @@
-//! Leads the program's calls of `clock_gettime` through the tester. `SystemTime` and `Instant` call it.
+//! Intercepts the program's calls of `clock_gettime`, on which `SystemTime` and `Instant` are built.
 //!
-//! A program finds the C library's functions in its global offset table, which the loader fills and then makes
-//! read-only. This file changes the entry there. A definition of the symbol would affect every program that links this
-//! crate, and would clash with that of another simulator.
+//! A program finds the C library's functions through its global offset table, which the loader fills and then makes
+//! read-only. This file patches the entry there at run time. Defining the symbol instead would affect every program
+//! that links this crate, and would clash with another simulator's definition.
 
 #![expect(
     unsafe_code,
@@ -50,7 +50,8 @@ pub(super) fn redirect() {
     });
 }
 
-/// The loader calls it for the program first. The result stops the loader before the shared libraries.
+/// The callback for `dl_iterate_phdr`, which visits the main program first. Returning 1 ends the iteration before the
+/// shared libraries.
 unsafe extern "C" fn redirect_in_program(
     info: *mut dl_phdr_info,
     _: usize,
@@ -74,8 +75,10 @@ unsafe extern "C" fn redirect_in_program(
     1
 }
 
-/// The addresses of the entries of the global offset table. The table shares its segment with Rust's immutable
-/// statics, which must not change, and with the gaps between them, which a sanitizer forbids to read.
+/// The addresses of the entries of the global offset table.
+///
+/// The table's segment cannot simply be scanned. It also holds Rust's immutable statics, which must not change, and the
+/// gaps between them, which a sanitizer forbids reading.
 ///
 /// # Safety
 /// `dynamic` is the `PT_DYNAMIC` segment of the program, which is loaded at `base`.

@@ -1,6 +1,6 @@
-//! Shows the user's code a false time, as another computer or a later restart would.
+//! Fakes the time that the user's code sees, to imitate a replica on another computer or a replay after a restart.
 //!
-//! A clock is false only on the tester's thread, and only during one call of the machine.
+//! The time is faked only on the tester's thread, and only during a call into the state machine.
 
 #[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
 mod c_library;
@@ -18,14 +18,14 @@ pub(crate) enum Clock {
     Behind,
     /// Time passes between the readings of any clock, as if the thread stalled.
     Stalling,
-    /// A day passes on every clock from one call to the next, as if the commands came seldom.
+    /// Every clock advances by a day from one call to the next, as if commands were rare.
     Racing,
 }
 
 pub(crate) const FALSE_CLOCKS: [Clock; 4] =
     [Clock::Ahead, Clock::Behind, Clock::Stalling, Clock::Racing];
 
-/// A call of the machine that is under way.
+/// A call into the state machine that is in progress.
 #[derive(Clone, Copy)]
 struct Call {
     clock: Clock,
@@ -36,7 +36,8 @@ struct Call {
 thread_local! {
     static CALL: Cell<Option<Call>> = const { Cell::new(None) };
     static WAS_READ: Cell<bool> = const { Cell::new(false) };
-    /// How far a false wall clock is from the real one. It outlasts a call, so that the wall clock never goes back.
+    /// The offset of the fake wall clock from the real one. It persists between calls, so that the wall clock never
+    /// goes backwards.
     static WALL_OFFSET_NS: Cell<Option<i64>> = const { Cell::new(None) };
     /// How many days a racing clock has gained.
     static DAYS: Cell<i64> = const { Cell::new(0) };
@@ -45,7 +46,7 @@ thread_local! {
 impl Clock {
     /// Runs `code` with this clock.
     pub(crate) fn during<T>(self, code: impl FnOnce() -> T) -> T {
-        /// Also ends a call that panics.
+        /// Ends the call when dropped, even if `code` panics.
         struct End;
 
         impl Drop for End {
@@ -62,7 +63,7 @@ impl Clock {
     }
 }
 
-/// Takes over the clocks of the process. Returns whether that works on this system.
+/// Installs the interception of the process's clocks. Returns whether it works on this system.
 pub(crate) fn take_over() -> bool {
     #[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
     c_library::redirect();
@@ -71,7 +72,7 @@ pub(crate) fn take_over() -> bool {
     take_was_read()
 }
 
-/// Sets the false wall clock back to its beginning, for a new copy of the machine.
+/// Resets the fake clocks, for a new copy of the state machine.
 pub(crate) fn reset() {
     WALL_OFFSET_NS.set(None);
     DAYS.set(0);
@@ -105,10 +106,10 @@ fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
             WALL_OFFSET_NS.set(Some(offset_ns + lag_ns / 2));
             real_ns + offset_ns
         }
-        // The monotonic clock begins late, and each reading halves its lag. If it ran ahead, a wait with a
-        // time-out would last until the kernel's clock had caught up.
+        // The monotonic clock starts behind the real one, and each reading halves the lag. It must not run ahead: a
+        // wait with a timeout would then last until the kernel's clock had caught up.
         Clock::Stalling => (real_ns - lag_ns).max(0),
-        // This one begins ten years late, which for the monotonic clock is before its zero.
+        // This clock starts ten years behind, which makes the monotonic clock negative.
         Clock::Racing => {
             DAYS.set(TEN_YEARS_DAYS.min(DAYS.get() + i64::from(call.readings == 0)));
             real_ns - TEN_YEARS_NS + DAYS.get() * DAY_NS
@@ -121,7 +122,7 @@ fn reading(real_ns: i64, is_wall_clock: bool) -> i64 {
     if is_wall_clock { shown_ns.max(0) } else { shown_ns }
 }
 
-/// What sets a copy with this clock apart, as in "a copy that …".
+/// Describes a copy with this clock, as the continuation of "a copy …" in a failure message.
 impl Display for Clock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -1,4 +1,4 @@
-//! The clients: they submit, retry and read, and each answer must have its place in the history.
+//! The simulated clients. They submit commands, retry and read, and each result is checked against the history.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl<S: Served> World<'_, S> {
                 self.summary.answers += 1;
                 true
             }
-            // `Once` has forgotten the answer.
+            // `Once` no longer remembers the result.
             Ok(None) => true,
             Err(error) if !error.may_have_taken_effect() => false,
             Ok(_) | Err(_) => {
@@ -77,7 +77,7 @@ impl<S: Served> World<'_, S> {
         }
     }
 
-    /// Begins a read at `node`. A read that fails is given up.
+    /// Starts a read at `node`. A failed read is not retried.
     pub(super) fn read(&mut self, node: PeerId) {
         let read = Read { node, floor: self.clients.floor };
         if self.plan.reads == Reads::Stale {

@@ -1,4 +1,4 @@
-//! Plays a plan on three nodes with the real Raft and the real log, in virtual time.
+//! Executes a plan on three nodes with the real Raft and the real write-ahead log, in virtual time.
 
 mod clients;
 mod nodes;
@@ -24,7 +24,7 @@ use crate::plan::{Action, NODES, Plan, Retries, Target};
 use crate::replica::Replica;
 use crate::subject::Subject;
 
-/// Without faults, the nodes agree within this time.
+/// Once the faults have ended, the nodes must converge within this time.
 const SETTLING_MAX: Duration = secs(120);
 
 pub(crate) fn play(

@@ -20,9 +20,9 @@ use crate::replica::{Origin, Replica};
 const SEGMENT_BYTES: u64 = 32 << 10;
 const CALL_TIMEOUT: Duration = millis(400);
 const LOG_WRITE: Range<Duration> = micros(50)..millis(4);
-/// Commands are applied meanwhile.
+/// How long a snapshot takes to write. Commands continue to be applied in that time.
 const SNAPSHOT_WRITE: Range<Duration> = millis(1)..millis(300);
-/// A crash lets the disk do fewer than so many operations of the writes that are under way.
+/// At a crash, the disk still completes a random number of operations of the writes in progress, below this bound.
 const LAST_OPERATIONS: u64 = 6;
 
 #[derive(Clone, Copy)]
@@ -112,14 +112,14 @@ impl<S: Served> World<'_, S> {
         self.queue.push(self.now + down_for, Event::Start(id));
     }
 
-    /// Like [`step`](Self::step), unless the node has crashed since that start.
+    /// Like [`step`](Self::step), but does nothing if the node has crashed since the start that `id` identifies.
     pub(super) fn step_process(&mut self, id: ProcessId, step: impl FnOnce(&mut Peer<S>, Instant)) {
         if self.nodes[&id.node].starts == id.start {
             self.step(id.node, step);
         }
     }
 
-    /// Lets the peer of a node that runs take a `step`, and carries out what follows from it.
+    /// Runs `step` on the node's peer if the node is up, and then schedules the resulting timers, messages and writes.
     pub(super) fn step(&mut self, id: PeerId, step: impl FnOnce(&mut Peer<S>, Instant)) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let me = ProcessId { node: id, start: node.starts };

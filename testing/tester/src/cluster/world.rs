@@ -67,12 +67,12 @@ pub(super) struct Node<S: Served> {
 
 pub(super) struct Process<S: Served> {
     pub(super) peer: Peer<S>,
-    /// The calls that have arrived. A reply names its call's place here.
+    /// The calls that have arrived. A reply identifies its call by the index in this list.
     pub(super) incoming: Vec<Call>,
     pub(super) timer: Option<Instant>,
 }
 
-/// One start of a node. The events of an earlier start have no effect.
+/// One incarnation of a node. Events for an earlier incarnation are ignored.
 #[derive(Clone, Copy)]
 pub(super) struct ProcessId {
     pub(super) node: PeerId,
@@ -86,9 +86,10 @@ pub(super) struct Call {
 }
 
 pub(super) struct Clients {
-    /// By their steps: the commands that are neither answered nor given up.
+    /// The commands that are neither acknowledged nor abandoned, by their step in the plan.
     pub(super) pending: BTreeMap<usize, Pending>,
-    /// The latest position of the history that an answer has shown.
+    /// The latest position in the history that any client has observed. An operation that starts later must not observe
+    /// an earlier one.
     pub(super) floor: usize,
     /// Takes the results from the peers' callbacks.
     pub(super) sender: Sender<Event>,
@@ -174,7 +175,7 @@ impl<'a, S: Served> World<'a, S> {
         self.nodes.values().filter_map(|node| Some(&node.process.as_ref()?.peer))
     }
 
-    /// One of the nodes that take themselves for the leader.
+    /// A random one of the nodes that believe they are the leader.
     pub(super) fn any_leader(&mut self) -> Option<PeerId> {
         let leaders: Vec<_> = self.peers().filter(|peer| peer.is_leader()).map(Peer::id).collect();
         (!leaders.is_empty()).then(|| self.random.pick(&leaders))

@@ -1,4 +1,4 @@
-//! The simulated network: it loses, duplicates, delays and reorders messages, and has cut links.
+//! The simulated network. It loses, duplicates, delays and reorders messages, and its links can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +12,7 @@ use super::random::{Draw, micros, millis};
 /// No message of a faulty network is faster than this.
 const DELAY_MIN: Duration = micros(50);
 
-/// How badly the network treats messages.
+/// The network's fault rates and delays.
 #[derive(Clone, Debug)]
 pub struct NetworkConfig {
     pub lost_permille: u64,

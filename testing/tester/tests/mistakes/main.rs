@@ -1,4 +1,4 @@
-//! The tester finds ordinary mistakes, says what they are, and lets a right machine pass.
+//! The tester detects and explains common mistakes, and lets a correct state machine pass.
 
 mod bank;
 mod on_disk;

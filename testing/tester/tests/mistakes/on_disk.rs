@@ -1,4 +1,4 @@
-//! A sum in a file of its own.
+//! A state machine that keeps a sum in its own file.
 
 use std::fs;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Later builds of an account, held against a recording of the first.
+//! Later builds of an account state machine, checked against a recording of the first build.
 
 use std::fmt::Debug;
 use std::fs;

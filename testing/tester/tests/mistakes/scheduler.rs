@@ -45,7 +45,7 @@ struct Saved {
 
 impl Wire for Saved {}
 
-/// No part of the state. It differs between right copies, so no message may show it.
+/// Not part of the replicated state. It differs between correct copies, so no failure message may show it.
 #[derive(Debug)]
 struct Statistics {
     label: &'static str,
