@@ -7,8 +7,8 @@ use super::state::JobState;
 use crate::engine::input::Split;
 use crate::timeline::{Bar, Colour};
 
-/// A row's label shows the process id modulo this value, which is enough to distinguish the
-/// processes of one machine.
+/// A row's label shows `WorkerId::process` (not the operating system's process id) modulo this
+/// value, which is enough to distinguish the processes of one machine.
 const SHOWN_PROCESS_NUMBERS: u64 = 10_000;
 
 /// A label quotes at most this many characters of the reason for a failure.

@@ -83,9 +83,13 @@
 //!
 //! # Threads
 //!
-//! An accepted connection has a reader thread, which runs the handlers, and a writer thread. A
-//! [`TcpEnd`] has one timer thread, which also pings, and for each lane a thread that dials, reads
-//! replies and runs the completions, plus a writer thread while it is connected.
+//! An accepted connection has a reader thread, which runs the handlers. A [`TcpEnd`] has one timer thread, which also
+//! pings. Each of its lanes has a thread that connects, reads replies and runs the completions. The bulk lane's thread
+//! starts at the first call on that lane.
+//!
+//! On both sides, the thread that sends a frame normally writes it to the socket itself, without blocking. A connection
+//! starts a writer thread only when that is not enough, for example for a long frame or when the socket's buffer is
+//! full. The writer thread exits after a second without work.
 //!
 //! Each lock guards a few fields, and is never held during a blocking call, a handler or a
 //! completion.

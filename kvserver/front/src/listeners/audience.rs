@@ -16,8 +16,10 @@ use crate::listeners::Listeners;
 use crate::listeners::journal::{Journal, News};
 use crate::listeners::selection::permissions_marker;
 
-/// The state machine still counts as watched for this many entries after its last listener has left. A queue worker
-/// stops waiting while it processes a job, and returns for the next.
+/// The state machine still counts as watched for this many entries after its last listener has left. While it is
+/// watched, a follower applies committed entries at once.
+///
+/// The margin is for queue workers, which stop waiting while they process a job, and then return for the next.
 const WATCHED_ENTRIES: u32 = 1000;
 
 /// One state machine's connection to the listeners. It collects the events of the entry that is being applied.

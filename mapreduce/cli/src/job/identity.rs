@@ -70,7 +70,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// A non-zero hash of this identity.
+    /// A non-zero hash of this identity, which distinguishes this job from other jobs.
     pub(super) fn number(&self) -> u64 {
         StableHash::of(self).max(1)
     }

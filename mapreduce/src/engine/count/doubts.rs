@@ -20,8 +20,8 @@ impl Counts {
     /// Returns warnings about keys that differ only in their spelling, about repeated headers, and
     /// about blank lines.
     ///
-    /// `keys` is what was counted. If there are more than 50,000 distinct keys, only a sample may
-    /// be compared.
+    /// `keys` is what was counted. Only a sample of the keys is compared if a thread has found more
+    /// than 50,000 distinct keys, or has spilled keys to a file.
     pub fn doubts(&self, keys: &Keys) -> io::Result<Vec<String>> {
         use Difference::{Case, FinalDot, Form, Spaces};
         // Capitals and full stops are ordinary in running text.

@@ -188,7 +188,7 @@ impl State {
         excess.is_some_and(|excess| excess >= gateway_ids.collect::<BTreeSet<_>>().len())
     }
 
-    /// Closes the oldest unauthenticated connection. Returns false if there is none.
+    /// Closes the oldest connection in the stage `Guest`. Returns false if there is none.
     fn close_oldest_guest(&mut self) -> bool {
         let oldest = self.live.values_mut().find(|entry| entry.stage == Stage::Guest);
         oldest.map(Entry::close).is_some()

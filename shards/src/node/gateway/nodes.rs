@@ -76,7 +76,8 @@ struct Seed {
     address: String,
     /// The node that last replied at this address.
     node: Option<PeerId>,
-    /// The connection that finds out which node is at this address. It exists only until a node has replied.
+    /// The connection that finds out which node is at this address. It exists only while that node is unknown, or
+    /// counts as unreachable.
     probe: Option<Contact>,
 }
 

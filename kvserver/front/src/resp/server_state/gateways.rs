@@ -48,8 +48,8 @@ pub struct ConnectedGateway {
 impl Wire for ConnectedGateway {}
 
 impl GatewayProfile {
-    /// Truncates the fields, and replaces all but printable ASCII characters. A gateway is not trusted, and these texts
-    /// appear on terminals and in `CLIENT LIST`.
+    /// Truncates the fields, and replaces spaces, control characters and non-ASCII characters. A gateway is not
+    /// trusted, and these texts appear on terminals and in `CLIENT LIST`.
     fn tidied(mut self) -> Self {
         let tidy = |text: &str| -> String {
             let visible = text.chars().map(|it| if it.is_ascii_graphic() { it } else { '_' });
@@ -209,8 +209,8 @@ impl Presence {
             return false;
         }
         state.serial = Some(serial);
-        // An announcement that is not full is the last of a series. If the last one happens to be full, the next
-        // periodic renewal sets this flag.
+        // A series starts with an empty announcement. After that, one that is not full is the last of the series. If
+        // the last one happens to be full, the next periodic renewal sets this flag.
         state.has_announced_all =
             !is_first && (state.has_announced_all || counts.len() < SUBJECTS_MAX);
 
