@@ -197,8 +197,8 @@ impl<'a> Elements<'a> {
         passed
     }
 
-    /// Skips each usual child whose successor is also usual, and has a separator that is not greater than `head`. The
-    /// first child's separator is ignored.
+    /// Skips usual children for as long as the next child is also usual and that child's separator is not greater than
+    /// `head`. The first child's separator is ignored.
     pub(super) fn pass_children_before(&mut self, head: u64) -> Passed {
         let is_usual = |child: &[u8; USUAL_CHILD_BYTES]| child.starts_with(&USUAL_CHILD);
         let mut passed = Passed::default();

@@ -45,8 +45,9 @@ pub enum OpError {
     /// do not see this error.
     #[error("the request has not reached the group that owns its keys")]
     NotRouted,
-    /// Other operations have used up the time or the reply space of the [`Batch`](crate::Batch). The front end sends
-    /// the operation again, so clients do not see this error.
+    /// Other operations have used up the time, the working memory or the reply space of the [`Batch`](crate::Batch).
+    ///
+    /// The front end sends the operation again, so clients do not see this error.
     #[error("the batch was full")]
     Deferred,
     /// The operation is too slow for a batch that [has no slow-command slot](crate::Batch::takes_turn).

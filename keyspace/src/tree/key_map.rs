@@ -152,7 +152,7 @@ fn table_of(position: u64) -> usize {
     position as usize % TABLES
 }
 
-/// Hashes a position with a random seed, so that clients cannot choose keys that collide in one bucket.
+/// Hashes a position with a secret random seed, so that clients cannot choose keys that collide in one bucket.
 #[derive(Clone, Copy, Debug)]
 struct PositionHasher(u64);
 

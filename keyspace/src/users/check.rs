@@ -20,8 +20,8 @@ pub struct Denial {
     place: Place,
 }
 
-/// The location of the denied object in the command. If several selectors deny the same kind of object, the latest
-/// location is reported.
+/// The location of the denied object in the command. If several selectors deny the same kind of object, the
+/// greatest `Place` is reported, because it is the most informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     /// At this position among the command's keys or channels.
@@ -30,8 +30,9 @@ enum Place {
     SortOption(&'static str),
 }
 
-/// The kind of object for which a user can lack permission. If several selectors deny a command, the latest variant is
-/// reported.
+/// The kind of object for which a user can lack permission.
+///
+/// If several selectors deny a command, the variant that is declared last is reported, as the most informative one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Denied {

@@ -149,8 +149,8 @@ impl NodeService {
         Ok(())
     }
 
-    /// Advances a membership change by one step, if the new nodes support the cluster's feature level. The
-    /// `oarlock member` command repeats its request for each step.
+    /// Advances a membership change by one step, if the new nodes support the cluster's feature level and have enough
+    /// memory. The `oarlock member` command repeats its request for each step.
     fn change(&self, request: ChangeRequest, reply: ReplySlot) {
         let leads = self.server.replicated().leader().1 == Some(self.me);
         let Some(admission) = MemberCheck::of(&self.server, &request.change).filter(|_| leads)
@@ -168,7 +168,7 @@ impl NodeService {
         });
     }
 
-    /// Replies with the reason why `change` may not add its nodes, if that reason is their feature level.
+    /// Replies with the reason why `change` may not add its nodes, if they lack the feature level or the memory.
     fn explain_admission(&self, change: &Change, reply: ReplySlot) {
         let answer = |why| reply.complete(codec::encode(&AdmitReply(why)).ok());
         match MemberCheck::of(&self.server, change) {

@@ -1,34 +1,41 @@
-//! Decides which change of members the leader makes next. These rules have no clock and no I/O.
+//! Decides which membership change the leader makes next. These rules have no clock and no I/O.
 //!
-//! # Why no answered write is lost
+//! Nodes are identified by their data directories, so a machine that restarts with an empty directory is a new node.
+//! To *retire* a node id means to remove it from the configuration and to record that it must never be used again.
 //!
-//! Every step here is an ordinary change of members: a new node catches up as a learner, and voters
-//! change by joint consensus. So a wrong decision costs a copy of the data, and never a write. Without
-//! a majority no step is committed. The other groups make the same changes, so a voter leaves only
-//! while each of them has a leader without it.
+//! # Why no acknowledged write is lost
 //!
-//! # Why a number is used once
+//! Every step is an ordinary Raft membership change: a new node catches up as a learner, and the set of voters changes
+//! by joint consensus. No step commits without a majority. A wrong decision can therefore cost a replica, but never an
+//! acknowledged write. The other groups make the same membership changes, so a voter is removed only while each of them
+//! has a leader even though that voter is unreachable.
 //!
-//! A number is first committed as a learner, and only then told to the one directory that it was
-//! chosen for. Only the leader's memory links the two. So a later leader tells the number to no
-//! directory: if the node has not taken it yet, that leader adds a second learner with the next number.
-//! These rules never drop a learner without retiring it, so no later choice can fall on its number.
+//! # Why a node id is never assigned twice
 //!
-//! The later leader must not retire the first learner at once. The node may still take that number
-//! from a report of the earlier leader, and would then have to restart and join again. So the leader
-//! waits until the node has taken one of the numbers, which is final, and retires the other learner.
+//! The leader first commits a new id as a learner, and only then tells that id to the one directory for which it was
+//! chosen. The mapping from directory to id exists only in that leader's memory, so a later leader tells the id to no
+//! directory. If the node has not adopted the id yet, the later leader adds a second learner for it, with a new id.
+//! These rules never remove a learner without retiring its id, so that id cannot be chosen again.
 //!
-//! # Why a crash leaves nothing behind
+//! The later leader must not retire the first learner immediately. The node may still adopt that id from a report of
+//! the earlier leader, and would then have to restart and join again. Instead, the leader waits until the node has
+//! adopted one of the two ids, which is irreversible, and then retires the other learner.
 //!
-//! Each step follows from the committed configuration and one round of answers. A learner is promoted
-//! if it answers, and retired if a node with another number has its address or it stays silent.
+//! # Why a leader's crash leaves no change unfinished
 //!
-//! # When a voter leaves
+//! Each step is derived from the committed configuration and one round of reports, so the next leader can continue
+//! where the previous one stopped. A learner is promoted if it replies and supports the cluster's feature level. It is
+//! retired if a node with a different id replies at its address, or if it has been unreachable for `remove_after`.
 //!
-//! Never while it answers. A silent voter is *gone* if another directory answers at its address, or if
-//! it is in no answering member's list and none of their look-ups has failed. A new node replaces a
-//! gone voter. Without a new node, a gone voter is removed after the stated time, while the cluster has
-//! more voters than any member expects.
+//! # When a voter is removed
+//!
+//! A voter that replies is never removed. An unreachable voter is *gone* in either of two cases:
+//!
+//! - Another directory replies at its address.
+//! - Every member that replied has resolved its member list successfully, and none of those lists contains the voter.
+//!
+//! A new node replaces a gone voter. If there is no new node, a gone voter is removed once it has been unreachable for
+//! `remove_after`, but only if the cluster has more voters than the highest `--expect` of the members that replied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -108,8 +108,8 @@ impl Peer {
     fn take_status(&mut self, group: u64, status: Option<NodeStatus>, at: Instant) {
         match status {
             Some(mut status) if self.report.is_none() => {
-                // A member that has lost contact with its group keeps naming a leader that is long gone, so ignore the
-                // leader of a member that reports a problem.
+                // A member that has lost its data keeps naming a leader that is long gone, so ignore the leader of a
+                // member that reports a problem.
                 status.leader = status.leader.filter(|_| status.trouble.is_none());
                 self.statuses.insert(group, status);
                 self.note_answer(at);

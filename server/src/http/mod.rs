@@ -1,18 +1,22 @@
-//! A node's HTTP address: `/livez`, `/readyz`, `/metrics`, and the console at `/`. It only reads,
-//! except that the node's own machine may ask for a turn to stop.
+//! A node's HTTP server, which serves `/livez`, `/readyz`, `/metrics`, and the web console at `/`.
 //!
-//! The console deliberately has no actions, because a page that only reads cannot be tricked into making a change. It
-//! shows the command to type instead.
+//! The server is read-only, with one exception: a client on the loopback interface may ask for permission to stop the
+//! node (its *stop turn*).
+//!
+//! The console deliberately has no actions, because a read-only page cannot be tricked into making a change. Instead,
+//! it shows the command that the operator should run.
 //!
 //! | file | job |
 //! |---|---|
-//! | `connections`, `encrypted`, `message` | a small HTTP server, with its limits |
-//! | `routes`, `access` | which path shows what, and to whom |
-//! | `gateway` | the three paths of a gateway |
-//! | `startup` | what a node waits for before it serves |
-//! | `metrics` | the numbers for Prometheus |
-//! | `console`, `page` | the console's data and files |
-//! | `history`, `events`, `queues` | the charts' samples, the latest changes, and the search for the longest queues |
+//! | `connections`, `encrypted`, `message` | a minimal HTTP server: connection limits, TLS, requests and responses |
+//! | `routes`, `access` | maps paths to responses, and decides who may see the console |
+//! | `gateway` | a gateway's HTTP server, which has only `/livez`, `/readyz` and `/metrics` |
+//! | `startup` | records what a starting node is waiting for |
+//! | `metrics` | the Prometheus metrics |
+//! | `console`, `page` | the console's JSON API and its static files |
+//! | `history` | samples rates and latencies for the console's charts |
+//! | `events` | records recent changes in the cluster's health |
+//! | `queues` | scans the keyspace for the longest queues |
 
 mod access;
 mod connections;

@@ -49,8 +49,10 @@ fn check_backup_dir(config: &Config) -> Result<(), Error> {
     Ok(())
 }
 
-/// Warns if the process cannot get the memory that the largest permitted script needs. The check briefly allocates that
-/// memory, so it runs before other threads need theirs.
+/// Warns if the process cannot get the memory that the largest permitted script needs, because such a script would
+/// stop the node.
+///
+/// The check briefly allocates that memory, so it runs before other threads need theirs.
 fn check_memory_for_scripts() {
     if let Err(error) = oarlock_lua::check_memory() {
         log::warn!(

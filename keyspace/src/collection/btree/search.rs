@@ -10,7 +10,8 @@ use crate::collection::node::{Elements, Located, SEPARATOR_BYTES_MAX, element_at
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
-/// The path from the root to a leaf. For each branch, it has the offset of the chosen child and that child's content.
+/// The path from the root to a leaf. For each branch, it has the offset of the chosen child, and the `Found` handle
+/// from the lookup of that child's chunk.
 pub(super) type Path<'c> = SmallVec<[(usize, Found<'c>); 4]>;
 
 /// What a search looks for.

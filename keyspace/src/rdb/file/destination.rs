@@ -51,7 +51,7 @@ impl FromStr for Destination {
     }
 }
 
-/// The servers that cannot load a file that was exported without a [`Destination`].
+/// The servers that refuse, or crash on, a file that was exported without a [`Destination`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Misfits {
@@ -64,7 +64,7 @@ pub struct Misfits {
 }
 
 impl Misfits {
-    /// Chooses the oldest dialect that represents `stream` without loss, and records which servers cannot load it.
+    /// Chooses the oldest dialect that represents `stream` without loss, and records which servers cannot use it.
     pub(super) fn choose_dialect(&mut self, stream: &Stream<'_>) -> Result<Dialect, OpError> {
         for entry in stream.entries(0..stream.len()) {
             self.newest |= entry?.items().any(listpack::is_disputed);

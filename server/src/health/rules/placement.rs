@@ -1,4 +1,7 @@
-//! What the findings say of slots and replicas that the controller moves.
+//! Health findings about slot migrations and replica placement, which the controller manages.
+//!
+//! They report slots that no group serves, migrations and replica moves that have stalled, and nodes without a zone.
+//! This module also supplies the advice on a lost replica, and on what will happen to the replicas of a dead node.
 
 use std::time::Duration;
 
