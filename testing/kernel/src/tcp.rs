@@ -227,7 +227,7 @@ impl Network {
     }
 
     /// Whether another socket of the same protocol prevents this one from binding to `address`. As with `SO_REUSEADDR`,
-    /// only a listening TCP socket does.
+    /// a TCP socket does so only if it is listening.
     fn is_in_use(&self, id: ObjectId, address: SocketAddrV4) -> bool {
         let Socket { host, ref state, .. } = self.sockets[&id];
         if *state == State::Datagram {

@@ -469,8 +469,6 @@ fn a_disk_has_the_room_and_the_speed_that_it_was_given() {
     });
 }
 
-/// `rustix` implements `poll` with `ppoll`. The real function would report a simulated socket as invalid, which a
-/// caller would mistake for readiness.
 #[test]
 fn a_file_is_modified_at_the_wall_time_of_its_host() {
     own_process!();
@@ -505,6 +503,8 @@ fn listeners_on_one_port_are_told_apart_by_their_addresses() {
     run(1, test);
 }
 
+/// `rustix` implements `poll` with `ppoll`. The real function would report a simulated socket as invalid, which a
+/// caller would mistake for readiness.
 #[test]
 fn poll_reports_a_hang_up_only_after_the_peer_has_closed() {
     own_process!();

@@ -9,7 +9,7 @@
 /// With more memory than this the defaults stay, because they are faster.
 const SMALL_MEMORY_BYTES: u64 = 2 << 30;
 
-/// The number of arenas is the memory limit divided by this, rounded up.
+/// The maximum number of arenas is the memory limit divided by this, rounded up.
 const BYTES_PER_ARENA: u64 = 1 << 30;
 
 /// A block of at least this size gets its own mapping, which is returned to the system when the block is freed.

@@ -1,5 +1,5 @@
-//! The calls on files, and those that take any descriptor. A sync does not reach the real disk, because power failures
-//! are not simulated here.
+//! The calls on files, and those that take any descriptor. A sync takes virtual time but does not reach the real disk,
+//! because power failures are not simulated here.
 
 use std::ffi::{CStr, OsStr, c_char, c_int};
 use std::os::unix::ffi::OsStrExt;

@@ -57,8 +57,8 @@ pub(super) struct Comparison<'a> {
     pub(super) clock: Option<UnixClock>,
     /// The keys that have differed so far.
     pub(super) different: BTreeSet<Key>,
-    /// The databases in which the source has ever had expiring fields. The cluster may keep such a field slightly
-    /// longer than the source.
+    /// The databases in which the source has ever had expiring fields. A database stays listed, because the cluster may
+    /// keep the last such field slightly longer than the source.
     pub(super) with_expiring_fields: BTreeSet<u64>,
 }
 
@@ -200,8 +200,8 @@ impl Comparison<'_> {
                     self.ask_both(db, keys.iter().map(|key| command("PEXPIRETIME", &[key], "")))?;
                 for (&key, expiries) in keys.iter().zip(&expiries) {
                     let time_count = expiries.iter().filter_map(Reply::count).count();
-                    // The value comparison already checked that both sides have the key. A hash disappears when its
-                    // last field expires.
+                    // The value comparison has already shown whether both sides have the key. A hash disappears when
+                    // its last field expires.
                     let may_differ = (self.with_expiring_fields.contains(&db)
                         && expiries.contains(&NO_KEY))
                         || (depth == Depth::Sample && time_count == expiries.len());

@@ -1,7 +1,7 @@
 //! Makes a new cluster appear as the single server that it replaces.
 //!
-//! Some programs send `CLUSTER INFO` to their server, and name their keys differently if it succeeds. They would not
-//! find the imported keys.
+//! Some programs send `CLUSTER INFO` even when they are configured for a single server, and name their keys differently
+//! if it succeeds. They would not find the imported keys.
 
 use oarlock_cli::progress::ProgressReporter;
 use oarlock_cli::resp::Reply;

@@ -43,8 +43,9 @@ pub(super) struct Deposed(pub(super) String);
 /// Call it only after [`check_source`] has passed, because before Redis 7.0 these commands would start a replication.
 pub(super) fn check_replication(server: &Server<'_>) -> anyhow::Result<()> {
     let (mut connection, _) = connect(server)?;
-    // Both commands are invalid on purpose. Redis checks the argument count, then the permissions, and only then
-    // rejects an offset that is not a number.
+    // These commands only test the permissions. A `REPLCONF` without options does nothing, and the `PSYNC` has an
+    // invalid offset on purpose. Redis checks the argument count, then the permissions, and only then rejects an offset
+    // that is not a number.
     let replies = [connection.ask("PSYNC ? none")?, connection.ask("REPLCONF")?];
     let mut errors = replies.iter().filter_map(Reply::error);
     errors

@@ -62,8 +62,8 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The source forks for each snapshot. After this many snapshots that each ended in a disconnection, the import gives
-/// up.
+/// The import gives up after this many snapshots that each ended in a disconnection. The source forks for each
+/// snapshot, and would only disconnect the import again.
 const SNAPSHOTS_MAX: u32 = 3;
 
 /// For `--check`: says why `source` could not be followed, if it is a running server.
