@@ -1,5 +1,5 @@
 //! Histories as large as those of the test suites, with many clients on one key. The checker must decide them within
-//! its time budget.
+//! its time budget, which in the lab suites is one second by default (30 s in virtual time).
 
 use std::time::{Duration, Instant};
 
