@@ -36,7 +36,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> T {
                 "no bytes to decode a `{name}` from ({error}): a new server's persister is empty"
             )
         }
-        Err(error) => panic!("these {} bytes are no `{name}` ({error}): {cure}", bytes.len()),
+        Err(error) => panic!("these {} bytes are not a `{name}` ({error}): {cure}", bytes.len()),
     }
 }
 

@@ -48,7 +48,7 @@ impl Config {
     pub fn from_text(text: &str) -> Self {
         match serde_json::from_str(text) {
             Ok(config) => config,
-            Err(error) => panic!("{text:?} is no result of `Config::to_text`: {error}"),
+            Err(error) => panic!("{text:?} was not produced by `Config::to_text`: {error}"),
         }
     }
 }

@@ -30,7 +30,7 @@ fn main() -> io::Result<()> {
     for (file, right, wrong) in patches::PATCHES.iter().chain(shard_patches::PATCHES) {
         let text = files.get_mut(*file).unwrap_or_else(|| panic!("there is no src/{file}"));
         let count = text.matches(right).count();
-        assert!(count == 1, "src/{file} has {right:?} {count} times: mend its patch in build/");
+        assert!(count == 1, "src/{file} has {right:?} {count} times: fix its patch in build/");
         let wrong = wrong.replace('$', right).replace("made(", "crate::planted::is_made(");
         *text = text.replace(right, &wrong);
     }

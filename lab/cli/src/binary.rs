@@ -50,7 +50,7 @@ pub(crate) fn build(mistakes: bool) -> anyhow::Result<Suites> {
     let output = command
         .stderr(Stdio::inherit())
         .output()
-        .context("cargo does not start; name a test binary with --binary")?;
+        .context("cannot run cargo; name a test binary with --binary")?;
     if !output.status.success() {
         ensure!(current_crate().is_none(), "cargo cannot build your crate; its messages are above");
         bail!(
@@ -60,8 +60,8 @@ pub(crate) fn build(mistakes: bool) -> anyhow::Result<Suites> {
     }
 
     let messages = String::from_utf8_lossy(&output.stdout);
-    let binary =
-        executable(&messages, TARGET).context("cargo built the suites and named no binary")?;
+    let binary = executable(&messages, TARGET)
+        .context("cargo built the suites but did not report a test binary")?;
     let services = executable(&messages, SERVICES_TARGET);
     let variable = services.map(|path| (SERVICES_VARIABLE, path.display().to_string()));
     Ok(Suites { binary, variables: variable.into_iter().collect() })
@@ -88,12 +88,12 @@ pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
         .env("CARGO_INCREMENTAL", "0")
         .stderr(Stdio::inherit())
         .output()
-        .context("cargo does not start; install Rust, and put cargo on the PATH")?;
+        .context("cannot run cargo; install Rust, and put cargo on the PATH")?;
     let messages = String::from_utf8_lossy(&output.stdout);
     if output.status.success() {
         return executable(&messages, TARGET)
             .map(Built::Binary)
-            .context("cargo named no test binary");
+            .context("cargo did not report a test binary");
     }
 
     let errors = errors_in(&messages, |target| target == TARGET);

@@ -99,9 +99,9 @@ pub(crate) fn choose(all: &[Test], wanted: &[String]) -> anyhow::Result<Vec<Test
     for pattern in wanted {
         if !all.iter().any(|test| test.matches(pattern)) {
             bail!(
-                "no test is meant by {pattern:?}; there are\n{}\nIn place of {pattern:?}, name parts \
-                 or pieces of these names, with spaces between them. Raft's 3A to 3D of 2025 are 2A \
-                 to 2D here, and in your own crate 4A to 4C of 2025 are 6A to 6C.",
+                "no test matches {pattern:?}; the tests are\n{}\nIn place of {pattern:?}, name \
+                 parts or substrings of these names, separated by spaces. Raft's 3A to 3D of 2025 \
+                 are 2A to 2D here, and in your own crate 4A to 4C of 2025 are 6A to 6C.",
                 list_by_part(all)
             );
         }

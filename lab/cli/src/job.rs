@@ -246,7 +246,8 @@ impl RunSettings {
         if !status.success() {
             return Some(output.why.clone().unwrap_or_else(|| status.to_string()));
         }
-        (!output.passed).then(|| "the test binary ended well without running the test".to_owned())
+        (!output.passed)
+            .then(|| "the test binary exited successfully without running the test".to_owned())
     }
 }
 
@@ -291,7 +292,7 @@ struct Scratch(PathBuf);
 impl Scratch {
     fn make(name: &str) -> anyhow::Result<Self> {
         let dir = std::env::temp_dir().join(name);
-        fs::create_dir(&dir).with_context(|| format!("{} cannot be made", dir.display()))?;
+        fs::create_dir(&dir).with_context(|| format!("{} cannot be created", dir.display()))?;
         Ok(Self(dir))
     }
 }

@@ -34,9 +34,9 @@ const EXPECTED_SECONDS: f64 = 10.0;
 /// Each run of a test is a process of its own. Only the logs of failed runs are kept. Every test
 /// runs once before any runs twice. Ctrl-C stops the runs and prints the results so far.
 ///
-/// The table has the shortest, median and longest time of each test, which in a student's crate is
-/// virtual time. `on` is the storage, and `undecided` counts the runs whose check for
-/// linearizability ran out of time. The other columns are medians; `-` is not measured.
+/// The table shows the shortest, median and longest time of each test; in a student's crate that is
+/// virtual time. `on` is the storage, and `undecided` counts the runs whose linearizability check
+/// ran out of time. The other columns are medians; `-` means not measured.
 ///
 /// Environment variables that no option sets are passed on to the tests.
 #[derive(clap::Args)]
@@ -46,13 +46,13 @@ Examples:
   oarlock lab run 2C --times 100 --jobs 4        part 2C a hundred times, four tests at a time
   oarlock lab run 2B --seeds 1..100              each test of 2B with each of these seeds
   oarlock lab run all --points points.txt        everything, and the points that it earns
-  oarlock lab run figure_8 --trace VOTE,LEAD     tests by a piece of their name, with a trace
+  oarlock lab run figure_8 --trace VOTE,LEAD     tests whose names contain figure_8, with a trace
   oarlock lab run all --persister both           everything, on disk and in memory
-  oarlock lab run all --table results.md         … and a page of it, beside the course's figures
-  oarlock lab run 2B --mistake NAME --times 5    whether a mistake on purpose is found")]
+  oarlock lab run all --table results.md         everything, compared with the course's figures
+  oarlock lab run 2B --mistake NAME --times 5    check whether 2B detects a planted bug")]
 pub(crate) struct Args {
-    /// The tests to run: parts such as 2A or 3b, `all`, or pieces of test names (ours, or those of
-    /// the course's Go tests).
+    /// The tests to run: parts such as 2A or 3b, `all`, or substrings of test names (ours, or those
+    /// of the course's Go tests).
     #[arg(required = true, value_name = "PART|TEST")]
     patterns: Vec<String>,
     /// How often to run each test.
@@ -67,7 +67,7 @@ pub(crate) struct Args {
     /// The seed of every run's random choices [default: a fresh one for each run].
     #[arg(long, value_name = "S", value_parser = one_seed)]
     seed: Option<u64>,
-    /// Run each test with each of these seeds; both ends count.
+    /// Run each test with each of these seeds; the range is inclusive.
     #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "times"])]
     seeds: Option<Seeds>,
     /// Topics to trace into the logs: `VOTE,LEAD`, or `all`.
@@ -97,7 +97,7 @@ pub(crate) struct Args {
     /// Write the results and the course's figures into this Markdown file.
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
-    /// Give points by this file, which has a line such as `2A 10` for each part.
+    /// Award points according to this file, which has a line such as `2A 10` for each part.
     #[arg(long, value_name = "FILE")]
     points: Option<PathBuf>,
     #[command(flatten)]
@@ -270,7 +270,7 @@ pub(super) fn run_cases(
     stop_requests: &Receiver<()>,
 ) -> anyhow::Result<Runs> {
     let logs = &settings.logs;
-    fs::create_dir_all(logs).with_context(|| format!("{} cannot be made", logs.display()))?;
+    fs::create_dir_all(logs).with_context(|| format!("{} cannot be created", logs.display()))?;
     let schedule = Schedule::new(cases.iter().map(expected).collect(), rounds);
 
     let total = rounds.saturating_mul(cases.len() as u32);

@@ -61,9 +61,10 @@ fn name_last_stall(events: &[Event], failure: &mut Failure) {
     });
     if let Some(stall) = stall {
         failure.message = format!(
-            "{}\nJust before, {stall} after a stall. That need not be the cause. But if only tests with stalls fail, \
-             see whether the thread acts on what it has read in an earlier hold of a lock. \
-             If that line is in a helper, give the helper `#[track_caller]`.",
+            "{}\nJust before, {stall} after a stall. That need not be the cause. But if only \
+             tests with stalls fail, check whether the thread acts on a value that it read in an \
+             earlier critical section. If that line is in a helper, give the helper \
+             `#[track_caller]`.",
             failure.message
         );
     }

@@ -143,7 +143,8 @@ impl State {
                 index,
                 "section 5.3",
                 format!(
-                    "S{server} applied bytes at index {index} that no `start` was given: {bytes:?}"
+                    "S{server} applied bytes at index {index} that were never passed to `start`: \
+                     {bytes:?}"
                 ),
             );
         };

@@ -154,8 +154,9 @@ impl<'a> Client<'a> {
         }
         assert!(
             (certain..=certain + unknown).contains(&sum),
-            "the versions add up to {sum} after {certain} puts that took effect, and {unknown} that \
-             may have: no put may be lost, and a repeat that finds another version is `Maybe`"
+            "the versions add up to {sum} after {certain} puts that took effect, and {unknown} \
+             that may have: no put may be lost, and the result of a retried put that finds \
+             another version is `Maybe`"
         );
     }
 

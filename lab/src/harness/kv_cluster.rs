@@ -218,8 +218,8 @@ impl KvClient<'_> {
         let found = self.get(key);
         assert!(
             found == expected,
-            "Get({key:?}) returned {found:?}, not {expected:?}: a get must see each write that was \
-             answered before it, once"
+            "Get({key:?}) returned {found:?}, not {expected:?}: a get must see each write that \
+             was acknowledged before it, exactly once"
         );
     }
 

@@ -66,7 +66,7 @@ impl RaftCluster {
         assert!(
             self.connected_states().any(|(_, term, _)| term > 0),
             "expected one leader, found none: no server has left term 0. Does the election timer \
-             read `rt::now`? `cargo clippy` finds the clock of `std`"
+             read `rt::now`? `cargo clippy` reports uses of the clock of `std`"
         );
         panic!("expected one leader, found none: no connected server claimed to lead for 5 s");
     }

@@ -241,7 +241,7 @@ impl<P: Peer + Clone> Servers<P> {
         assert!(
             !self.is_calm.load(Ordering::SeqCst) || took >= ATTEMPT_MIN,
             "Put({key:?}) ended with \"maybe\" after {took:?}, though no message was lost: only a \
-             repeated put can be in doubt"
+             put that was retried can have an unknown result"
         );
     }
 

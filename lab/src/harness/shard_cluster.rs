@@ -184,7 +184,7 @@ impl ShardCluster {
         trace!("TEST", "{} old requests arrive again", requests.len());
         // A student's groups may pass their shards on by a way that a scene does not overhear.
         if requests.is_empty() && self.servers.sends_steps_to_groups() {
-            self.fail("the scene has overheard no request that it could repeat");
+            self.fail("the scene captured no request that it could deliver again");
         }
         for request in requests {
             (request.deliver)(request.to);

@@ -112,8 +112,8 @@ impl Check {
         let expected = sequential(&self.folder, &self.files, self.application);
         if let Some(line) = self.output().iter().find(|line| !expected.contains(line)) {
             panic!(
-                "a worker died in a write, and left half a line ({} bytes) in a file `mr-out…`: \
-                 write to a file of another name, and rename it when it is complete",
+                "a worker crashed during a write, and left half a line ({} bytes) in a file \
+                 `mr-out…`: write to a temporary file, and rename it when it is complete",
                 line.len()
             );
         }

@@ -75,7 +75,7 @@ impl Current {
                 self.fail(format!(
                     "a busy loop: {} passes {} again and again, and no time goes by\nA loop must \
                      sleep, or wait for a condition variable or a channel, and a deadline that it \
-                     waits for must lie ahead.",
+                     waits for must be in the future.",
                     self.task,
                     short(at)
                 ));

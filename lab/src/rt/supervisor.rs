@@ -53,8 +53,8 @@ pub(crate) fn supervise(settings: Settings, test: impl FnOnce() + Send + 'static
         && watchdog::count_strays(&world.name, &state.thread_ids) > 0
     {
         is_repeatable = false;
-        failure.message += "\nA thread was started with `std::thread`, and so lives in real time. \
-                            Start every thread with `rt::spawn`.";
+        failure.message += "\nA thread was started with `std::thread`, so it runs in real time. Start every \
+             thread with `rt::spawn`.";
     }
     let fingerprint = is_repeatable.then_some(state.agenda.fingerprint);
     let early_fingerprint = fingerprint.map(|last| state.agenda.early_fingerprint.unwrap_or(last));

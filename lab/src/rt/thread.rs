@@ -11,7 +11,7 @@ use super::monitor::Monitor;
 use super::task::{Ended, Line, Process, Wait};
 use super::time::sleep;
 
-const NO_ROOM: &str = "the system has room for another thread";
+const NO_ROOM: &str = "cannot spawn a thread; check the limit on threads";
 
 /// The result of a thread, once it has ended.
 type Outcome<T> = Arc<Monitor<Option<thread::Result<T>>>>;

@@ -196,8 +196,9 @@ impl World {
     /// Fails the run, and tells where every thread waits.
     pub(super) fn fail_as_hung(self: &Arc<Self>, why: &str) {
         let threads = waits::of_all(&self.state.lock().tasks);
-        let cure = "A method that the test calls, such as `make`, must return: give each loop a thread. In a service on Raft, a caller \
-             that still waits for an applied command has missed its output, which can come before `start` returns.";
+        let cure = "A method that the test calls, such as `make`, must return: run each loop in its own \
+             thread. In a service on Raft, a caller that still waits for an applied command has \
+             missed its output: a command can be applied before `start` returns.";
         self.end(Some(Failure::new(format!("a hang: {why}{threads}\n{cure}"))));
     }
 
@@ -216,7 +217,7 @@ impl World {
             drop(state);
             let world = Arc::clone(self);
             let spawned = self.builder().spawn(move || world.work(task, body));
-            spawned.expect("the system has room for another thread");
+            spawned.expect("cannot spawn a thread; check the limit on threads");
         }
     }
 

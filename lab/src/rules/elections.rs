@@ -115,7 +115,10 @@ impl Elections {
             if change.old.voted_for != Some(candidate) || change.old.term == term {
                 return Ok(());
             }
-            let what = format!("S{peer} takes its vote for S{candidate} along into term {term}");
+            let what = format!(
+                "S{peer} takes its vote for S{candidate} along into term {term}, but a new term \
+                 must reset the vote"
+            );
             return Err(Failure::of_rule("Figure 2, `votedFor`", what, &[peer, candidate]));
         };
         let ours = new.last_entry();

@@ -58,8 +58,9 @@ impl Logs {
             if is_lost && !change.has_gaps && change.holders(index, term).len() < change.majority()
             {
                 let what = format!(
-                    "S{peer} restarts without the committed entry {index}@{term}, which a majority \
-                     no longer holds: it was not persisted before it counted"
+                    "S{peer} restarts without the committed entry {index}@{term}, which a \
+                     majority no longer holds: it was counted towards a majority before it was \
+                     persisted"
                 );
                 let rule = "Figure 2, persistent state";
                 return Err(Failure::of_rule(rule, what, &[peer]).at_index(index));
@@ -99,7 +100,7 @@ impl Logs {
         if *leader == peer {
             let what = format!(
                 "S{peer} deletes the entry {index}@{term} in term {}, which it has led itself: it \
-                 has obeyed a request that no leader of that term has sent",
+                 has accepted a request that was not sent by the leader of that term",
                 new.term
             );
             let rule = "Figure 3, Leader Append-Only";

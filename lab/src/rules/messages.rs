@@ -10,7 +10,7 @@ pub(crate) fn leader_term(method: &str, args: &Value) -> Option<u64> {
 /// Says that `sender` has sent a leader's request without leading.
 pub(crate) fn sent_without_leading(sender: usize, method: &str, term: u64) -> String {
     format!(
-        "S{sender} sends {method} in term {term}, which it does not lead: check the role and fill \
-         the whole request in one hold of the lock"
+        "S{sender} sends {method} in term {term}, which it does not lead: check the role and \
+         build the whole request in one critical section"
     )
 }

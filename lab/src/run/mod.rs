@@ -19,9 +19,9 @@ use crate::record::Record;
 use crate::rt::supervisor::{Outcome, supervise};
 use crate::rt::world::Settings;
 
-const DOES_NOT_REPEAT: &str = "The same seed went another way in a second run. Something escapes \
-    the seed: the order of a `HashMap` or `HashSet`, the standard library's clock, random numbers \
-    that are not from `rt::random`, or a `static` that keeps its value.";
+const DOES_NOT_REPEAT: &str = "A second run with the same seed behaved differently. The code depends on something that the \
+     seed does not control: the order of a `HashMap` or `HashSet`, the standard library's clock, \
+     random numbers that are not from `rt::random`, or a `static` that keeps its value.";
 
 /// How many failing seeds a report lists.
 const SEEDS_LISTED_MAX: usize = 20;

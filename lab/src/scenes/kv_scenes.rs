@@ -117,9 +117,9 @@ pub fn repeated_entry_3a(theatre: KvTheatre) {
     let [first, last] =
         [first_attempt, last_attempt].map(|it| it.map(|(_, request)| request.to_json()));
     let lesson = if first == last {
-        "a request can be in the log twice, so detect repeats where you apply them"
+        "a request can be in the log twice, so detect duplicates where you apply them"
     } else {
-        "the repeat had other arguments, so check that it keeps the id of its request"
+        "the retry had different arguments, so check that it keeps the id of the original request"
     };
     require_once(
         &mut clerk,

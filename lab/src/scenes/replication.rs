@@ -178,8 +178,8 @@ pub fn long_conflict_2c(theatre: Theatre) {
         stage.state(old).role == Role::Follower && last == stage.state(leader).last_entry()
     };
     let what = format!(
-        "S{old} has not caught up in 10 s, at 40 ms for a call: after a conflict the leader must \
-         go back a whole term at once"
+        "S{old} has not caught up in 10 s, at 40 ms per call: after a conflict the leader must go \
+         back a whole term at once"
     );
     require(
         await_that(2 * PATIENCE, has_caught_up),

@@ -129,8 +129,8 @@ pub fn put_of_a_deposed_leader_6b(theatre: RsmTheatre) {
 
     Client::new(&cluster).check_versioned("k", "b", 2);
     let what = format!(
-        "a put took effect, but returned {result:?}: a server that no longer leads may have left it in the log, so a \
-         repeat that finds another version is `Maybe`"
+        "a put took effect, but returned {result:?}: a server that no longer leads may have left \
+         it in the log, so the result of a retried put that finds another version is `Maybe`"
     );
     require(matches!(result, Ok(()) | Err(PutError::Maybe)), "section 8", &[old], what);
     cluster.end();

@@ -187,7 +187,7 @@ pub fn check_sizes(cluster: &Servers<impl Peer + Clone>, maxraftstate: Option<u6
         assert!(bytes <= bytes_max, "{bytes} bytes of Raft state, more than {bytes_max}");
     } else {
         let bytes = cluster.snapshot_size();
-        assert_eq!(bytes, 0, "a snapshot of {bytes} bytes, though they are forbidden");
+        assert_eq!(bytes, 0, "a snapshot of {bytes} bytes, though `maxraftstate` is `None`");
     }
 }
 
@@ -250,8 +250,8 @@ pub fn check_appends(value: &str, clients: &[(usize, usize)]) {
         let expected = |&&(client, _): &&(usize, usize)| found == token(client, next[client]);
         let Some(&(client, _)) = clients.iter().find(expected) else {
             panic!(
-                "an append took effect twice, out of order or not at all: \
-                 {found:?} at byte {} of {} is none of those due",
+                "an append took effect twice, out of order or not at all: {found:?} at byte {} of \
+                 {} is not the next append of any client",
                 value.len() - rest.len(),
                 value.len()
             );
@@ -263,7 +263,7 @@ pub fn check_appends(value: &str, clients: &[(usize, usize)]) {
         let found = next[client];
         assert!(
             found == count,
-            "the value has {found} appends of client {client}, and {count} were answered"
+            "the value has {found} appends of client {client}, but {count} were acknowledged"
         );
     }
 }

@@ -42,7 +42,7 @@ pub fn one_partition_4b(group: VersionedGroup) {
         assert!(put.try_recv().is_err(), "a put in the minority has completed");
         assert!(
             get.try_recv().is_err(),
-            "a get in the minority has completed: submit each get too"
+            "a get in the minority has completed: gets must go through `submit` too"
         );
         client.check_versioned("1", "14", version);
         let version = client.put_until_certain("1", "16", version);

@@ -100,7 +100,7 @@ fn early_exit(programs: Programs, workers: usize) {
     for process in processes {
         process.wait();
     }
-    assert_eq!(output, check.output(), "it changed after the first process had ended");
+    assert_eq!(output, check.output(), "the output changed after the first process had ended");
     check.compare_with_sequential("early_exit");
 }
 

@@ -107,7 +107,8 @@ pub fn leader_partition_4a(rsms: Rsms) {
         let early = refusals(&answers, SUBMITS, NO_PROGRESS);
         assert!(
             early < SUBMITS || cluster.peer(leader).is_some_and(|peer| peer.may_give_up()),
-            "S{leader} has sent all its callers away: `submit` must wait while its replica leads"
+            "S{leader} has returned `None` to all its callers: `submit` must wait while its \
+             replica leads"
         );
 
         cluster.connect(leader);
@@ -130,7 +131,8 @@ fn refusals(answers: &Receiver<Option<u64>>, most: usize, patience: Duration) ->
     let came: Vec<_> = iter::from_fn(next).take(most).collect();
     assert!(
         came.iter().all(Option::is_none),
-        "a command that a leader in a minority took got an output: a caller must not get that of another command at its index"
+        "`submit` returned an output at a leader in a minority: a caller must not get the output \
+         of another command that was applied at its index"
     );
     came.len()
 }

@@ -62,7 +62,7 @@ impl Durable {
                 let dir = TempDir::with_prefix("oarlock-labs-").expect("a temporary directory");
                 Medium::Disk { dir, power: None }
             }
-            Ok(other) => panic!("{VARIABLE}={other}: neither memory nor disk"),
+            Ok(other) => panic!("{VARIABLE}={other}: expected `memory` or `disk`"),
         };
         Self { server, medium, line: Arc::default() }
     }
@@ -82,8 +82,9 @@ impl Durable {
                 let options = DiskOptions::new(self.server as u64);
                 let options = DiskOptions { segment_bytes: SEGMENT_BYTES, ..options };
                 let opened = DiskPersister::open_with_power_cut(dir.path(), &options);
-                let (persister, plug) = opened
-                    .unwrap_or_else(|error| panic!("what a crash has left does not open: {error}"));
+                let (persister, plug) = opened.unwrap_or_else(|error| {
+                    panic!("cannot open the data directory after a crash: {error}")
+                });
                 *power = Some(plug);
                 Box::new(persister)
             }

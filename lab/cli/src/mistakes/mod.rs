@@ -96,7 +96,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     };
 
     let logs = std::env::temp_dir().join(format!("oarlock-mistakes-{}", std::process::id()));
-    fs::create_dir_all(&logs).with_context(|| format!("{} cannot be made", logs.display()))?;
+    fs::create_dir_all(&logs).with_context(|| format!("{} cannot be created", logs.display()))?;
     let limit = Duration::from_secs(args.limit.get().into());
     let mut settings = RunSettings::new(suites.binary, logs.clone(), limit);
     settings.variables = suites.variables;
@@ -124,7 +124,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     drop(fs::remove_dir_all(&logs));
     let ended = ended?;
     if let Some(why) = unknown {
-        bail!("the suites and the catalogue of mistakes do not fit together: {why}");
+        bail!("the suites and the catalogue of mistakes do not match: {why}");
     }
 
     let table = table(&planted, &cases, &found);
@@ -250,7 +250,7 @@ fn item(planted: &Planted, tried: &Tried<'_>) -> String {
     };
     let tests: Vec<String> = tried.iter().map(test).collect();
     let tried = match tests[..] {
-        [] => "No lab does what it takes".to_owned(),
+        [] => "No lab uses the affected feature".to_owned(),
         _ => format!("Tried: {}", tests.join(", ")),
     };
     format!("- **{}**: {}. {tried}.\n", planted.name, planted.what)

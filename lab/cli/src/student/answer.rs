@@ -25,8 +25,8 @@ const SHARED: &str = "rsm";
 
 /// Write the answer to a lab into the folder `answers` of your crate.
 ///
-/// An answer covers its whole folder of `src`: that to 2A also solves 2B, 2C and 2D. Your own code
-/// stays as it is, and the tests keep running on your code.
+/// An answer covers a whole folder of `src`: the answer to 2A also solves 2B, 2C and 2D. Your own
+/// code stays as it is, and the tests keep running on your code.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// A part of the lab, such as 2A.

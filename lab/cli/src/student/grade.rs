@@ -28,11 +28,11 @@ const REAL_TIME_FACTOR: u32 = 10;
 /// Grade a submission: a crate that `oarlock lab new` wrote.
 ///
 /// Only the folder `src` is taken from it. The suites, the manifest and the points are fresh
-/// copies. A test earns its share of its part's points if it passes with every seed.
-/// The machine's load does not change the grade, but for that of lab 1, which runs in real time.
+/// copies. A test earns its share of its part's points if it passes with every seed. The machine's
+/// load does not change the grade, except for lab 1, which runs in real time.
 ///
-/// The exit code is 0 whenever a grade was given, also if the submission does not compile. The
-/// submission's code runs with your rights, so grade in a container or under a spare account.
+/// The exit code is 0 whenever a grade was given, even if the submission does not compile. The
+/// submission's code runs with your permissions, so grade in a container or under a spare account.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -44,7 +44,7 @@ pub(crate) struct Args {
     /// The parts to grade, with a line such as `2A 10` for each [default: those of a new crate].
     #[arg(long, value_name = "FILE")]
     points: Option<PathBuf>,
-    /// Run each test with each of these seeds; both ends count.
+    /// Run each test with each of these seeds; the range is inclusive.
     #[arg(long, default_value = "1..3", value_name = "FIRST..LAST")]
     seeds: Seeds,
     /// How many tests run at the same time [default: the number of processor cores].
@@ -70,7 +70,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     };
     args.files.check()?;
 
-    let scratch = tempfile::tempdir().context("no temporary folder can be made")?;
+    let scratch = tempfile::tempdir().context("cannot create a temporary folder")?;
     let binary = match build(args, scratch.path())? {
         Built::Binary(binary) => binary,
         Built::Refused(messages) => {
@@ -160,7 +160,7 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
             copy(&entry.path(), &to.join(entry.file_name()))?;
         }
     } else {
-        output::remark(format_args!("{} is left out: it is no plain file", from.display()));
+        output::remark(format_args!("{} is left out: it is not a regular file", from.display()));
     }
     Ok(())
 }

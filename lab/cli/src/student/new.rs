@@ -14,7 +14,7 @@ use super::files;
 /// sources. It holds no answer. Its first build fetches a few small crates, such as serde.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The folder for the crate. It must be new or empty, but for a `.git`.
+    /// The folder for the crate. It must be new or empty, except for `.git`.
     dir: PathBuf,
 }
 

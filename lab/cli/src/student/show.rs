@@ -30,7 +30,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 #[command(after_help = "\
 Examples:
   oarlock lab show rejoin_2b --seed 7            your Raft, in the run of seed 7
-  oarlock lab show rejoin_2b --seed 7 --answer   a right Raft in the same test
+  oarlock lab show rejoin_2b --seed 7 --answer   a correct Raft in the same test
   oarlock lab show --lectures                    an election, Figure 8 and a snapshot")]
 pub(crate) struct Args {
     /// The tests to draw, named as for `lab run`.
@@ -52,7 +52,7 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = stop_requests()?;
-    let scratch = tempfile::tempdir().context("no temporary folder can be made")?;
+    let scratch = tempfile::tempdir().context("cannot create a temporary folder")?;
     let (binary, logs) = if args.answer || args.lectures {
         // The answer's page must not replace that of the student's run with the same seed.
         (build_answer(&args.logs, scratch.path())?, args.logs.join("answer"))
@@ -68,7 +68,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         bail!("{} runs in processes and in real time, so it has no page", test.short());
     }
 
-    fs::create_dir_all(&logs).with_context(|| format!("{} cannot be made", logs.display()))?;
+    fs::create_dir_all(&logs).with_context(|| format!("{} cannot be created", logs.display()))?;
     let mut settings = RunSettings::for_student(binary, logs, LIMIT);
     settings.variables.push(("OARLOCK_PAGE", "always".to_owned()));
     settings.first_seed = Some(args.seed);

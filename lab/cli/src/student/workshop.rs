@@ -21,7 +21,7 @@ pub(super) fn build(
 ) -> anyhow::Result<Built> {
     let folder = logs.join(format!("build-{:x}", hash_of_frame()));
     let lock = fs::create_dir_all(&folder).and_then(|()| File::create(folder.join("lock")));
-    let lock = lock.with_context(|| format!("{} cannot be made", folder.display()))?;
+    let lock = lock.with_context(|| format!("{} cannot be created", folder.display()))?;
     if lock.try_lock().is_err() {
         output::remark("waiting for another build");
         lock.lock()?;

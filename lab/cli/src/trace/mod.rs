@@ -37,7 +37,7 @@ pub(crate) struct Args {
     /// How wide a line may be, in characters [default: as wide as the terminal].
     #[arg(long, value_name = "N")]
     width: Option<usize>,
-    /// Leave out lines that are no events.
+    /// Leave out lines that are not events.
     #[arg(long)]
     only_events: bool,
 }

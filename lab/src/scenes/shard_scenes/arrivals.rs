@@ -85,8 +85,9 @@ pub fn idle_new_leader_4b(theatre: ShardTheatre<Shards>) {
 
     lab.admin().leave(&[B]);
     lab.suspect(
-        "a group got a new leader in a move: a leader commits older entries only with one of its \
-         own term, so it must start one (section 8); and other groups must find that leader",
+        "a group got a new leader during a move: a leader commits older entries only together \
+         with one of its own term, so it must append one (section 8). Other groups must also find \
+         the new leader",
     );
     data.check_all();
     lab.end();

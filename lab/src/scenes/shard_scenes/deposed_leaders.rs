@@ -37,8 +37,9 @@ fn read_at_deposed_leader(
         simulated.network.bar(is_barred, || {
             write();
             cluster.suspect(&format!(
-                "a clerk read at S{old}, which was cut off while a new leader answered a write: a \
-                 deposed leader does not know that its state is old, so put each read into the log"
+                "a clerk read at S{old}, which was cut off while a new leader acknowledged a \
+                 write: a deposed leader does not know that its state is stale, so put each read \
+                 into the log"
             ));
             let read = scope.spawn(read);
             await_that(ELECTION_TIMEOUT, || read.is_finished());

@@ -36,8 +36,9 @@ pub fn repeated_entry_4b(theatre: ShardTheatre<Shards>) {
     });
 
     lab.suspect(
-        "a clerk repeated an append at a new leader that had it in its log: a repeat must keep the \
-         id of its request, and is detected when it is applied",
+        "a clerk retried an append at a new leader that already had it in its log: a retry must \
+         keep the id of the original request, so that the duplicate is detected when it is \
+         applied",
     );
     clerk.check(KEY, ONCE);
     lab.end();

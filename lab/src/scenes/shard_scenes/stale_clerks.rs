@@ -35,7 +35,8 @@ pub fn stale_clerk_4b(theatre: ShardTheatre<Shards>) {
     join_with_late_replies(&simulated, lab, A, B);
     lab.suspect(
         "a clerk with an old configuration read at a shard's old group, after a write at the new \
-         one: a group must refuse gets too, from the configuration on that takes the shard away",
+         one: a group must refuse gets too, as soon as it applies the configuration that takes \
+         the shard away",
     );
     release_after(&simulated, ELECTION_TIMEOUT, || {
         rt::scope(|scope| {
@@ -87,10 +88,10 @@ fn append_until_restart(
         sleep(MOMENT);
 
         lab.suspect(if appends.iter().any(rt::JoinHandle::is_finished) {
-            "an append was answered while its shard was on the way: check that the shard is served \
-             when you apply a request"
+            "an append was acknowledged while its shard was being moved: check that the shard is \
+             served when you apply a request"
         } else {
-            "an append was refused while its shard was on the way, and then repeated: note a \
+            "an append was refused while its shard was being moved, and then retried: record a \
              request as done only if it has taken effect"
         });
         lab.start_group(B);

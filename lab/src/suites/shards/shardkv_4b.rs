@@ -299,7 +299,7 @@ pub fn missed_configs_4b(shards: Shards) {
     sleep_ms(1000);
     admin.leave(&[B]);
     lab.start_group(B);
-    lab.suspect("a group that was down must take the configurations that it missed one by one");
+    lab.suspect("a group that was down must apply the configurations that it missed one by one");
     admin.await_moves();
     data.check_all();
     lab.end();

@@ -110,7 +110,10 @@ pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) 
 /// Lets controllers come back whose changes another has finished.
 fn reconnect<'a>(lab: &Lab, superseded: impl IntoIterator<Item = Change<'a>>) {
     let current = lab.query();
-    lab.suspect("a controller whose change another has finished must notice that, and do no harm");
+    lab.suspect(
+        "a controller whose change was finished by another controller must notice that, and \
+         change nothing",
+    );
     for old in superseded {
         old.finish();
     }
