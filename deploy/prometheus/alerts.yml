@@ -35,7 +35,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "A move has stopped while slots change owners, and their keys are not served."
+          summary: "A slot migration has stalled, and the keys of those slots are unavailable."
           description: "Run `oarlock health`, which names the slots."
 
       - alert: OarlockWritesRefused
@@ -58,7 +58,7 @@ groups:
         expr: max by (job, namespace, kind, node) (oarlock_finding{kind=~"diverged_replica|replicas_disagree|damaged_file"})
         labels: { severity: critical }
         annotations:
-          summary: "Not every copy of the data is sound: {{ $labels.kind }}."
+          summary: "A copy of the data differs or is damaged: {{ $labels.kind }}."
           description: "Run `oarlock health`, which says what to do."
 
       - alert: OarlockCertificateExpired
@@ -66,14 +66,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Clients cannot connect to node {{ $labels.node }} with TLS."
-          description: "Renew its certificate. The node takes the new files without a restart."
+          description: "Renew its certificate. The node reloads the files without a restart."
 
       - alert: OarlockNoNodeStarted
         expr: max by (job, namespace) (oarlock_starting) unless on (job, namespace) oarlock_node_info
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The nodes that run are starting or waiting, and none serves."
+          summary: "All running nodes are starting or waiting, and none serves clients."
           description: "Their /readyz says what they wait for."
 
       # Pods that vanish leave no target behind, so the nodes of the last day count. Silence it after removing a cluster.
@@ -84,8 +84,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Prometheus reaches no node of the cluster."
-          description: "Check that the nodes run, with --http-addr."
+          summary: "Prometheus cannot reach any node of the cluster."
+          description: "Check that the nodes are running with --http-addr."
 
       - alert: OarlockGatewayNotReady
         expr: |
@@ -103,8 +103,8 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "Prometheus does not reach {{ $labels.instance }}."
-          description: "Check that the node runs, with --http-addr. If it has left the cluster, take it off the targets."
+          summary: "Prometheus cannot reach {{ $labels.instance }}."
+          description: "Check that the node is running with --http-addr. If it has left the cluster, remove it from the targets."
 
       # A cluster of one or two nodes can never spare one.
       - alert: OarlockNoNodeToSpare
@@ -149,7 +149,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "The data of node {{ $labels.node }} takes two thirds of what its disk has room for."
+          summary: "The data of node {{ $labels.node }} uses two thirds of its disk's capacity for data."
           description: "Delete keys, or enlarge the disks, before writes are refused."
 
       # Every other warning, also those of later versions.
@@ -166,7 +166,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} should get no clients."
+          summary: "{{ $labels.instance }} is not ready for clients."
           description: "Its /readyz says why."
 
       - alert: OarlockDiskFillsUp
@@ -214,5 +214,5 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "The newest backup is older than two periods."
+          summary: "The newest backup is older than two backup intervals."
           description: "The nodes' logs say why their backups fail."

@@ -34,7 +34,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "critical" }
             exp_annotations:
-              summary: "A move has stopped while slots change owners, and their keys are not served."
+              summary: "A slot migration has stalled, and the keys of those slots are unavailable."
               description: "Run `oarlock health`, which names the slots."
 
   - interval: 1m
@@ -64,8 +64,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "critical" }
             exp_annotations:
-              summary: "Prometheus reaches no node of the cluster."
-              description: "Check that the nodes run, with --http-addr."
+              summary: "Prometheus cannot reach any node of the cluster."
+              description: "Check that the nodes are running with --http-addr."
 
   - interval: 1m
     input_series:
@@ -131,7 +131,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "warning", node: "3" }
             exp_annotations:
-              summary: "The data of node 3 takes two thirds of what its disk has room for."
+              summary: "The data of node 3 uses two thirds of its disk's capacity for data."
               description: "Delete keys, or enlarge the disks, before writes are refused."
 
   - interval: 1m
@@ -167,7 +167,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "warning", instance: "a" }
             exp_annotations:
-              summary: "a should get no clients."
+              summary: "a is not ready for clients."
               description: "Its /readyz says why."
 
   - interval: 1m
@@ -253,7 +253,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "warning" }
             exp_annotations:
-              summary: "The newest backup is older than two periods."
+              summary: "The newest backup is older than two backup intervals."
               description: "The nodes' logs say why their backups fail."
 
   # A second node dies, and the last one is no longer ready.
@@ -290,7 +290,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "critical", kind: "diverged_replica", node: "3" }
             exp_annotations:
-              summary: "Not every copy of the data is sound: diverged_replica."
+              summary: "A copy of the data differs or is damaged: diverged_replica."
               description: "Run `oarlock health`, which says what to do."
 
   - interval: 1m
@@ -320,7 +320,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "critical" }
             exp_annotations:
-              summary: "The nodes that run are starting or waiting, and none serves."
+              summary: "All running nodes are starting or waiting, and none serves clients."
               description: "Their /readyz says what they wait for."
 
   - interval: 1m
@@ -336,8 +336,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: "oarlock", severity: "warning", instance: "a" }
             exp_annotations:
-              summary: "Prometheus does not reach a."
-              description: "Check that the node runs, with --http-addr. If it has left the cluster, take it off the targets."
+              summary: "Prometheus cannot reach a."
+              description: "Check that the node is running with --http-addr. If it has left the cluster, remove it from the targets."
 
   - interval: 1m
     input_series:
@@ -380,7 +380,7 @@ tests:
           - exp_labels: { job: "oarlock", severity: "critical", node: "2" }
             exp_annotations:
               summary: "Clients cannot connect to node 2 with TLS."
-              description: "Renew its certificate. The node takes the new files without a restart."
+              description: "Renew its certificate. The node reloads the files without a restart."
 
   - interval: 1m
     input_series:
@@ -425,5 +425,5 @@ tests:
         exp_alerts:
           - exp_labels: { job: "pods", namespace: "shop", severity: "critical" }
             exp_annotations:
-              summary: "Prometheus reaches no node of the cluster."
-              description: "Check that the nodes run, with --http-addr."
+              summary: "Prometheus cannot reach any node of the cluster."
+              description: "Check that the nodes are running with --http-addr."

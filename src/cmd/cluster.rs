@@ -33,10 +33,10 @@ use crate::cmd::shared::node_process::NodeProcess;
 use crate::cmd::shared::process::logging::LogArgs;
 
 /// Run a cluster on this machine, with one process for each node. Run it again with the same
-/// directory to go on with the same data.
+/// directory to restart the cluster with its data.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The number of nodes; a majority of them must run.
+    /// The number of nodes. A majority of them must be running to serve clients.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
     /// Add groups until there are this many. Each has a share of the keys and its own leader; see
@@ -51,22 +51,22 @@ pub(crate) struct Args {
     /// The directory for the data of all nodes; created if it does not exist.
     #[arg(long, default_value = "oarlock-data")]
     dir: PathBuf,
-    /// The client port of node 1. The further nodes take the following ports.
+    /// The client port of node 1. The other nodes use consecutive ports.
     #[arg(long, default_value_t = CLIENT_PORT)]
     client_port: u16,
-    /// The peer port of node 1. The further nodes take the following ports.
+    /// The peer port of node 1. The other nodes use consecutive ports.
     #[arg(long, default_value_t = 7101)]
     peer_port: u16,
-    /// The Sentinel port of node 1. The further nodes take the following ports. Without it, they take
-    /// free ports that go with --client-port: from 26379 on for 7001.
+    /// The Sentinel port of node 1. The other nodes use consecutive ports. By default, free ports
+    /// are derived from --client-port: they start at 26379 for client port 7001.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     sentinel_port: Option<u16>,
-    /// The port of node 1 for the console, /metrics, /livez and /readyz. The further nodes take the
-    /// following ports.
+    /// The port of node 1 for the console, /metrics, /livez and /readyz. The other nodes use
+    /// consecutive ports.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: Option<u16>,
-    /// Keep the cluster from rising above this level, so that an earlier version can run it again:
-    /// 1 is the level of 0.1.0, 2 of 0.2.0, and 3 of 0.3.0.
+    /// Do not raise the cluster's feature level above this one, so that you can still downgrade.
+    /// Version 0.1.0 has level 1, 0.2.0 has level 2, and 0.3.0 has level 3.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
     /// The memory for all nodes together, such as 3G. Without it, they share the machine's memory,
@@ -299,7 +299,7 @@ impl Cluster {
             let Some(leader) = self.leader_addr() else { continue };
             if let Err(error) = change::replace(leader, &self.connector, old, member) {
                 remark(format_args!(
-                    "node {new} has not taken the place of node {old}: {error:#}. Run this again to try again"
+                    "node {new} could not replace node {old}: {error:#}. Run this command again to retry"
                 ));
                 continue;
             }
@@ -337,7 +337,10 @@ impl Cluster {
     fn tell_addresses(&self, members: &[Member]) {
         let Some(leader) = self.leader_addr() else { return };
         if let Err(error) = tell_addresses(leader, &self.connector, members) {
-            remark(format_args!("clients may be told old addresses of the nodes: {error:#}"));
+            remark(format_args!(
+                "cannot update the nodes' client addresses, so clients may be given outdated \
+                 ones: {error:#}"
+            ));
         }
     }
 
@@ -355,17 +358,18 @@ impl Cluster {
             let running = self.nodes.iter().filter(|node| node.is_running()).count();
             ensure!(
                 running > self.nodes.len() / 2,
-                "too few nodes started for any to lead\n{}",
+                "too few nodes started to elect a leader\n{}",
                 ended.join("\n")
             );
 
             if stop_requests.recv_timeout(STARTUP_POLL_INTERVAL).is_ok() {
                 return Ok(true);
             }
-            self.leader = self.ask_for_leader().context("the nodes do not admit this command")?;
+            self.leader =
+                self.ask_for_leader().context("the nodes denied access to this command")?;
             ensure!(
                 Instant::now() < deadline,
-                "no node leads after {STARTUP_TIMEOUT:?}; see {}",
+                "no leader was elected within {STARTUP_TIMEOUT:?}; see {}",
                 self.nodes[0].log.display()
             );
         }
@@ -379,7 +383,8 @@ impl Cluster {
         for node in &mut self.nodes {
             if let Some(status) = node.just_ended()? {
                 let next = if node.has_no_directory() {
-                    "its directory is gone: stop this and run it again, and a new node takes its place".to_owned()
+                    "its directory is gone: restart this command to replace it with a new node"
+                        .to_owned()
                 } else {
                     format!("start it again with\n  {}", node.command_line())
                 };
@@ -408,7 +413,7 @@ impl Cluster {
         let table = table::aligned(["node", "pid", "clients", "directory"], &rows);
 
         let lead = self.leader.map_or_else(String::new, |(leader, term)| {
-            format!("node {leader} leads term {term}. Every node takes every command:\n")
+            format!("node {leader} leads term {term}. Any node accepts any command:\n")
         });
         let console = self.http_addrs.values().next();
         let scheme = if access.has_certificate() { "https" } else { "http" };
@@ -425,7 +430,7 @@ impl Cluster {
             "{table}\n{lead}  redis-cli{for_redis} -p {client_port} set greeting hello\n  \
                {oarlock} get greeting --addr 127.0.0.1:{client_port}{for_tools}\n  \
                {oarlock} status --addr 127.0.0.1:{client_port}{for_tools}\n\
-             {sentinels}{console}Ctrl-C stops the cluster. Its data stays."
+             {sentinels}{console}Ctrl-C stops the cluster. Its data is kept."
         )
     }
 
@@ -437,7 +442,7 @@ impl Cluster {
             }
             if !self.nodes.iter().any(NodeProcess::is_running) {
                 bail!(
-                    "no node is left; run this again to go on from {}",
+                    "all nodes have exited; run this command again to restart them from {}",
                     self.nodes[0].dir.display()
                 );
             }

@@ -16,14 +16,15 @@ use crate::cmd::shared::process::readiness;
 use crate::cmd::shared::process::{memory, stop};
 use crate::cmd::shared::settings;
 
-/// Run a gateway beside an application: one plain Redis address, whose clients notice the death of a node only as a
-/// short pause.
+/// Run a gateway next to an application. It provides one plain Redis address, and its clients
+/// notice a node failure only as a short pause.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The client addresses of some nodes. The gateway learns the others from them.
+    /// The client addresses of one or more nodes. The gateway discovers the other nodes from them.
     #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = check_address)]
     join: Vec<String>,
-    /// The address for Redis clients. Unless it is on loopback, they need --client-password-file.
+    /// The address for Redis clients. An address other than loopback requires
+    /// --client-password-file.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = check_address)]
     client_addr: String,
     /// A file whose first line is the password that Redis clients must give.
@@ -32,18 +33,19 @@ pub(crate) struct Args {
     /// Serve /metrics, /livez and /readyz at this address.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     http_addr: Option<String>,
-    /// The name under which the nodes list this gateway [default: that of the machine].
+    /// The name under which the nodes list this gateway [default: the host name].
     #[arg(long)]
     name: Option<String>,
-    /// How long a command waits for a leader, from 1s to 300s. Keep it below your clients' time-out, or they may repeat a command that
-    /// still waits [default: 2s].
+    /// How long a command waits for a leader, from 1s to 300s. Keep it below your clients' timeout,
+    /// or they may retry a command that is still waiting [default: 2s].
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
-    /// The memory that this gateway may use, such as 256M. Its clients' commands and replies get a quarter of that. Without it, the gateway takes the least of the machine's
-    /// memory, its container's limit and `ulimit`.
+    /// The memory limit of this gateway, such as 256M. A quarter of it is for clients' commands and
+    /// replies. The default is the smallest of the machine's memory, the container's limit and
+    /// `ulimit`.
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     memory: Option<usize>,
-    /// Stop when standard input ends.
+    /// Stop when standard input closes.
     #[arg(long, hide = true)]
     stop_with_stdin: bool,
     #[command(flatten)]
@@ -74,7 +76,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     // Enter the gateway's supervisor first, so that it also covers the logging and signal threads.
     let handle = Handle::default();
     let _entered = handle.thread_supervisor().enter();
-    let _logging = logging::start(&args.log).context("cannot start the thread that logs")?;
+    let _logging = logging::start(&args.log).context("cannot start the logging thread")?;
     let config = args.config()?;
     open_files::raise();
 

@@ -29,27 +29,28 @@ const TURN_PAUSE: Duration = Duration::from_millis(250);
 /// After this many consecutive failed requests, the node is assumed to be down or hung.
 const TURN_MISSES_MAX: u32 = 5;
 
-/// Say what is wrong with a cluster and what to do, and whether one more node may be stopped.
+/// Report a cluster's problems and how to fix them, and whether it is safe to stop one more node.
 ///
-/// The exit code is 0 if any one node may be stopped, 8 if not, and 9 if some keys are not served or
-/// some data is damaged.
+/// The exit code is 0 if any one node can safely be stopped, 8 if not, and 9 if some keys are
+/// unavailable or some data is damaged.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The client address of any node. Of several, the first that answers is asked.
+    /// The client address of any node. If several are given, the first that responds is used.
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_delimiter = ',',
           value_parser = check_address)]
     addr: Vec<String>,
-    /// Let the exit code say whether this node may be stopped.
+    /// Make the exit code report whether this particular node can safely be stopped.
     #[arg(long, value_name = "ID")]
     node: Option<u64>,
-    /// Print JSON instead of sentences.
+    /// Print JSON instead of text.
     #[arg(long)]
     json: bool,
-    /// Wait until the node with this HTTP address on loopback may be stopped, and then exit with 0. Nodes that wait at
-    /// the same time take turns. If all running nodes wait, all may stop.
+    /// Wait until the node with this loopback HTTP address can safely be stopped, and then exit
+    /// with 0. Nodes that wait at the same time take turns. If all running nodes are waiting, all
+    /// may stop.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address, conflicts_with_all = ["node", "json"])]
     before_stop: Option<String>,
-    /// Let --before-stop give up after this time, with the exit code 8 [default: never].
+    /// With --before-stop, give up after this time, with exit code 8 [default: never].
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "before_stop")]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -74,7 +75,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
 
     let is_known = |id: u64| health.nodes.iter().any(|node| node.id == id);
     if let Some(id) = args.node {
-        ensure!(is_known(id), "node {id} is no member; see `oarlock member list`");
+        ensure!(is_known(id), "node {id} is not a member; see `oarlock member list`");
     }
     if args.json {
         say(format_args!("{:#}", json(&health)?))?;
@@ -109,7 +110,7 @@ fn wait_for_turn(http_addr: &str, timeout: Duration) -> anyhow::Result<u8> {
                 misses = 0;
             }
             Err(refusal) if refusal.kind() == ErrorKind::InvalidInput => {
-                bail!("{http_addr} gives no turn to stop: {refusal}");
+                bail!("{http_addr} refused the --before-stop request: {refusal}");
             }
             Err(error) => {
                 misses += 1;
@@ -135,7 +136,7 @@ fn ask_own_node(addr: &str, error: anyhow::Error) -> anyhow::Result<Health> {
             Connector::new(None, Some(trusted)).and_then(|it| ask(addr, &it)).or(Err(error))
         }
         Err(why) if why.kind() == ErrorKind::PermissionDenied => {
-            Err(error.context("on a node, type `sudo oarlock health`"))
+            Err(error.context("on a node, run `sudo oarlock health`"))
         }
         Err(_) => Err(error),
     }
@@ -151,7 +152,7 @@ pub(super) fn ask(addr: &str, connector: &Connector) -> anyhow::Result<Health> {
 
     // An older node rejects the health call immediately, but still answers a status request.
     if ask_status(&end, deadline)?.is_some() {
-        bail!("the node at {addr} does not tell the health: ask one of version 0.2.0 or later");
+        bail!("the node at {addr} does not report health: ask a node of version 0.2.0 or later");
     }
     Err(no_answer(addr).into())
 }
@@ -188,7 +189,7 @@ fn sentences(health: &Health) -> String {
             let nodes = listed("node", &unreached);
             _ = writeln!(
                 text,
-                "advice: The gateway {} does not reach {nodes}; see its log.",
+                "advice: The gateway {} cannot reach {nodes}; see its log.",
                 gateway.name
             );
         }

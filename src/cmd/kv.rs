@@ -11,8 +11,8 @@ use oarlock_cli::servers::Servers;
 
 use crate::cmd::shared::clerk::with_clerk;
 
-/// Print the value of a key. The exit code is 1 if there is no such key or it holds no string, and 4
-/// if no node answers.
+/// Print the value of a key. The exit code is 1 if the key does not exist or is not a string, and 4
+/// if no node responds.
 #[derive(clap::Args)]
 pub(crate) struct GetArgs {
     key: OsString,

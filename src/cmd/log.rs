@@ -38,27 +38,29 @@ pub(crate) struct Args {
 enum Command {
     /// Read the whole directory, and list every defect with its file and offset. Changes nothing.
     Verify {
-        /// The node's directory, or a backup. Of a bucket, the newest backup is read.
+        /// The node's directory, or a backup. For a bucket, the newest backup is read.
         dir: PathBuf,
         #[command(flatten)]
         bucket: BucketArgs,
-        /// Do not replay a backup to see which groups it must have, which takes memory.
+        /// Check only the files. This skips replaying a backup to check that it has all its groups,
+        /// which needs memory.
         #[arg(long, hide = true)]
         only_files: bool,
     },
     Dump(dump::Args),
     /// Salvage the readable part of a damaged directory, for a node with a new id. The damaged
-    /// directory is kept beside the new one. If only a further group is damaged, say what to do.
+    /// directory is kept next to the new one. If the damage is only in a group other than group 1,
+    /// print what to do instead.
     Repair {
         /// The node's directory.
         dir: PathBuf,
-        /// The id for the repaired directory; no node of the cluster may ever have had it.
+        /// The node id for the repaired directory. It must never have been used in the cluster.
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
         as_node: u64,
     },
-    /// Start a new cluster of one node from the data of one old node, or from a backup. Use this
-    /// when a majority of the old cluster is lost for good; writes that only the lost nodes had are
-    /// gone. The old directory is kept beside the new one.
+    /// Disaster recovery: start a new one-node cluster from the data of one old node, or from a
+    /// backup. Use this when a majority of the old cluster is permanently lost; writes that only
+    /// the lost nodes had are gone. The old directory is kept next to the new one.
     NewCluster {
         /// The old node's directory, a copy of it, or a backup.
         dir: PathBuf,
@@ -88,7 +90,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         Command::Repair { dir, .. } | Command::NewCluster { dir, .. }
             if Bucket::is_address(dir) =>
         {
-            bail!("this command changes a directory in its place; `oarlock restore` takes a bucket")
+            bail!(
+                "this command modifies a local directory in place; for a bucket, use `oarlock restore`"
+            )
         }
         Command::Dump(args) => dump::run(args),
         Command::Repair { dir, as_node } => repair(dir, *as_node).map_err(for_tool),
@@ -128,7 +132,7 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
             None => say("no snapshot")?,
         }
         say(format_args!(
-            "{} entries behind it, the last is {}, in {} segments",
+            "{} entries after it, the last is {}, in {} segments",
             found.entry_count, found.last, found.segment_count
         ))?;
     }
@@ -136,7 +140,7 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
     match report.refusal {
         Some(refusal) => {
             if let Ok(salvage) = Salvage::read(dir) {
-                say(format_args!("what can be saved ends with entry {}", salvage.last()))?;
+                say(format_args!("the log can be salvaged up to entry {}", salvage.last()))?;
             }
             // The same error that a node would report when started on this directory.
             bail!(refusal)
@@ -144,7 +148,7 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
         None if report.is_clean() => Ok(say(format_args!("{}: no damage", dir.display()))?),
         None => {
             let count = report.defects.len();
-            bail!("{}: {count} defects; a node starts in spite of them", dir.display())
+            bail!("{}: {count} defects; a node can start despite them", dir.display())
         }
     }
 }
@@ -160,7 +164,7 @@ fn verify_groups(dir: &Path) -> anyhow::Result<()> {
     match salvage.and_then(|salvage| of_backup(&salvage, &scratch).map(drop)) {
         Err(error) if !error.is::<MissingGroups>() => {
             remark(format_args!(
-                "note: whether the backup has all its groups is not known: {error:#}"
+                "note: cannot check whether the backup has all its groups: {error:#}"
             ));
             Ok(())
         }
@@ -180,14 +184,14 @@ fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
     print_repair(&repaired)?;
     for (group, folder) in group_dirs(&repaired.evidence) {
         say(format_args!(
-            "{group} stays behind in {}, because that replica belongs to the old id. The cluster makes \
-             it anew; keep the folder until `oarlock health` finds nothing",
+            "{group} was left in {}, because that replica belongs to the old id. The cluster \
+             recreates it; keep the folder until `oarlock health` reports no problems",
             folder.display()
         ))?;
     }
     Ok(say(format_args!(
-        "{} is node {}'s now: it must join the cluster as a new node, in place of the old one, which \
-         must never be started again",
+        "{} now belongs to node {}. It must join the cluster as a new node, in place of the \
+         old one, which must never be started again",
         dir.display(),
         repaired.identity.node_id
     ))?)
@@ -222,12 +226,13 @@ fn refuse_damaged_replicas(dir: &Path) -> anyhow::Result<()> {
     let is_backup =
         DiskPersister::read_identity(dir)?.is_some_and(|it| it.node_id == backup::NO_NODE);
     let cure = if is_backup {
-        "A backup cannot be repaired: take another".to_owned()
+        "A backup cannot be repaired: use another one".to_owned()
     } else {
         format!(
-            "A further group needs no repair, and the node keeps its id. While most other replicas run, move \
-             {} out of the node's directory, and start the node: the replica is then made anew (at level 1, \
-             `oarlock health` says how to replace the node)",
+            "A group other than group 1 needs no repair, and the node keeps its id. While a \
+             majority of the replicas is running elsewhere, move {} out of the node's directory, \
+             and start the node: the replica is then recreated (at feature level 1, `oarlock \
+             health` says how to replace the node)",
             folders.join(" and ")
         )
     };
@@ -257,7 +262,9 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
     print_repair(&repaired)?;
 
     if groups > 1 {
-        say(format_args!("{groups} groups are one now; `oarlock group add` makes more again"))?;
+        say(format_args!(
+            "{groups} groups were merged into one; use `oarlock group add` to add groups again"
+        ))?;
     }
     let is_backup = former_id.0 == backup::NO_NODE;
     if survivors.has_further_directories() {
@@ -271,9 +278,9 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
         "{} {}",
         how_to_start(dir, identity, &first.peer_addr, client_addr),
         if is_backup {
-            "The cluster that the backup is of may go on."
+            "The cluster from which the backup was taken can keep running."
         } else {
-            "No node of the old cluster must be started again."
+            "Never start a node of the old cluster again."
         },
     ))?)
 }
@@ -292,8 +299,9 @@ fn refuse_nested_backup(dir: &Path) -> anyhow::Result<()> {
     if let Some(backup) = inside.find(is_backup) {
         let [dir, backup] = [dir, &backup].map(Path::display);
         bail!(
-            "the backup {backup} lies inside {dir}, and would not be used; nothing was changed. To restore it, move \
-             {dir} aside, and put the backup in its place. To go on from the directory's own data, move the backup out"
+            "the backup {backup} lies inside {dir}, and would not be used; nothing was changed. \
+             To restore it, move {dir} aside, and put the backup in its place. To continue from \
+             the directory's own data, move the backup out"
         );
     }
     Ok(())
@@ -303,7 +311,7 @@ fn refuse_nested_backup(dir: &Path) -> anyhow::Result<()> {
 fn print_repair(repaired: &Repaired) -> std::io::Result<()> {
     let snapshot =
         repaired.snapshot.map_or("no snapshot".to_owned(), |id| format!("snapshot {id}"));
-    let entries = repaired.entries.map_or("no entries behind it".to_owned(), |(first, last)| {
+    let entries = repaired.entries.map_or("no entries after it".to_owned(), |(first, last)| {
         format!("entries {first} to {last}")
     });
     say(format_args!("saved: {snapshot}, {entries}"))?;

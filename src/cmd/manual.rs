@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use oarlock_cli::output;
 
-/// Print the script by which a shell completes the commands and flags of this program.
+/// Print a shell completion script for the commands and flags of this program.
 #[derive(clap::Args)]
 pub(crate) struct CompletionsArgs {
     /// The shell. In bash, try: source <(oarlock completions bash)

@@ -18,11 +18,11 @@ use self::groups::Groups;
 use self::levels::Levels;
 use crate::cmd::shared::no_answer::no_answer;
 
-/// Show every node of a cluster: its role, its term, its position in the log, its version and its
-/// level. With several groups, show their replicas too. Then list the gateways.
+/// Show every node of a cluster: its role, term, log position, version and feature level. With
+/// several groups, also show their replicas. Then list the gateways.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The client address of any node. Of several, the first that answers is asked.
+    /// The client address of any node. If several are given, the first that responds is used.
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     /// Print JSON instead of a table.

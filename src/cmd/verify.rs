@@ -27,13 +27,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A leader gives up on a stalled replica sooner, so this timeout means that the leader itself is stalled.
 const STALL_MAX: Duration = Duration::from_secs(180);
 
-/// Compare the data of all replicas now, and let each check its files. The cluster goes on serving.
+/// Compare the data of all replicas now, and have each replica check its files. The cluster keeps
+/// serving clients.
 ///
-/// The exit code is 0 if every replica of every group agrees and has no damaged file, 11 if one differs
-/// or has such a file, and 12 if some could not be compared.
+/// The exit code is 0 if all replicas of every group agree and have no damaged file, 11 if a
+/// replica differs or has a damaged file, and 12 if some replicas could not be compared.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The client address of any node. Of several, the first that answers is asked.
+    /// The client address of any node. If several are given, the first that responds is used.
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     /// Print JSON instead of a table.
@@ -137,7 +138,7 @@ impl Pursuit {
                 if std::mem::replace(&mut self.bytes, bytes) != bytes {
                     self.advances.note_progress(now);
                 }
-                "its leader does not advance"
+                "its leader is making no progress"
             }
             Some(VerifyState::NotLeader) => "it has no leader",
             None => "its leader or the node that was asked does not answer, or is older than 0.3.0",
@@ -229,7 +230,9 @@ impl Report {
 
         notes.push(String::from(match self.result {
             Conclusion::Sound => "All replicas agree, and no file is damaged.",
-            Conclusion::Damaged => "Not every copy is sound. `oarlock health` says what to do.",
+            Conclusion::Damaged => {
+                "Some replicas differ or are damaged. `oarlock health` says what to do."
+            }
             Conclusion::Incomplete => "No damage was found, but not all replicas were compared.",
         }));
         let table = aligned(["group", "node", "entry", "digest", "data", "files"], &rows);
@@ -263,12 +266,12 @@ impl ReplicaReport {
             _ => ReplicaVerdict::Unverified,
         };
         let why = match &replica.outcome {
-            Outcome::Digest(_) => "too few other replicas have given their digests",
+            Outcome::Digest(_) => "too few other replicas have reported their digests",
             Outcome::Silent => "it does not answer; it is down, cut off, or older than 0.3.0",
             Outcome::Behind | Outcome::Missed => "it is behind the others, or was catching up",
-            Outcome::Damaged => "its data lies in a damaged file",
+            Outcome::Damaged => "its data is in a damaged file",
             Outcome::Failed(why) => why,
-            _ => "it has stopped advancing",
+            _ => "it has stopped making progress",
         };
         let digest =
             if let Outcome::Digest(it) = replica.outcome { Some(it.to_string()) } else { None };

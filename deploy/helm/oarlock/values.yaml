@@ -25,11 +25,11 @@ tls:
   existingSecret: ""
   # Or let cert-manager issue it, for example with {name: company, kind: ClusterIssuer}.
   issuerRef: {}
-  # Further names for cert-manager's certificate.
+  # Additional names for cert-manager's certificate.
   extraNames: []
   # `ignored`, `optional` or `required`. They are checked with the key `ca.crt` of the certificate's secret.
   clientCertificates: ignored
-  # Take plaintext too, while the clients go over to TLS.
+  # Accept plaintext too, while clients migrate to TLS.
   allowPlaintext: false
 
 # Each pod's volume. Kubernetes refuses a later change of these.
@@ -45,15 +45,15 @@ backups:
     # The default is Amazon's.
     endpoint: ""
     region: ""
-    # A secret whose key `credentials` has the form of ~/.aws/credentials. The pods take a new one without a restart.
+    # A secret whose key `credentials` has the form of ~/.aws/credentials. The pods reload it without a restart.
     existingSecret: ""
-    # Whether that secret also has the authority of the endpoint's certificate, as `ca.crt`.
+    # Whether that secret also has the CA certificate for the endpoint, as `ca.crt`.
     hasAuthority: false
   # Or back up to volumes.
   enabled: false
   every: 1h
   keep: 24
-  # Archive the log, so that any second can be restored.
+  # Archive the log, for point-in-time recovery.
   archive: true
   # A ReadWriteMany claim for all pods. Without it, each pod gets a second volume.
   existingClaim: ""
@@ -67,7 +67,7 @@ restore:
   name: ""
   # The backups' directory, or one backup in it. With a bucket, /backups stands for its address.
   source: /backups
-  # As the flags of `oarlock restore`. Write numbers in quotes, or give them with --set-string.
+  # Same as the flags of `oarlock restore`. Write numbers in quotes, or give them with --set-string.
   until: ""
   clusterId: ""
   # The restore of this name is served even if the bucket has damaged or missing objects.
@@ -75,13 +75,13 @@ restore:
   # The ordinal of the pod that reads the backups.
   pod: 0
 
-# Keep the cluster at this level during an upgrade. With 0 the level rises.
+# Keep the cluster at this feature level during an upgrade. With 0 the level rises.
 holdLevel: 0
 
-# How long a deleted pod may go on running while the majority needs it.
+# How long a deleted pod may keep running while the majority needs it.
 terminationGracePeriodSeconds: 86400
 
-# Further flags and variables of `oarlock serve`.
+# Additional flags and variables of `oarlock serve`.
 extraArgs: []
 extraEnv: []
 extraVolumes: []
@@ -89,7 +89,7 @@ extraVolumeMounts: []
 
 # Listen on IPv6 too. A cluster without IPv4 needs that.
 ipv6: false
-# The end of the services' full names, for the certificate.
+# The DNS suffix of the services' full names, for the certificate.
 clusterDomain: cluster.local
 
 # The clients' service.

@@ -20,7 +20,7 @@ pub(super) struct Args {
     #[arg(required = true, value_name = "DIR", env = "OARLOCK_BACKUP_DIR")]
     dirs: Vec<PathBuf>,
 
-    /// A further directory, as for `oarlock restore`.
+    /// An additional directory, as for `oarlock restore`.
     #[arg(long, value_name = "DIR")]
     with: Vec<PathBuf>,
 
@@ -84,12 +84,13 @@ fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Surve
     );
     if spans.is_empty() {
         let line = match archive_bytes {
-            None => "No archived log goes on from a backup here.",
+            None => "No archived log continues from a backup in this location.",
             Some(_) if backups.is_empty() => {
-                "No backup is here. `oarlock health` shows which nodes or buckets have any."
+                "No backups were found. `oarlock health` shows which nodes or buckets have any."
             }
             Some(_) => {
-                "No log with times goes on from a backup here. An entry that `oarlock log dump` shows may still be restored by its index."
+                "No archived log with timestamps continues from a backup in this location. An \
+                 entry that `oarlock log dump` shows may still be restored by its index."
             }
         };
         lines.push(line.to_owned());

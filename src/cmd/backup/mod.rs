@@ -27,7 +27,8 @@ pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
 
-    /// The directory to create; it must not exist yet. Or a place in a bucket, as `s3://BUCKET/PREFIX`.
+    /// The directory to create, which must not exist yet; or a location in a bucket, as
+    /// `s3://BUCKET/PREFIX`.
     #[arg(required = true)]
     dir: Option<PathBuf>,
     #[command(flatten)]
@@ -64,13 +65,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         },
     )?;
 
-    say(format_args!("{}: {description}, read again and whole", dir.display()))?;
+    say(format_args!("{}: {description}, read back and verified", dir.display()))?;
     say_how_to_restore(dir, &args.bucket)
 }
 
 fn say_how_to_restore(backup: &Path, bucket: &BucketArgs) -> anyhow::Result<()> {
     Ok(say(format_args!(
-        "To make a store of it on any machine: {} --dir NEW_DIRECTORY",
+        "To restore it on any machine: {} --dir NEW_DIRECTORY",
         restore_command(backup, bucket)
     ))?)
 }

@@ -23,11 +23,12 @@ use oarlock_shards::{GroupId, Slots};
 // Where `new-cluster` finds the groups that its directory lacks.
 #[derive(clap::Args)]
 pub(crate) struct SurvivorArgs {
-    /// The directory of a further old node, a copy of it, or a backup of the same cluster. It is only
-    /// read. Each group is taken from the directory in which its log is furthest. May be repeated.
+    /// The directory of another old node, a copy of it, or a backup of the same cluster. It is not
+    /// modified. Each group is taken from the directory that has its most up-to-date log. May be
+    /// repeated.
     #[arg(long, value_name = "DIR")]
     with: Vec<PathBuf>,
-    /// Go on although no directory has some of the groups. Their keys are lost.
+    /// Continue even if some groups are in none of the directories. Their keys are lost.
     #[arg(long)]
     allow_missing_groups: bool,
 }
@@ -55,7 +56,7 @@ impl SurvivorArgs {
         let (mut missing, mut replayed) = match read_first {
             Err(why) if folders.is_empty() && !is_backup => {
                 remark(format_args!(
-                    "note: fencing numbers may go back, and whether the node lacks a group is not known: {why}"
+                    "note: fencing numbers may go backwards, and the check for missing groups failed: {why}"
                 ));
                 return Ok(1);
             }
@@ -93,7 +94,9 @@ impl SurvivorArgs {
         if !may_lack && !lacks.is_empty() {
             bail!(refusal(&lacks.join("; or of ")));
         }
-        first.given_up.extend(lacks.iter().map(|it| format!("{it}: no whole copy of it is here")));
+        first
+            .given_up
+            .extend(lacks.iter().map(|it| format!("{it}: no complete copy of it was found")));
 
         let count = others.len() + 1;
         let merged =
@@ -150,7 +153,7 @@ impl SurvivorArgs {
             };
             ensure!(
                 other.identity.cluster_id == first.identity.cluster_id,
-                "{} is of cluster {}, and {} of cluster {}; nothing was changed",
+                "{} belongs to cluster {}, but {} belongs to cluster {}; nothing was changed",
                 dir.display(),
                 other.identity.cluster_id,
                 first.dir().display(),
@@ -159,7 +162,7 @@ impl SurvivorArgs {
 
             first.current_term = first.current_term.max(other.current_term);
             if position(&other) > position(first) {
-                remark(format_args!("{FIRST} is further in {}", dir.display()));
+                remark(format_args!("{FIRST} has a more up-to-date log in {}", dir.display()));
                 first.snapshot = other.snapshot;
                 first.entries = other.entries;
                 first.given_up = other.given_up;
@@ -244,8 +247,8 @@ fn has_caught_up(copy: &Salvage) -> bool {
 
 fn refusal(what: &str) -> String {
     format!(
-        "there is no whole copy of {what}. Nothing was changed. Name the directories of further old \
-         nodes, or a backup, each with --with DIR. To go on without those keys, add \
+        "there is no complete copy of {what}. Nothing was changed. Add the directories of other \
+         old nodes, or a backup, each with --with DIR. To continue without those keys, add \
          --allow-missing-groups"
     )
 }
@@ -253,5 +256,8 @@ fn refusal(what: &str) -> String {
 fn incomplete_keys(slots: &Slots) -> String {
     let start = slots.start;
     let last = slots.end - 1;
-    format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
+    format!(
+        "keys of the slots {start}-{last}, which are incomplete in these directories; another \
+         node may have them"
+    )
 }

@@ -66,7 +66,7 @@ impl<'a> GroupsClient<'a> {
         })?;
         match after.overview.as_ref().and_then(|overview| overview.withdrawn.as_ref()) {
             Some((num, why)) if is_of_slots && *num == before.report.settled + 1 => {
-                bail!("the change was withdrawn, because {why}; see `oarlock group list`")
+                bail!("the change was cancelled, because {why}; see `oarlock group list`")
             }
             _ => Ok(after),
         }
@@ -93,8 +93,8 @@ impl<'a> GroupsClient<'a> {
                     && printed_at.elapsed() >= OBSTRUCTION_MAX
                 {
                     bail!(UnknownResult(format!(
-                        "the withdrawal goes on by itself once {group} has a leader; `oarlock health` \
-                         says which nodes to start"
+                        "the cancellation continues automatically once {group} has a leader; \
+                         `oarlock health` says which nodes to start"
                     )));
                 }
             }
@@ -129,7 +129,9 @@ impl<'a> GroupsClient<'a> {
                 bail!(NoAnswer(format!("{addr} cannot reach a leader; see `oarlock status`")))
             }
             Some(Err(Error::Superseded)) => {
-                bail!("another change came first; see `oarlock group list`, and try again")
+                bail!(
+                    "another change was made concurrently; see `oarlock group list`, and try again"
+                )
             }
             Some(Err(error)) => bail!(error),
         }

@@ -23,17 +23,17 @@ warning: several groups change the rules for all clients, also for those that ar
   - Commands on a database other than 0 fail.
 To go back, run `oarlock group remove N` for each group except group 1.";
 
-/// Show or change the groups that a cluster's keys are divided among.
+/// Show or change the Raft groups (shards) that a cluster's keys are divided among.
 ///
-/// Each group has a leader and a log of its own, and replicas on all nodes or on some. With several groups,
-/// the rules of Redis Cluster apply: there is database 0 only, and the keys of one command, script
-/// or transaction need the same {tag}. Clients are served while slots move. A change continues if
-/// this command is interrupted.
+/// Each group has its own leader and log, and replicas on all nodes or on some. With several
+/// groups, the rules of Redis Cluster apply: there is only database 0, and the keys of one command,
+/// script or transaction need the same {tag}. Clients are served while slots move. A change
+/// continues if this command is interrupted.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
-    /// The client address of any node, or of several with commas between them.
+    /// The client address of any node, or a comma-separated list of addresses.
     #[arg(long, global = true, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     #[command(flatten)]
@@ -42,7 +42,8 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Show each group with its leader, its keys and its slots, and what a change waits for.
+    /// Show each group with its leader, keys and slots, and what a change in progress is waiting
+    /// for.
     List,
     /// Add a group, and give all groups an equal share of the slots.
     Add,
@@ -66,8 +67,9 @@ enum Action {
         #[arg(value_name = "NUMBER|all", value_parser = parse_replicas)]
         count: Replicas,
     },
-    /// Withdraw the change that is under way: slots that have moved go back, and a node that is being
-    /// drained stays. Run it again while slots go back to leave them where they are.
+    /// Cancel the change in progress: slots that have moved are moved back, and a node that is
+    /// being drained stays a member. Run it again while slots are moving back to leave them where
+    /// they are.
     Cancel,
 }
 
@@ -156,8 +158,12 @@ fn make(
 
 fn warning_of_few_replicas(goal: Goal) -> Option<String> {
     let risk = match goal {
-        Goal::ReplicasAtRest(Some(1)) => "one replica, a broken disk loses the keys of its groups",
-        Goal::ReplicasAtRest(Some(2)) => "two replicas, a stopped node stops its groups",
+        Goal::ReplicasAtRest(Some(1)) => {
+            "one replica, a disk failure loses the keys of that node's groups"
+        }
+        Goal::ReplicasAtRest(Some(2)) => {
+            "two replicas, stopping one node makes its groups unavailable"
+        }
         _ => return None,
     };
     Some(format!("warning: with {risk}. `oarlock group replicas 3` survives one failure."))

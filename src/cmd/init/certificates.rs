@@ -39,12 +39,12 @@ impl Authority {
         let public_key = &parsed.public_key().subject_public_key.data;
         ensure!(
             **public_key == *key.public_key_raw(),
-            "its key is not the one in ca.key. With an authority of your own, have that sign the certificate, \
-             and list the machines in node/members yourself"
+            "its key is not the one in ca.key. If you use your own certificate authority, have it \
+             sign the certificate, and list the machines in node/members yourself"
         );
 
         let end = parsed.validity().not_after.to_datetime().into();
-        ensure!(end > SystemTime::now(), "the authority has expired");
+        ensure!(end > SystemTime::now(), "the certificate authority has expired");
         Ok(Self { issuer: Issuer::from_ca_cert_pem(certificate, key)?, end })
     }
 

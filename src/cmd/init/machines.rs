@@ -71,8 +71,8 @@ impl Machines {
 pub(super) fn parse_host(text: &str) -> Result<String, String> {
     let address = parse_list_entry(text, warn)?;
     let host = address.strip_suffix(PEER_PORT_SUFFIX).ok_or(
-        "give the host alone, since every machine has the same ports; for several nodes on one \
-         machine, use `oarlock cluster`",
+        "give the host without a port, since every machine has the same ports; for several nodes \
+         on one machine, use `oarlock cluster`",
     )?;
     Ok(host.trim_matches(['[', ']']).to_owned())
 }

@@ -41,23 +41,23 @@ const USERS: [(&str, &str); 2] = [
     ),
 ];
 
-/// Write the settings, secret, users and certificates of a cluster.
+/// Generate the settings, secret, users and certificates of a cluster.
 ///
-/// Run it on one machine, and install the files in DIR/node on all. Those in DIR/gateway are for
-/// the machines of applications. Run it again with the same
-/// directory to change the machines or renew the certificate: keys and passwords stay.
+/// Run it on one machine, and install the files in DIR/node on every node's machine. The files in
+/// DIR/gateway are for the machines that run your applications. Run it again with the same
+/// directory to change the machines or renew the certificate: keys and passwords are kept.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// A new or empty directory, or one that this command has written.
     dir: PathBuf,
-    /// The addresses or names of all machines. Default: those of the last run.
+    /// The addresses or host names of all machines. Default: those of the previous run.
     #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = parse_host)]
     members: Vec<String>,
-    /// A further name for the certificate, such as a balancer's, or *.nodes.example. The certificate
-    /// keeps the names that it has.
+    /// An additional name for the certificate, such as that of a load balancer, or *.nodes.example.
+    /// The certificate keeps its existing names.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_tls_name)]
     tls_name: Vec<String>,
-    /// Let clients connect without TLS, so that their passwords and data travel as they are.
+    /// Let clients connect without TLS. Their passwords and data are then sent unencrypted.
     #[arg(long, conflicts_with = "tls_name")]
     no_tls: bool,
 }
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let given = Machines::new(args.members.clone()).map_err(|why| Failure(WRONG_USAGE, why))?;
     let names_nothing = args.members.is_empty() && args.tls_name.is_empty();
     if names_nothing && !args.dir.join(AUTHORITY_CERTIFICATE).exists() {
-        let why = "name the machines of the new cluster: --members 10.0.0.1,10.0.0.2,10.0.0.3";
+        let why = "list the machines of the new cluster: --members 10.0.0.1,10.0.0.2,10.0.0.3";
         return Err(Failure(WRONG_USAGE, why.to_owned()).into());
     }
 
@@ -78,8 +78,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     for name in [AUTHORITY_KEY, AUTHORITY_CERTIFICATE, NODE_KEY] {
         ensure!(
             dir.has(name),
-            "{} is not empty, and lacks {name}. If it is a cluster's, bring that file back; for a \
-             new cluster, name a new directory",
+            "{} is not empty, and lacks {name}. If it belongs to a cluster, restore that file; \
+             for a new cluster, use a new directory",
             args.dir.display()
         );
     }
@@ -151,7 +151,7 @@ fn write_gateway_files(
         let path = dir.path_of(GATEWAY_SETTINGS);
         let addrs = machines.client_addrs();
         remark(format_args!(
-            "warning: {} has your changes, and stays; give it: join = {addrs:?}",
+            "warning: {} was edited by hand, so it was not overwritten; set this in it: join = {addrs:?}",
             path.display()
         ));
     }
@@ -182,7 +182,7 @@ fn write_certificate<'a>(
     dir.write(NODE_CERTIFICATE, &certificate)?;
     let names = Vec::from_iter(names).join(", ");
     let end = humantime::format_rfc3339_seconds(end);
-    Ok(say(format_args!("The certificate names {names}, and ends at {end}."))?)
+    Ok(say(format_args!("The certificate is valid for {names}, and expires at {end}."))?)
 }
 
 /// The content of `oarlock.toml`.
@@ -212,7 +212,7 @@ impl Settings {
             text.lines().any(|line| line.trim_start_matches([' ', '[']).starts_with("tls"));
         ensure!(
             !(has_tls && no_tls),
-            "this cluster has TLS; to do without, remove tls-cert and tls-key from {}",
+            "this cluster uses TLS; to turn it off, remove tls-cert and tls-key from {}",
             path.display()
         );
 
@@ -223,7 +223,10 @@ impl Settings {
         }
         for (_, line) in before.lines().zip(wanted.lines()).filter(|(old, new)| old != new) {
             let path = path.display();
-            remark(format_args!("warning: {path} has your changes, and stays; give it: {line}"));
+            remark(format_args!(
+                "warning: {path} was edited by hand, so it was not overwritten; set this in it: \
+                 {line}"
+            ));
         }
         Ok(Self { text, has_tls })
     }
@@ -231,7 +234,7 @@ impl Settings {
 
 fn warn_of(earlier: &Machines, machines: &Machines) {
     if machines.hosts().len() < 3 {
-        remark("warning: a cluster needs three machines to serve while one is down");
+        remark("warning: a cluster needs three machines to stay available while one is down");
     }
     for host in earlier.hosts().iter().filter(|host| !machines.hosts().contains(host)) {
         remark(format_args!(
@@ -268,8 +271,8 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
         format!("Then, on this machine:\n\n  . {environment}\n  oarlock health\n  oarlock verify");
     if !is_new {
         return format!(
-            "Keys and passwords are as they were. Copy the folder {folder} to each machine.\n\
-             A node that runs needs no restart, and only this:\n\n  \
+            "Keys and passwords are unchanged. Copy the folder {folder} to each machine.\n\
+             A running node needs no restart, only this command:\n\n  \
              {install} node/members node/node.crt /etc/oarlock/\n\nOn a new machine:\n\n{start}\n\n{check}"
         );
     }
@@ -281,12 +284,11 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
         ("redis", String::new())
     };
     format!(
-        "These are the files of a new cluster, so run this on no other machine. A cluster that exists \
-         keeps its users.\nCopy the folder {folder} to each machine, and type there:\n\n{start}\n\n{check}\n\n\
-         Copy the folder {gateway} to each machine of your applications, and type there:\n\n  \
+        "These are the files of a new cluster, so do not run this command on another machine. An existing cluster keeps its users.\nCopy the folder {folder} to each machine, and run there:\n\n{start}\n\n{check}\n\n\
+         Copy the folder {gateway} to each machine of your applications, and run there:\n\n  \
          sudo install -D -g oarlock-gateway -m 640 -t /etc/oarlock-gateway gateway/*\n  \
          sudo systemctl enable --now oarlock-gateway\n\n\
-         Applications then connect to redis://127.0.0.1:6379, and notice no failure of a node.\n\
+         Applications then connect to redis://127.0.0.1:6379, and the gateway hides node failures from them.\n\
          Without a gateway they connect to {scheme}://app:PASSWORD@{addr}, with the password in {password}{trust}.\n\
          Keep {} safe. It has the only copy of the passwords, and the key that renews the certificate.",
         quoted(dir)

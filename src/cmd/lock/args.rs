@@ -15,13 +15,13 @@ use rustix::process::{Pid, getppid};
 The command gets a fencing number in OARLOCK_FENCING_NUMBER, greater than that of every earlier holder.
 It inherits the environment otherwise unchanged: no flag of this command is passed on to it.
 If the lock cannot be renewed, the command and its children get SIGTERM, and SIGKILL before the lock expires.
-If this process and its watchdog are both killed, the command is killed too, but its children live on.
+If this process and its watchdog are both killed, the command is killed too, but its children keep running.
 The exit code is that of the command; 4 if no node answers, 6 if the lock was lost, 7 if --wait has passed.")]
 pub(crate) struct Args {
     /// The lock is the key "lock:NAME".
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(super) name: String,
-    /// How long the lock outlives a holder whose machine or network has failed.
+    /// How long the lock stays held after the holder's machine or network has failed.
     #[arg(long, default_value = "10s", value_parser = time_to_live, value_name = "TIME")]
     pub(super) ttl: Duration,
     /// Give up if the lock is not free within this time, such as 0s or 5m [default: wait without

@@ -45,9 +45,9 @@ pub(super) fn signal_one(pid: Pid, signal: Signal) {
     let pid = pid.as_raw_pid();
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     let text = format!(
-        "oarlock: may not signal process {pid} ({}), which runs as another user and can outlive \
-         the lock; waiting for it. End it with `sudo kill {pid}`, and next time run `oarlock lock` \
-         as that user",
+        "oarlock: not permitted to signal process {pid} ({}), which runs as another user and can \
+         outlive the lock; waiting for it. End it with `sudo kill {pid}`, and next time run \
+         `oarlock lock` as that user",
         name.trim_end()
     );
     // Standard error may block. Without a thread, the message is lost.

@@ -68,7 +68,7 @@ impl Offers {
         if hits.left_out > 0 {
             lines.insert(
                 1,
-                format!("({} more; narrow the search by --since and --until)", hits.left_out),
+                format!("({} more; narrow the search with --since and --until)", hits.left_out),
             );
         }
 

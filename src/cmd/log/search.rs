@@ -10,7 +10,8 @@ use serde::Serialize;
 
 #[derive(Default, PartialEq, clap::Args)]
 pub(super) struct Search {
-    /// Print only the commands that contain this text, in any case: `flushall`, `del jobs`, or a key.
+    /// Print only the commands that contain this text, ignoring case: `flushall`, `del jobs`, or a
+    /// key.
     #[arg(long, value_name = "TEXT")]
     pub(super) find: Option<String>,
 

@@ -54,7 +54,7 @@ enum Action {
     /// Change the addresses of a member that keeps its id and its directory. Start the node at the
     /// new addresses first.
     Move {
-        /// The node and its new addresses, in the form of `add`.
+        /// The node and its new addresses, in the same format as for `add`.
         #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]", value_parser = parse_member)]
         member: Member,
         #[command(flatten)]
@@ -67,11 +67,12 @@ enum Action {
         #[command(flatten)]
         target: Target,
     },
-    /// Replace a node that is broken or has lost its directory by a new one, in one step.
+    /// Replace a node that has failed or lost its directory with a new one, in a single membership
+    /// change.
     Replace {
         /// The id of the node to be replaced.
         old: u64,
-        /// The new node, in the form of `add`.
+        /// The new node, in the same format as for `add`.
         #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]", value_parser = parse_member)]
         new: Member,
         #[command(flatten)]
@@ -82,7 +83,7 @@ enum Action {
 // The flags that all subcommands share.
 #[derive(clap::Args)]
 struct Target {
-    /// The client address of any node. Of several, the first that answers is asked.
+    /// The client address of any node. If several are given, the first that responds is used.
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     /// Give up after this many seconds. A new node that has not caught up by then is removed again.
@@ -168,7 +169,7 @@ fn connect(target: &Target, connector: &Connector) -> anyhow::Result<(TcpEnd, Cl
         .with_context(|| no_answer(addr))?;
     ensure!(
         !cluster.members.is_empty(),
-        "node {} is in no cluster yet; ask a member, with --addr",
+        "node {} is not in a cluster yet; use --addr with the address of a member",
         cluster.asked
     );
     Ok((end, cluster))
@@ -180,7 +181,7 @@ fn check_member(cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
     let ids: Vec<String> = cluster.members.iter().map(|member| member.id.to_string()).collect();
     ensure!(
         known || cluster.retired.contains(&id),
-        "node {id} is no member; the members are {}",
+        "node {id} is not a member; the members are {}",
         ids.join(", ")
     );
     Ok(())
@@ -245,7 +246,8 @@ fn check_client_addr(
         }
         Err(DialError::Denied(why)) => remark(format_args!("note: {why}")),
         Err(error) => remark(format_args!(
-            "note: from here no node answers clients at {addr} ({error}), but clients will be sent there"
+            "note: the client address {addr} is not reachable from this machine ({error}), but \
+             clients will be sent there"
         )),
     }
     Ok(())
@@ -370,7 +372,9 @@ fn give_up(
     let seconds = watch.seconds();
     let Some(state) = last_state else {
         let why = if is_answered {
-            format!("no leader for {seconds} s: does a majority run? See `oarlock status`")
+            format!(
+                "no leader for {seconds} s: is a majority of the nodes running? See `oarlock status`"
+            )
         } else {
             format!("no answer within {seconds} s")
         };
@@ -384,8 +388,8 @@ fn give_up(
     // The change may still complete: the last request went unanswered, or the commit has begun.
     if !is_answered || !matches!(state, ChangeState::CatchingUp(_)) {
         let why = format!(
-            "not done within {seconds} s: {state}. It may still be: see `oarlock member list`, and \
-             run this again"
+            "not done within {seconds} s: {state}. The change may still complete: see `oarlock \
+             member list`, and run this again"
         );
         return UnknownResult(why).into();
     }
@@ -393,10 +397,10 @@ fn give_up(
     let learners = Change { remove: new, ..Change::default() };
     match ask(end, &learners) {
         Ok(Some(Ok(_))) => anyhow!(
-            "{state}, after {seconds} s; nothing was changed. Does it run, at that address, with \
+            "{state}, after {seconds} s; nothing was changed. Is it running at that address, with \
              --join? Allow more time with --timeout"
         ),
-        _ => anyhow!("{state}, after {seconds} s; it goes on receiving the log. Run this again"),
+        _ => anyhow!("{state}, after {seconds} s; it is still receiving the log. Run this again"),
     }
 }
 
@@ -410,7 +414,7 @@ fn fail_if_refused(end: &TcpEnd, change: &Change, state: &ChangeState) -> anyhow
 
     let reply = end.call(ADMIT, codec::encode(change)?).wait();
     if let Some(Ok(AdmitReply(Some(why)))) = reply.map(|bytes| codec::decode(&bytes)) {
-        bail!("{why}. The voters are as before; run this again afterwards");
+        bail!("{why}. The voters are unchanged; run this again afterwards");
     }
     Ok(())
 }
@@ -457,7 +461,7 @@ node  member   role  reachable  peers          clients  zone
     #[test]
     fn only_members_and_former_ones_can_be_removed() {
         let error = check_member(&cluster(), 3).unwrap_err().to_string();
-        assert_eq!(error, "node 3 is no member; the members are 1, 4");
+        assert_eq!(error, "node 3 is not a member; the members are 1, 4");
         assert!(check_member(&cluster(), 4).is_ok() && check_member(&cluster(), 2).is_ok());
         assert_eq!(cluster().unused_id(), 6);
     }

@@ -111,8 +111,9 @@ impl Watch {
     pub(super) fn unfinished(&self) -> Option<String> {
         (!self.waits.is_empty()).then(|| {
             format!(
-                "not done within {} s: {}. The change goes on by itself: `oarlock group list` shows \
-                 how far it is, and `oarlock group cancel` keeps a node that is being drained",
+                "not done within {} s: {}. The change continues in the background: `oarlock group \
+                 list` shows its progress, and `oarlock group cancel` keeps a node that is being \
+                 drained",
                 self.seconds(),
                 self.waits.join("; ")
             )

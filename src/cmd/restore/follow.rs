@@ -47,7 +47,7 @@ pub(super) fn follow(
     let stop = stop_requests().context("cannot listen for signals")?;
     observer.0.erase();
     remark(format_args!(
-        "{}. Ctrl-C or SIGTERM writes the directory",
+        "{}. Ctrl-C or SIGTERM promotes the standby and writes the directory",
         describe(&standby.progress())
     ));
 
@@ -59,9 +59,9 @@ pub(super) fn follow(
         if let Some(thread) = renewal.take_if(|thread| thread.is_finished()) {
             backups_seen_at = Instant::now();
             if let Ok(Some(renewed)) = thread.join() {
-                observer
-                    .0
-                    .print("beginning again with a newer backup, to which the log did not lead");
+                observer.0.print(
+                    "restarting from a newer backup, because the archived log does not reach it",
+                );
                 standby = renewed;
             }
         }
@@ -72,7 +72,7 @@ pub(super) fn follow(
         observer.0.update(|| describe(&progress));
         match (&progress.obstacle, std::mem::replace(&mut obstacle, progress.obstacle.clone())) {
             (Some(new), None) => observer.warn(new),
-            (None, Some(_)) => observer.0.print("the log goes on again"),
+            (None, Some(_)) => observer.0.print("replay of the archived log has resumed"),
             _ => {}
         }
 
@@ -94,10 +94,10 @@ pub(super) fn follow(
     let Progress { obstacle, waiting, .. } = standby.progress();
     let doubt = obstacle.or(waiting).or_else(|| match find() {
         Ok(sources) if sources.newest() > standby.overtaken_after(IDLE_MAX) => Some(
-            "the source has a newer backup, to which the log did not lead. Restore that".to_owned(),
+            "the source has a newer backup, which the archived log does not reach. Restore that backup".to_owned(),
         ),
         Ok(sources) => successor_in(&sources, &neighbours),
-        Err(error) => Some(format!("the backups are not known: {error}")),
+        Err(error) => Some(format!("the backups cannot be listed: {error}")),
     });
     let doubt = doubt.or_else(|| Some(standby.check_heads().err()?.to_string()));
     Ok((standby, doubt))
@@ -108,7 +108,7 @@ pub(super) fn follow(
 fn successor_in(sources: &Sources, neighbours: &BTreeSet<u64>) -> Option<String> {
     let id = sources.neighbours.difference(neighbours).next()?;
     Some(format!(
-        "the new cluster {id} writes to the source. If it replaces this one, run a stand-by with --cluster-id {id}"
+        "the new cluster {id} writes to the source. If it replaces this one, run a standby with --cluster-id {id}"
     ))
 }
 
@@ -146,9 +146,9 @@ fn describe(progress: &Progress) -> String {
     let age = lag_of(progress)
         .map_or_else(String::new, |lag| format!(", as of {:.1} s ago", lag.as_secs_f64()));
     let state = if progress.obstacle.is_some() {
-        "the log breaks off"
+        "replay is blocked"
     } else {
-        "that is all that the archive has"
+        "caught up with the archive"
     };
     format!("following: {} keys{age}; {state}", progress.keys)
 }

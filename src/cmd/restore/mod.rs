@@ -23,7 +23,8 @@ use self::follow::{Find, follow};
 use super::backup::observer::OnTerminal;
 use super::shared::first_start::how_to_start;
 
-/// Make the first node of a new cluster, with the data as it was at any moment. The source is only read.
+/// Restore a backup, or recover to a point in time, as the first node of a new cluster. The source
+/// is not modified.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The nodes' --backup-dir, one backup, or the directory of a stopped node. The first two may be `s3://BUCKET/PREFIX`.
@@ -33,16 +34,18 @@ pub(crate) struct Args {
     #[arg(long)]
     dir: PathBuf,
 
-    /// The last moment to restore: a time such as 2027-01-04T13:20:05Z, or an entry as `oarlock log dump` names it. With
-    /// `end`, each group goes as far as it can, even if later writes are missing [default: the source's last write].
+    /// The recovery target: a time such as 2027-01-04T13:20:05Z, or a log entry as `oarlock log
+    /// dump` prints it. With `end`, each group is restored as far as possible, even if later writes
+    /// are missing [default: the source's last write].
     #[arg(long, value_name = "TIME|INDEX")]
     until: Option<Until>,
 
-    /// Be a stand-by: go on with the archived log as it grows, and write the directory at Ctrl-C or SIGTERM.
+    /// Run as a standby: keep replaying the archived log as it grows, and write the directory on
+    /// Ctrl-C or SIGTERM.
     #[arg(long, conflicts_with = "until")]
     follow: bool,
 
-    /// A further source, such as a copy of another machine's --backup-dir. May be repeated.
+    /// An additional source, such as a copy of another machine's --backup-dir. May be repeated.
     #[arg(long, value_name = "DIR")]
     with: Vec<PathBuf>,
 
@@ -88,14 +91,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let cluster_id = sources.cluster_id;
     let without_log_after = sources.newest().filter(|_| !sources.has_archive());
 
-    let write = |restored: &Restored,
-                 incomplete: &Incomplete|
-     -> anyhow::Result<(PathBuf, Identity)> {
-        let built = incomplete.join("data");
-        let identity = node.write(restored, cluster_id, &built)?;
-        hand_over(&built, &dir).context("cannot give the new files to the directory's owner")?;
-        Ok((built, identity))
-    };
+    let write =
+        |restored: &Restored, incomplete: &Incomplete| -> anyhow::Result<(PathBuf, Identity)> {
+            let built = incomplete.join("data");
+            let identity = node.write(restored, cluster_id, &built)?;
+            hand_over(&built, &dir)
+                .context("cannot change the owner of the new files to the directory's owner")?;
+            Ok((built, identity))
+        };
 
     let outcome = if args.follow {
         ensure!(
@@ -123,7 +126,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         bail!("the directory can be started, but later writes may be missing, because {why}");
     }
     if let Some(damage) = restored.bucket_damage {
-        bail!("the directory can be started, but the bucket needs a look: {damage}");
+        bail!(
+            "the directory can be started, but the bucket has a damaged or missing object: {damage}"
+        );
     }
     Ok(())
 }
@@ -155,7 +160,7 @@ fn report(
     restored.descriptions.iter().try_for_each(say)?;
     say(format_args!("restored: {} keys", restored.keys))?;
     if restored.descriptions.len() > 1 {
-        say("the groups are one now; `oarlock group add` makes more again")?;
+        say("the groups were merged into one; use `oarlock group add` to add groups again")?;
     }
     if let Some(time) = without_log_after {
         remark(format_args!(
@@ -164,13 +169,14 @@ fn report(
     }
     if restored.keys == 0 {
         remark(
-            "warning: the store was empty then; `oarlock log dump SOURCE --find flush` shows when it was flushed",
+            "warning: the store was empty at that time; `oarlock log dump SOURCE --find flush` \
+             shows when it was flushed",
         );
     }
     if restored.may_lack_writes {
         remark(
-            "warning: if the source is of one node, and that has lagged or was stopped first, the last writes are missing; name \
-             copies of the other nodes' directories with --with",
+            "warning: if the source is from a single node that was lagging or was stopped first, \
+             the last writes are missing; name copies of the other nodes' directories with --with",
         );
     }
     Ok(())

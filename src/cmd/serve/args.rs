@@ -19,7 +19,7 @@ use crate::cmd::shared::node_tls::NodeTls;
 use crate::cmd::shared::process::logging::LogArgs;
 use crate::cmd::shared::settings;
 
-/// Run one node of a cluster. The same command line starts it again.
+/// Run one node of a cluster. Use the same command line to restart it.
 #[derive(clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
@@ -27,7 +27,8 @@ pub(crate) struct Args {
     discovery: ListArgs,
     #[command(flatten)]
     settings: settings::Flags,
-    /// This node's id, from 1. No other node of the cluster may ever have it. Not with --members.
+    /// This node's id, 1 or higher. No other node of the cluster may ever use it. Cannot be
+    /// combined with --members.
     #[arg(long, value_name = "ID", required_unless_present = "list",
           value_parser = clap::value_parser!(u64).range(1..))]
     id: Option<u64>,
@@ -40,25 +41,26 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "list",
           value_parser = check_address)]
     client_addr: Option<String>,
-    /// The address for the other nodes, as they have it in --peer. They cannot connect to 0.0.0.0:
-    /// see --listen-host. With --members the default is this machine's address among them.
+    /// The address at which the other nodes reach this one, as given in their --peer flags. They
+    /// cannot connect to 0.0.0.0: see --listen-host. With --members the default is this machine's
+    /// address in that list.
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "list",
           value_parser = check_address)]
     peer_addr: Option<String>,
-    /// Be a Redis Sentinel at this address, by convention with port 26379. It has the users and the TLS
-    /// of the client address.
+    /// Serve the Redis Sentinel protocol at this address, by convention on port 26379. It uses the
+    /// same users and TLS settings as the client address.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     sentinel_addr: Option<String>,
-    /// Tell cluster clients of one master for all slots, also with several groups. Those that ask every
-    /// master for DBSIZE, KEYS or SCAN then get each key once.
+    /// Report a single master for all slots to cluster clients, even with several groups. Clients
+    /// that send DBSIZE, KEYS or SCAN to every master then see each key once.
     #[arg(long)]
     one_master: bool,
     /// Serve the console, /metrics, /livez and /readyz at this address. --listen-host does not apply
     /// to it.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     http_addr: Option<String>,
-    /// Listen on this host, with the ports above, if the machine does not have the hosts above
-    /// itself: 0.0.0.0 in a container, for example.
+    /// Bind to this host instead of the hosts in the addresses above, keeping their ports. Use it
+    /// if those hosts are not local to the machine: 0.0.0.0 in a container, for example.
     #[arg(long, value_name = "HOST", value_parser = check_host)]
     listen_host: Option<String>,
     /// Another node: its id, its --peer-addr and, after a slash, its --client-addr for
@@ -81,7 +83,7 @@ pub(crate) struct Args {
     /// The cluster's id; by default read from the directory, or derived from the members.
     #[arg(long)]
     cluster_id: Option<u64>,
-    /// The length of a log segment. Small segments make better use of a small disk.
+    /// The size of a log segment in bytes. Small segments make better use of a small disk.
     #[arg(long, value_name = "BYTES", default_value_t = Config::SEGMENT_BYTES_DEFAULT,
           value_parser = clap::value_parser!(u64).range(Config::SEGMENT_BYTES))]
     segment_bytes: u64,
@@ -91,8 +93,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "BYTES", default_value_t = Config::SNAPSHOT_LOG_BYTES_DEFAULT,
           value_parser = clap::value_parser!(u64).range(*Config::SNAPSHOT_LOG_BYTES.start()..))]
     snapshot_log_bytes: u64,
-    /// The memory that this node may use, such as 2G. Without it, the node takes the least of the
-    /// machine's memory, its container's limit and `ulimit`. The data may be larger than this.
+    /// The memory limit of this node, such as 2G. The default is the smallest of the machine's
+    /// memory, the container's limit and `ulimit`. The data may be larger than this.
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     pub(super) memory: Option<usize>,
     /// Has no effect: a leader always confirms its leadership with a majority before it answers a
@@ -101,17 +103,19 @@ pub(crate) struct Args {
           value_parser = clap::value_parser!(u32).range(0..=50))]
     pub(super) lease_reads: Option<u32>,
     /// A file whose first line is the password that clients must give (`AUTH`), until `ACL SETUSER`
-    /// gives the default user others. `oarlock put`, `oarlock member` and the like need it too, except
-    /// on this machine while the cluster has no users; `oarlock status` does not.
+    /// sets other passwords for the default user. `oarlock put`, `oarlock member` and similar
+    /// commands need it too, except on this machine while the cluster has no users; `oarlock
+    /// status` does not.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// A file with lines such as `user admin on >PASSWORD ~* &* +@all`, like Redis's aclfile. A cluster without users
-    /// gets these before it serves a client. Later changes of the file have no effect.
+    /// A file with lines such as `user admin on >PASSWORD ~* &* +@all`, like Redis's aclfile. A
+    /// cluster that has no users yet creates these before it serves a client. Later changes to the
+    /// file have no effect.
     #[arg(long, value_name = "FILE")]
     users_file: Option<PathBuf>,
 
-    /// A file with a password for the user oarlock-rescue, which then has all rights at this node. Use it
-    /// when the passwords of all administrators are lost.
+    /// A file with a password for the user oarlock-rescue, who then has all permissions at this
+    /// node. Use it when the passwords of all administrators are lost.
     #[arg(long, value_name = "FILE")]
     rescue_password_file: Option<PathBuf>,
     /// A file whose first line is the nodes' shared secret: 64 hexadecimal digits, as from `openssl
@@ -120,16 +124,17 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 
-    /// A second secret, with which other nodes may connect too. It lets you change the secret one node at a time.
+    /// A second secret that this node also accepts from other nodes. It lets you rotate the secret
+    /// one node at a time.
     #[arg(long, value_name = "FILE", requires = "secret_file")]
     other_secret_file: Option<PathBuf>,
-    /// Keep the cluster from rising above this level, so that its nodes can go back to an earlier
-    /// version: 1 is the level of 0.1.0, 2 of 0.2.0, and 3 of 0.3.0. The cluster rises once no node has this
-    /// flag.
+    /// Do not raise the cluster's feature level above this one, so that you can still downgrade its
+    /// nodes. Version 0.1.0 has level 1, 0.2.0 has level 2, and 0.3.0 has level 3. The level rises
+    /// once no node has this flag.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
-    /// Let the replicas of each group compare their data and check their files this often, in the
-    /// background. With `off`, only `oarlock verify` does so. Give all nodes the same time.
+    /// How often the replicas of each group compare their data and check their files in the
+    /// background. With `off`, only `oarlock verify` does so. Use the same interval on all nodes.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_interval)]
     verify_every: Interval,
     #[command(flatten)]
@@ -143,8 +148,8 @@ pub(crate) struct Args {
     pub(super) stop_with_stdin: bool,
     #[command(flatten)]
     tls: NodeTls,
-    /// A second address for clients, which takes only TLS. --client-addr then takes plaintext as
-    /// well as TLS.
+    /// A second address for clients, which accepts only TLS. --client-addr then accepts both
+    /// plaintext and TLS.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address, requires = "tls_cert",
           help_heading = "TLS")]
     tls_addr: Option<String>,
@@ -207,22 +212,23 @@ impl Args {
 #[group(skip)]
 struct ListArgs {
     /// The peer addresses of all nodes, the same on every machine; or one name that resolves to
-    /// them, with --expect. The default port is 7101. The nodes then choose their ids, bootstrap,
-    /// join and replace their former selves without further commands.
+    /// them, with --expect. The default port is 7101. The nodes then choose their ids, and
+    /// bootstrap or join the cluster automatically. A node that has lost its data rejoins in place
+    /// of its old member.
     #[arg(long, value_name = "HOST[:PORT],…", value_delimiter = ',', value_parser = parse_listed,
           group = "list", conflicts_with_all = ["id", "peers", "join", "cluster_id"])]
     members: Vec<String>,
-    /// Like --members, from a file with one address a line, and with --expect. The node reads the file
-    /// every second, so the cluster grows and shrinks without a restart.
+    /// Like --members, but read from a file with one address per line; requires --expect. The node
+    /// rereads the file every second, so the cluster can grow and shrink without a restart.
     #[arg(long, value_name = "FILE", group = "list", requires = "expect",
           conflicts_with_all = ["id", "peers", "join", "cluster_id"])]
     members_file: Option<PathBuf>,
     /// How many nodes a new cluster waits for. The cluster may grow beyond this number, and never
-    /// shrinks below it by itself. Default: the length of a fixed list.
+    /// shrinks below it automatically. Default: the length of a fixed list.
     #[arg(long, value_name = "NODES", requires = "list",
           value_parser = clap::value_parser!(u8).range(1..=31))]
     expect: Option<u8>,
-    /// Remove a member that is no longer listed once it has not answered for this long.
+    /// Remove a member that is no longer listed once it has been unreachable for this long.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     remove_after: Duration,
 }
@@ -242,19 +248,21 @@ impl ListArgs {
 
 #[derive(clap::Args)]
 struct BackupArgs {
-    /// Make backups in this directory, which must exist; or in a bucket, as `s3://BUCKET/PREFIX`. Give all nodes the
-    /// same flags: they agree on who makes each backup.
+    /// Write scheduled backups to this directory, which must exist; or to a bucket, as
+    /// `s3://BUCKET/PREFIX`. Give all nodes the same backup flags: they coordinate which node makes
+    /// each backup.
     #[arg(long, value_name = "DIR", help_heading = "Backups")]
     backup_dir: Option<PathBuf>,
     /// The time between two backups, such as 30m, 6h or 1d [default: 1h].
     #[arg(long, value_name = "TIME", help_heading = "Backups", requires = "backup_dir", value_parser = parse_period)]
     backup_every: Option<Duration>,
-    /// How many scheduled backups stay in the directory [default: 24].
+    /// How many scheduled backups to keep [default: 24].
     #[arg(long, value_name = "COUNT", help_heading = "Backups", requires = "backup_dir",
           value_parser = clap::value_parser!(u32).range(1..))]
     backup_keep: Option<u32>,
 
-    /// Do not archive the log beside the backups. Only the moments of the backups can be restored then.
+    /// Do not archive the log next to the backups. This disables point-in-time recovery: only the
+    /// backups themselves can be restored.
     #[arg(long, help_heading = "Backups", requires = "backup_dir")]
     no_archive: bool,
 
@@ -279,12 +287,12 @@ impl BackupArgs {
 // The flags for clusters whose groups are on some nodes only: see `oarlock group replicas`.
 #[derive(clap::Args)]
 struct PlacementArgs {
-    /// The name of this node's rack or data centre. The replicas of a group go to different zones, as far
-    /// as there are enough.
+    /// The name of this node's rack or data centre. The replicas of a group are placed in different
+    /// zones, if there are enough zones.
     #[arg(long, value_name = "NAME", value_parser = parse_zone)]
     zone: Option<String>,
-    /// Make the replicas of a node anew on other nodes once it has not answered for this long. Only
-    /// after `oarlock group replicas`, and only if a node is to spare.
+    /// Recreate a node's replicas on other nodes once it has been unreachable for this long.
+    /// Applies only after `oarlock group replicas`, and only if there is a spare node.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_time)]
     replace_after: Duration,
 }
@@ -321,6 +329,6 @@ fn parse_interval(text: &str) -> Result<Interval, String> {
 fn parse_period(text: &str) -> Result<Duration, String> {
     let period = humantime::parse_duration(text).ok().filter(|it| BackupConfig::is_period(*it));
     period.ok_or_else(|| {
-        "a time with its unit, from 1s to a year, such as `30m`, `6h` or `1d`".to_owned()
+        "expected a duration with a unit, from 1s to a year, such as `30m`, `6h` or `1d`".to_owned()
     })
 }

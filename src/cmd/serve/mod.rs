@@ -22,7 +22,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     // Enter the node's supervisor first, so that it also covers the logging and signal threads.
     let handle = Handle::default();
     let _entered = handle.thread_supervisor().enter();
-    let logging = logging::start(&args.log).context("cannot start the thread that logs")?;
+    let logging = logging::start(&args.log).context("cannot start the logging thread")?;
     // The service manager does not restart a node that exits with `WRONG_USAGE`. Faults of the machine, which may be
     // temporary, are detected later.
     let config =
@@ -63,8 +63,8 @@ fn warn_of_ignored_variables(config: &Config) {
         let variable = format!("OARLOCK_{}", what.to_uppercase());
         if !is_given && std::env::var_os(&variable).is_some_and(|value| !value.is_empty()) {
             log::warn!(
-                "{variable} is set, but gives this node no {what}; put the {what} into a file, and name that with \
-                 --{what}-file or {variable}_FILE"
+                "{variable} is set, but a node does not read its {what} from there; put the \
+                 {what} into a file, and pass that with --{what}-file or {variable}_FILE"
             );
         }
     }
@@ -85,7 +85,7 @@ fn start_again() -> anyhow::Error {
     let program = std::env::current_exe().ok().filter(|program| program.exists());
     let mut command = Command::new(program.unwrap_or_else(|| as_called.clone().into()));
     let error = command.arg0(as_called).args(arguments).exec();
-    anyhow!("cannot start again: {error}; start this node with the same command line")
+    anyhow!("cannot restart automatically: {error}; start this node with the same command line")
 }
 
 /// Writes the times at which each write passed each stage to the file named by `OARLOCK_STAGES`.

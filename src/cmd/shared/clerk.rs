@@ -30,7 +30,7 @@ pub(crate) fn explain(servers: &Servers, error: &ClerkError, clerk: &Clerk) -> a
         }
         (ClerkError::UnknownResult, None) => UnknownResult(message).into(),
         (ClerkError::Op(OpError::WrongType), _) => anyhow::anyhow!(
-            "the key holds another type than a string; use a Redis client, whose TYPE names it"
+            "the key does not hold a string; use a Redis client, where TYPE shows its type"
         ),
         _ => anyhow::Error::msg(message),
     }

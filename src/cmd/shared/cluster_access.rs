@@ -16,8 +16,8 @@ pub(crate) struct ClusterAccess {
     password_file: Option<PathBuf>,
     #[command(flatten)]
     tls: NodeTls,
-    /// A port for TLS of node 1, beside its client port, which then takes plaintext too. The further
-    /// nodes take the following ports.
+    /// A TLS port for node 1, in addition to its client port, which then accepts plaintext too. The
+    /// other nodes use consecutive ports.
     #[arg(long, value_name = "PORT", requires = "tls_cert", help_heading = "TLS")]
     pub(crate) tls_port: Option<u16>,
 }
@@ -31,8 +31,9 @@ impl ClusterAccess {
             files.is_none()
                 || !self.requires_certificates()
                 || server.is_some_and(|server| server.is_also_for_clients()),
-            "this command shows the nodes their own certificate, which is not for clients; sign it \
-             again with extendedKeyUsage=serverAuth,clientAuth, or give --tls-auth-clients optional"
+            "this command connects to the nodes with their own certificate, which is not valid \
+             for client authentication; sign it again with \
+             extendedKeyUsage=serverAuth,clientAuth, or give --tls-auth-clients optional"
         );
 
         let user = std::env::var(USER_VARIABLE).ok();

@@ -40,9 +40,15 @@ impl ClusterFile {
         if path.exists() {
             let text =
                 fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-            let file: Self = serde_json::from_slice(&text)
-                .with_context(|| format!("{} is damaged or of a newer version", path.display()))?;
-            ensure!(file.version == VERSION, "{} is of version {}", path.display(), file.version);
+            let file: Self = serde_json::from_slice(&text).with_context(|| {
+                format!("{} is damaged or was written by a newer version", path.display())
+            })?;
+            ensure!(
+                file.version == VERSION,
+                "{} has format version {}",
+                path.display(),
+                file.version
+            );
             ensure!(
                 file.nodes == nodes,
                 "{} holds a cluster of {} nodes; start it with --nodes {}, or use another --dir",

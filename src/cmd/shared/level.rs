@@ -8,7 +8,7 @@ use oarlock_kvserver::Level;
 pub(crate) fn parse(text: &str) -> Result<u32, String> {
     let known = Level::ONE.number()..=Level::HIGHEST.number();
     let level = text.parse().ok().filter(|level| known.contains(level));
-    level.ok_or_else(|| format!("the levels of this version are 1 to {}", Level::HIGHEST))
+    level.ok_or_else(|| format!("this version supports feature levels 1 to {}", Level::HIGHEST))
 }
 
 #[cfg(test)]

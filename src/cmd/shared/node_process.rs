@@ -66,7 +66,7 @@ impl NodeProcess {
 
         let stderr = OpenOptions::new().create(true).append(true).open(&log);
         let stderr = stderr.with_context(|| format!("cannot write {}", log.display()))?;
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let program = std::env::current_exe().context("cannot find this program's executable")?;
         let child = Command::new(program)
             .args(&args)
             .args(["--stop-with-stdin", "--ignore-environment"])

@@ -8,18 +8,19 @@ use oarlock_server::{ClientCertificates, TlsConfig};
 #[derive(Clone, clap::Args)]
 #[expect(clippy::struct_field_names, reason = "the fields name the flags")]
 pub(crate) struct NodeTls {
-    /// A certificate in PEM format, followed by those of any intermediate authorities. Clients must
-    /// then use TLS. Renewed files are taken within three seconds.
+    /// A certificate in PEM format, followed by any intermediate CA certificates. Clients must then
+    /// use TLS. Renewed files are reloaded within three seconds.
     #[arg(long, value_name = "FILE", requires = "tls_key", help_heading = "TLS")]
     tls_cert: Option<PathBuf>,
-    /// The private key of the certificate, without a pass phrase.
+    /// The private key of the certificate, without a passphrase.
     #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = "TLS")]
     tls_key: Option<PathBuf>,
-    /// The certificates of the authorities that sign those of clients and nodes. Clients must then
-    /// show a certificate, unless --tls-auth-clients says otherwise.
+    /// The certificates of the certificate authorities (CAs) that sign client and node
+    /// certificates. Clients must then present a certificate, unless --tls-auth-clients says
+    /// otherwise.
     #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = "TLS")]
     tls_ca: Option<PathBuf>,
-    /// Whether clients must show a certificate [default: yes with --tls-ca].
+    /// Whether clients must present a certificate [default: yes with --tls-ca].
     #[arg(long, value_enum, value_name = "WHEN", help_heading = "TLS",
           requires_ifs = [("yes", "tls_ca"), ("optional", "tls_ca")])]
     tls_auth_clients: Option<AuthClients>,

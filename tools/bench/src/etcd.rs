@@ -165,7 +165,7 @@ impl Protocol for Etcd {
                 self.unsent.retain(|unsent| unsent.stream != stream);
                 answer = Some(self.failed());
             }
-            GO_AWAY => return Err("the server ends the connection".to_owned()),
+            GO_AWAY => return Err("the server closed the connection".to_owned()),
             _ => {}
         }
 

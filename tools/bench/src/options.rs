@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest measurement or warm-up: one day.
 const SECONDS_MAX: f64 = 86_400.0;
 
-/// Measure a running cluster from its clients' side, and check every answer.
+/// Benchmark a running cluster from the client side, and check every reply.
 #[derive(clap::Args)]
 pub struct Args {
     /// The address of a node; give the flag once for each. Clients are spread over the nodes.
@@ -38,7 +38,7 @@ pub struct Args {
     /// How long to run before the measurement begins, in seconds.
     #[arg(long, default_value_t = 1.0, value_name = "S")]
     pub(super) warmup: f64,
-    /// The length of a value.
+    /// The size of each value in bytes.
     #[arg(long, default_value_t = 256, value_name = "BYTES",
           value_parser = clap::value_parser!(u64).range(40..=1 << 20))]
     pub(super) value_bytes: u64,
@@ -52,9 +52,9 @@ pub struct Args {
     /// Draw keys from a Zipf distribution: the n-th key is used 1/n^S times as often as the first.
     #[arg(long, value_name = "S")]
     pub(super) zipf: Option<f64>,
-    /// Open loop: send this many requests a second in all, whether or not earlier ones are
-    /// answered. Requests due within half a millisecond are sent together; each latency counts from
-    /// when its request was due.
+    /// Open loop: send this many requests per second in total, without waiting for earlier replies.
+    /// Requests due within half a millisecond are sent together; each latency counts from when its
+    /// request was due.
     #[arg(long, value_name = "PER_SECOND")]
     pub(super) rate: Option<f64>,
     /// Send only PING, to measure the cost of the connections without the store.
@@ -75,7 +75,7 @@ pub struct Args {
     /// Plot the latencies by percentile into this file.
     #[arg(long, value_name = "FILE")]
     pub(super) svg: Option<PathBuf>,
-    /// Write the start and the length of every pause of 1 ms or more without any answer into this
+    /// Write the start and the length of every interval of 1 ms or more without any reply into this
     /// file.
     #[arg(long, value_name = "FILE")]
     pub(super) pauses: Option<PathBuf>,
@@ -148,7 +148,7 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         Some(rate) => {
             ensure!(
                 (0.001..=10_000_000.0).contains(&rate),
-                "--rate {rate}: give 0.001 to 10000000 a second"
+                "--rate {rate}: give 0.001 to 10000000 per second"
             );
             Some(Duration::from_secs_f64(1.0 / rate))
         }
@@ -158,7 +158,10 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         "--ping is available only with --protocol redis or zookeeper"
     );
     if let Some(bytes) = args.protocol().value_bytes_max() {
-        ensure!(args.value_bytes <= bytes as u64, "--value-bytes: this protocol allows {bytes}");
+        ensure!(
+            args.value_bytes <= bytes as u64,
+            "--value-bytes: this protocol allows at most {bytes}"
+        );
     }
     ensure!(
         args.pipeline == 1 || args.protocol().supports_pipelining(),

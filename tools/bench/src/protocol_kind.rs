@@ -10,7 +10,8 @@ use super::zookeeper::{self, ZooKeeper};
 pub(super) enum ProtocolKind {
     /// The Redis protocol, for Oarlock and Redis.
     Redis,
-    /// The same, and a put also waits by `WAITAOF` for the disks of the primary and of one replica.
+    /// The Redis protocol, with `WAITAOF` after each write to wait for the disks of the primary and
+    /// of one replica.
     RedisWaitaof,
     /// gRPC, for etcd 3.
     Etcd,

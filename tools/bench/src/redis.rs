@@ -26,7 +26,8 @@ impl Protocol for Redis {
         let Some(end) = input.iter().position(|&byte| byte == b'\n') else {
             return Ok(Decoded::Incomplete);
         };
-        let line = std::str::from_utf8(&input[..end]).map_err(|_| "an answer that is no text")?;
+        let line =
+            std::str::from_utf8(&input[..end]).map_err(|_| "a reply that is not valid text")?;
         let line = line.trim_end_matches('\r');
 
         let whole = |bytes, answer| Ok(Decoded::Complete { bytes, answer: Some(answer) });

@@ -35,7 +35,7 @@ impl Workload {
         if let Some(exponent) = args.zipf {
             ensure!(
                 (0.0..=ZIPF_MAX).contains(&exponent),
-                "--zipf {exponent}: from 0 to {ZIPF_MAX}"
+                "--zipf {exponent}: give a number from 0 to {ZIPF_MAX}"
             );
             let mut sum = 0.0;
             cumulative = (1..=u32::try_from(args.keys).expect("bounded"))

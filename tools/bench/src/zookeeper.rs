@@ -200,7 +200,7 @@ fn opened(fields: &mut Fields<'_>) -> Result<(), String> {
     let timeout_ms = fields.int()?;
     let session = fields.long()?;
     if timeout_ms <= 0 || session == 0 {
-        return Err("the server opens no session".to_owned());
+        return Err("the server did not open a session".to_owned());
     }
     Ok(())
 }
@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn an_unexpected_answer_ends_the_connection() {
-        let refused = Err("the server opens no session".to_owned());
+        let refused = Err("the server did not open a session".to_owned());
         assert_eq!(decode(&mut ZooKeeper::default(), &session(0)), refused);
         let unexpected = Err("an unexpected answer".to_owned());
         assert_eq!(decode(&mut open(), &answer(1, 0, b"")), unexpected);

@@ -26,17 +26,18 @@ const HEADING: &str = "Access";
 // The flags are global, so that they may stand before or after a tool's own subcommand.
 #[derive(Clone, Default, clap::Args)]
 pub struct Access {
-    /// The user to act as [default: default].
+    /// The user to authenticate as [default: default].
     #[arg(long, global = true, help_heading = HEADING, env = USER_VARIABLE, value_name = "NAME")]
     user: Option<String>,
     #[arg(long, global = true, help_heading = HEADING, env = PASSWORD_FILE_VARIABLE, value_name = "FILE",
           help = "A file whose first line is the password. Or put the password itself into OARLOCK_PASSWORD")]
     password_file: Option<PathBuf>,
-    /// Use TLS, and trust the system's authorities. The flags below turn TLS on too.
+    /// Use TLS, and trust the system's certificate authorities (CAs). The flags below also turn TLS
+    /// on.
     #[arg(long, global = true, help_heading = HEADING, env = "OARLOCK_TLS",
           value_parser = FalseyValueParser::new())]
     tls: bool,
-    /// The certificate of the authority that has signed the nodes' certificates, in PEM format.
+    /// The certificate of the CA that signed the nodes' certificates, in PEM format.
     #[arg(long, global = true, help_heading = HEADING, env = "OARLOCK_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// A client certificate, for nodes that ask for one.

@@ -21,7 +21,7 @@ pub fn raise() -> u64 {
     let current = match setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(error) => {
-            log::warn!("the limit of open files cannot be raised: {error}");
+            log::warn!("the open file limit cannot be raised: {error}");
             limit.current
         }
     };

@@ -28,8 +28,9 @@ pub fn read_password(file: &Path) -> anyhow::Result<String> {
     ensure!(!password.is_empty(), "{} has no password in its first line", file.display());
     if password.trim() != password || password.contains(char::is_control) {
         remark(format_args!(
-            "warning: the first line of {} begins or ends with a blank, or has an invisible character such as a \
-             carriage return. That is part of the password; if it should not be, save the file without it",
+            "warning: the first line of {} begins or ends with a space, or has an invisible \
+             character such as a carriage return. That is part of the password; if it should not \
+             be, save the file without it",
             file.display()
         ));
     }

@@ -2,7 +2,7 @@
 
 /// Parses a size such as `256M`, `4G` or `512 MiB`. Units are powers of 1024, as in `sort -S`.
 pub fn parse(text: &str) -> Result<usize, String> {
-    let wrong = || "a whole number with its unit, such as `1500M` or `4G`".to_owned();
+    let wrong = || "expected a whole number with a unit, such as `1500M` or `4G`".to_owned();
     let digits = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
     let (number, unit) = text.split_at(digits);
 

@@ -25,7 +25,7 @@ use crate::backup::{Attempt, NodeArgs, groups};
 pub struct Args {
     /// The file to create; it must not exist yet.
     file: PathBuf,
-    /// Export this backup, or the newest one in this bucket, and ask no cluster.
+    /// Export this backup, or the newest one in this bucket, instead of a running cluster.
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
     /// The server that will load the file, such as redis-7.0 or valkey-9.1. Only some values need this, and the
@@ -85,7 +85,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
              `--for redis-7.0`",
         );
     }
-    let moment = if groups == 1 { "of one moment" } else { "of one moment for each group" };
+    let moment = if groups == 1 {
+        "from one point in time"
+    } else {
+        "from one point in time for each group"
+    };
     Ok(say(format_args!("{}: {} keys, {moment}", args.file.display(), exported.keys))?)
 }
 
@@ -101,7 +105,7 @@ fn export(
     let is_backup = first.identity.node_id == NO_NODE;
     ensure!(
         is_backup,
-        "{} is a node's directory; start the node, and export by --addr",
+        "{} is a node's directory; start the node, and export with --addr",
         dir.display()
     );
     let groups = groups::of_backup(&first, &scratch)?;

@@ -4,13 +4,13 @@
 {{- $restore := include "oarlock.restore" . -}}
 
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,50}[a-z0-9])?$" $name) -}}
-  {{- fail (print $name " cannot name pods and services: set fullnameOverride to at most 52 small letters, digits and hyphens") -}}
+  {{- fail (print $name " cannot name pods and services: set fullnameOverride to at most 52 lower-case letters, digits and hyphens") -}}
 {{- end -}}
 {{- if has $replicas (list 1 2) -}}
-  {{- fail "replicas must be 3 or more, since it takes three nodes to do without one; or 0, to stop the cluster" -}}
+  {{- fail "replicas must be 3 or more, since it takes three nodes to tolerate one failure; or 0, to stop the cluster" -}}
 {{- end -}}
 {{- if eq (int .Values.holdLevel) 1 -}}
-  {{- fail "holdLevel must be 2 or more, since level 1 has no users" -}}
+  {{- fail "holdLevel must be 2 or more, since feature level 1 has no users" -}}
 {{- end -}}
 
 {{- with .Values.tls -}}

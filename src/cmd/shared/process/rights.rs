@@ -14,7 +14,8 @@ pub(crate) fn with_cure(message: String) -> String {
     match DIRECTORIES.iter().find(|(dir, _)| is_denied && message.contains(dir)) {
         Some((_, cure)) => {
             format!(
-                "{message}. Run a tool with sudo. For the service, type: {cure} && sudo systemctl start oarlock"
+                "{message}. If you ran a command-line tool, run it with sudo. For the service, \
+                 type: {cure} && sudo systemctl start oarlock"
             )
         }
         None => message,

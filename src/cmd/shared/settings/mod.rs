@@ -39,11 +39,12 @@ const REDIS_SETTINGS: [(&str, &str); 7] = [
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Flags {
-    /// A TOML file with further flags, such as: client-addr = "127.0.0.1:6379". A flag may also be a
-    /// variable, such as `OARLOCK_CLIENT_ADDR`. Flags come before variables, and variables before the file.
+    /// A TOML file with additional settings, such as: client-addr = "127.0.0.1:6379". Each setting
+    /// can also be an environment variable, such as `OARLOCK_CLIENT_ADDR`. Flags override
+    /// variables, and variables override the file.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Take no flags from the environment.
+    /// Do not read settings from environment variables.
     #[arg(long, hide = true)]
     ignore_environment: bool,
 }
@@ -204,7 +205,9 @@ fn add<'a>(
         if let Some(other) = added.iter().find(|other| clash(other.flag, flag)) {
             let [name, other_name] = [flag, other.flag].map(name_of);
             let at = &other.origin;
-            return Err(format!("{origin}: {name} does not go with {other_name} ({at}); keep one"));
+            return Err(format!(
+                "{origin}: {name} cannot be combined with {other_name} ({at}); keep one"
+            ));
         }
         arguments.extend(arguments_of(&setting).map_err(|why| format!("{origin}: {why}"))?);
         added.push(setting);
@@ -273,7 +276,7 @@ fn from_environment<'a>(
         } else if distance <= (name.len() / LETTERS_PER_SLIP).clamp(1, 2) {
             let meant = variable_of(flag);
             remark(format_args!(
-                "warning: {variable} is no setting, and is ignored; is it {meant}?"
+                "warning: {variable} is not a setting, and is ignored; did you mean {meant}?"
             ));
         }
     }
@@ -300,11 +303,11 @@ fn from_file<'a>(command: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, 
     let setting_of = |file::Entry { line, name, values }| {
         let origin = at(line);
         if let Some((_, cure)) = REDIS_SETTINGS.iter().find(|(known, _)| *known == name) {
-            return Err(format!("{origin}: {name} is a setting of Redis; {cure}"));
+            return Err(format!("{origin}: {name} is a Redis setting; {cure}"));
         }
         match nearest(command, &name) {
             _ if name == "config" => {
-                Err(format!("{origin}: a file cannot name another; remove this"))
+                Err(format!("{origin}: a config file cannot include another one; remove this line"))
             }
             Some((0, flag)) => {
                 Ok(Setting { flag, values: values.iter().map(OsString::from).collect(), origin })

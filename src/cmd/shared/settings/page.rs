@@ -12,7 +12,7 @@ const PAGE: &str = "docs/reference/settings.md";
 
 const HEAD: &str = "# Settings
 
-These are all settings of a node, and last those of a gateway. Each is a flag of `oarlock serve` or `oarlock gateway`, a variable, and an entry of the file `--config`, named like the flag without its hyphens in front.
+This page lists all settings of a node, followed by those of a gateway. Each can be given as a flag of `oarlock serve` or `oarlock gateway`, as an environment variable, or in the `--config` file, where its name is the flag without the leading hyphens.
 The settings of the whole cluster are changed with [`CONFIG SET`](../use/commands.md#settings).
 
 The page is generated from the program: `OARLOCK_RECORD=1 cargo test --bin oarlock settings_page` writes it.

@@ -63,14 +63,14 @@ fn a_file_is_read_as_editors_save_it() {
 fn a_wrong_setting_is_named_with_its_line_and_its_cure() {
     for (file, expected) in [
         ("\nmembrs = 'a'", "node.toml:2: there is no setting membrs; the nearest is members"),
-        ("requirepass = 'a'", "node.toml:1: requirepass is a setting of Redis; put the password"),
+        ("requirepass = 'a'", "node.toml:1: requirepass is a Redis setting; put the password"),
         ("data_dir = 'a'", "the nearest is dir"),
         ("\n\ndir = /var/lib", "node.toml:3: "),
         ("dir = /var/lib", "with text in quotes"),
         ("dir = ['a', 'b']", "node.toml:1: dir takes one value"),
         ("\npeer-addr = 'a'", "node.toml:2: peer-addr cannot be \"a\": \"a\" is no address"),
         ("no-bootstrap = 'perhaps'", "true or false"),
-        ("id = 1\nmembers = 'a,b'", "node.toml:2: members does not go with id"),
+        ("id = 1\nmembers = 'a,b'", "node.toml:2: members cannot be combined with id"),
         ("\ntls-cert = 'a'", "node.toml:2: tls-cert needs tls-key; add"),
         ("dir = 'a'\n[tls]\nkey = 'a'", "node.toml:3: tls-key needs tls-cert; add"),
         (

@@ -90,7 +90,7 @@ impl Connector {
         let needs_none = ["without any password configured", "but no password is set"];
         if !reply.starts_with('+') && !needs_none.iter().any(|words| reply.contains(words)) {
             let user = credentials.user();
-            bail!("{addr} does not admit the user {user}: {}", reply.trim_start_matches('-'));
+            bail!("{addr} rejected the user {user}: {}", reply.trim_start_matches('-'));
         }
         Ok(stream)
     }
@@ -102,14 +102,14 @@ impl Connector {
             if error.kind() != ErrorKind::TimedOut {
                 return error;
             }
-            io::Error::other("the handshake of TLS has timed out; does the server speak TLS there?")
+            io::Error::other("the TLS handshake has timed out; does the server speak TLS there?")
         })
     }
 }
 
 /// Connects to the first address of `addr` that answers.
 fn connect(addr: &str, timeout: Duration) -> io::Result<TcpStream> {
-    let mut result = Err(io::Error::other("the name has no address"));
+    let mut result = Err(io::Error::other("the host name resolves to no address"));
     for address in addr.to_socket_addrs()? {
         result = result.or_else(|_| TcpStream::connect_timeout(&address, timeout));
     }
@@ -194,7 +194,7 @@ mod tests {
         let (refused, received) = log_in(Credentials::DEFAULT_USER, b"-WRONGPASS no\r\n");
         assert_eq!(received, "*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n");
         let refused = refused.unwrap_err();
-        assert!(refused.to_string().ends_with("does not admit the user default: WRONGPASS no"));
+        assert!(refused.to_string().ends_with("rejected the user default: WRONGPASS no"));
         assert!(!refused.is::<NoAnswer>());
 
         let closed = log_in("ann", b"+O").0.unwrap_err();

@@ -13,7 +13,8 @@ use super::groups::scratch_beside;
 #[derive(clap::Args)]
 #[group(skip)]
 pub struct BucketArgs {
-    /// The server of a bucket that is named as `s3://BUCKET/PREFIX` [default: `AWS_ENDPOINT_URL`, or Amazon's].
+    /// The endpoint URL for a bucket given as `s3://BUCKET/PREFIX` [default: `AWS_ENDPOINT_URL`, or
+    /// Amazon's].
     #[arg(
         long = "s3-endpoint",
         id = "s3_endpoint",
@@ -31,8 +32,9 @@ pub struct BucketArgs {
         help_heading = "Buckets"
     )]
     region: Option<String>,
-    /// A file with the bucket's keys, in the form of ~/.aws/credentials. It is read for each request [default:
-    /// `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, or that usual file].
+    /// A file with the bucket's access keys, in the format of ~/.aws/credentials. It is reread for
+    /// each request [default: `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, or
+    /// ~/.aws/credentials].
     #[arg(
         long = "s3-keys-file",
         id = "s3_keys_file",
@@ -41,7 +43,8 @@ pub struct BucketArgs {
         help_heading = "Buckets"
     )]
     keys_file: Option<PathBuf>,
-    /// The authorities of the server's certificate, in PEM format [default: `AWS_CA_BUNDLE`, or those of the system].
+    /// The certificate authorities (CAs) to trust for the endpoint, in PEM format [default:
+    /// `AWS_CA_BUNDLE`, or those of the system].
     #[arg(
         long = "s3-ca",
         id = "s3_ca",

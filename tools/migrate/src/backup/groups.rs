@@ -48,7 +48,7 @@ pub fn of_backup(
     ensure!(
         missing.is_empty(),
         MissingGroups(format!(
-            "the backup lacks {}. Copy it again with all its folders, or take another",
+            "the backup lacks {}. Copy it again with all its folders, or use another backup",
             missing.join("; and ")
         ))
     );

@@ -24,7 +24,8 @@ use super::attempt::Attempt;
 #[derive(clap::Args)]
 pub struct NodeArgs {
     /// The client address of the node to copy, preferably a follower. It keeps serving clients, and
-    /// fetches the groups that it lacks from other nodes. Of several, the first that answers is copied.
+    /// fetches the groups that it lacks from other nodes. If several are given, the first that
+    /// responds is copied.
     #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
     addr: AnyNode,
     /// Give up if the copy takes longer than this [default: 1h].
@@ -40,7 +41,7 @@ impl NodeArgs {
     pub fn back_up(&self, attempt: &Attempt) -> anyhow::Result<(PathBuf, String)> {
         self.copy(attempt, |source, _, tell| {
             let Copied { dir, summary } = copy::copy(source, &attempt.incomplete)?;
-            tell("reading the copy again");
+            tell("verifying the copy");
             copy::verify(&dir).map(|()| (dir, summary))
         })
     }

@@ -10,8 +10,9 @@ use anyhow::bail;
 use oarlock_cli::output::remark;
 
 pub(super) const CURE: &str = "Import from the running server. If that is gone, copy all its append-only files to \
-     DIR/appendonlydir, or its single one to DIR; start `redis-server --appendonly yes --dir DIR`, with the old \
-     server's --appendfilename; see that `INFO keyspace` has the keys; and import from there";
+     DIR/appendonlydir, or its single one to DIR; start `redis-server --appendonly yes --dir \
+     DIR`, with the old server's --appendfilename; check that `INFO keyspace` shows the keys; and \
+     import from there";
 
 /// Fails if `path` is an append-only directory, or the `dir` of a server that has one.
 pub(super) fn refuse_directory(path: &Path) -> anyhow::Result<()> {

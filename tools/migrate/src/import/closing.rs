@@ -61,7 +61,7 @@ pub(super) fn has_own_client_ids(connector: &Connector, addr: &str) -> anyhow::R
         // Version 0.1 lacks the call: it fails at once there, even on a connection that has just worked.
         let is_connected = messages::ask_status(&end, deadline)?.is_some();
         levels = ask_levels()?;
-        ensure!(is_connected && Instant::now() < deadline, "the node has not told its version");
+        ensure!(is_connected && Instant::now() < deadline, "the node did not report its version");
     }
     Ok(levels.is_some_and(|it| it.report.highest >= Level::THREE))
 }

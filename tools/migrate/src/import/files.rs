@@ -161,12 +161,13 @@ fn with_cure(error: FileError) -> anyhow::Error {
 
     match error {
         FileError::UnknownType { number, .. } if OF_TEMPLATES.contains(&number) => anyhow!(
-            "{error}. Redis 8.10 writes that for hashes that share a template, which HIMPORT and the settings \
-             hash-min-template-entries and hash-rdb-load-min-template-entries make. Set both to 0, and write those hashes \
-             anew with DEL and HSET; an import with --scan names them"
+            "{error}. Redis 8.10 writes that for hashes that share a template, which HIMPORT and \
+             the settings hash-min-template-entries and hash-rdb-load-min-template-entries make. \
+             Set both to 0, and rewrite those hashes with DEL and HSET; an import with --scan \
+             lists them"
         ),
         FileError::UnknownType { .. } => anyhow!(
-            "{error}. From a running server, an import with --scan names such keys, and takes the others"
+            "{error}. From a running server, an import with --scan lists such keys, and imports the others"
         ),
         _ => error.into(),
     }

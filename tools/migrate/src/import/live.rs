@@ -166,7 +166,10 @@ impl Comparison<'_> {
             self.cluster.execute(db, &scan)?
         };
         let [next, keys] = page[0].items() else {
-            bail!("SCAN is refused: {}", page[0].error().unwrap_or("its reply is no page"))
+            bail!(
+                "SCAN is refused: {}",
+                page[0].error().unwrap_or("its reply is not a valid page of results")
+            )
         };
 
         let mut keys: Vec<_> = keys.items().iter().filter_map(Reply::bytes).collect();

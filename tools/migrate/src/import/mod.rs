@@ -61,26 +61,30 @@ use self::state::{Bookmark, StateDir};
 use self::target::Target;
 use self::time::UnixClock;
 
-/// Copy the keys of an RDB file, or of a running Redis or Valkey, into the cluster, and compare them.
-/// After an interruption, the same command goes on.
+/// Copy the keys of an RDB file, or of a running Redis or Valkey, into the cluster, and verify
+/// them. After an interruption, run the same command to resume.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Import into databases that have keys, and overwrite those with the names of the source's. With --follow, go on
-    /// after an interruption although that deletes what other clients have written.
+    /// Import into databases that are not empty, and overwrite keys that also exist in the source.
+    /// With --follow, resume after an interruption even if that deletes what other clients have
+    /// written.
     #[arg(long)]
     replace: bool,
-    /// Only read the source, name what would be left out, and see whether the keys fit into maxmemory. Changes nothing.
+    /// Dry run: read the source, list what would be left out, and check whether the keys fit into
+    /// maxmemory. Changes nothing.
     #[arg(long)]
     check: bool,
-    /// Follow a running source as its replica, so that its clients may go on writing. Stop them for a few seconds at
-    /// the end, and press Ctrl-C: the import then compares both sides.
+    /// Follow a running source as its replica, so that its clients can keep writing. To cut over,
+    /// stop them for a few seconds and press Ctrl-C: the import then compares both sides.
     #[arg(long, conflicts_with_all = ["check", "scan"])]
     follow: bool,
 
-    /// Where the import keeps its progress, and its copy of a running source, until it has ended.
+    /// Where the import keeps its progress, and its copy of a running source, until it has
+    /// finished.
     #[arg(long, value_name = "DIR", default_value = "oarlock-import")]
     state_dir: PathBuf,
-    /// Give up when the cluster has taken nothing for this long, or a followed source has not answered.
+    /// Give up when the cluster has accepted no writes for this long, or a followed source has not
+    /// responded for this long.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = humantime::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -118,7 +122,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let (target, state) = open(args)?;
     let earlier = state.bookmark()?;
     target.check_rights().context(if earlier.is_some() {
-        "the interrupted import cannot go on yet; its keys stay, and the same command goes on with it"
+        "the interrupted import cannot resume yet; its keys are kept, and the same command will resume it"
     } else {
         "this import has not begun"
     })?;
@@ -177,7 +181,7 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         .and_then(|()| libraries::load(&files, &target, args.replace, &report))
         .and_then(|()| target.wait_for_late_writes())
         .and_then(|()| compare::run(&files, &target, &report))
-        .context("the import has not ended, and the same command goes on with it")?;
+        .context("the import is incomplete, and the same command will resume it")?;
     state.finish()?;
 
     let check = match old_copy_at {
@@ -248,7 +252,7 @@ fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<
         Some(record) if !report.clock.has_expired(&record) => Ok(demand.add(reader, &record)?),
         _ => Ok(()),
     })?;
-    report.print(format_args!("{} is whole, and has {} keys", source.name(), files.key_count()));
+    report.print(format_args!("{} is intact, and has {} keys", source.name(), files.key_count()));
     Ok(demand)
 }
 
@@ -271,10 +275,10 @@ fn read(
 
     let dir = state.path.display();
     let Bookmark { began, keys_done, .. } = earlier;
-    let cure = format!("To begin anew, remove {dir} and give --replace");
+    let cure = format!("To start over, remove {dir} and give --replace");
     ensure!(
         earlier.following.is_none(),
-        "{dir} holds an import that goes on only with --follow. {cure}"
+        "{dir} holds an import that can be resumed only with --follow. {cure}"
     );
     ensure!(
         earlier.source == source.name() && earlier.cluster_id == target.cluster_id,
@@ -294,7 +298,7 @@ fn read(
         earlier.source
     );
     progress
-        .print(&format!("going on after {keys_done} keys, with the source as it was at {began}"));
+        .print(&format!("resuming after {keys_done} keys, with the source as it was at {began}"));
     Ok((files, WriteCounts::default()))
 }
 
@@ -344,7 +348,7 @@ fn verdict(counts: Counts) -> anyhow::Result<()> {
     if left_out_keys + left_out_libraries > 0 {
         bail!(Failure(
             LEFT_OUT,
-            "not all can be taken; see the lines that begin with `left out`".to_owned()
+            "not everything can be imported; see the lines that begin with `left out`".to_owned()
         ));
     }
     Ok(())

@@ -170,8 +170,9 @@ impl Info {
         );
         ensure!(
             self.get("master_link_status").is_none_or(|status| status == "up"),
-            "it is a replica without a link to its master {}:{}, so it may lack writes. Import from that master. If \
-             the master is gone for good, type `REPLICAOF NO ONE` at the replica first",
+            "it is a replica without a link to its master {}:{}, so it may lack writes. Import \
+             from that master. If the master is gone for good, run `REPLICAOF NO ONE` on the \
+             replica first",
             self.get("master_host").unwrap_or_default(),
             self.get("master_port").unwrap_or_default()
         );
@@ -194,7 +195,7 @@ impl<'a> Server<'a> {
 
         let ranges = connection.ask("CLUSTER SLOTS")?;
         if let Some(error) = ranges.error() {
-            bail!("{addr} is of a Redis Cluster, and does not name its masters: {error}");
+            bail!("{addr} is part of a Redis Cluster, but does not list its masters: {error}");
         }
         let ranges: Vec<_> = ranges.items().iter().filter_map(|it| master_of(it, addr)).collect();
         let served: u64 = ranges.iter().map(|(slots, _)| slots).sum();
@@ -289,7 +290,8 @@ impl<'a> Server<'a> {
             match begin_sync(&mut connection, &info) {
                 Ok(line) => return self.receive(&mut connection, &line, file, progress),
                 Err(why) => progress.print(&format!(
-                    "{addr} gives no snapshot ({why}); reading it key by key, which is no copy of one moment"
+                    "{addr} did not provide a snapshot ({why}); reading it key by key, which is \
+                     not a point-in-time copy"
                 )),
             }
         }
@@ -426,7 +428,10 @@ fn scan(
     loop {
         let page = connection.ask(&format!("SCAN {cursor} COUNT {SCAN_COUNT}"))?;
         let [Reply::Bulk(next), Reply::Array(keys)] = page.items() else {
-            bail!("it refuses SCAN: {}", page.error().unwrap_or("its reply is no page"));
+            bail!(
+                "it refuses SCAN: {}",
+                page.error().unwrap_or("its reply is not a valid page of results")
+            );
         };
         let keys: Vec<_> = keys.iter().filter_map(Reply::bytes).collect();
         let of_key = |key: &&[u8]| [Command::new(&[b"PTTL", key]), Command::new(&[b"DUMP", key])];

@@ -21,16 +21,19 @@ pub(super) fn appear_as_one(target: &Target, progress: &ProgressReporter) -> any
     if session.execute_one(0, &[b"CLUSTER", b"INFO"])?.error().is_some() {
         return Ok(());
     }
-    progress.print(match session.execute_one(0, &[b"CONFIG", b"SET", b"cluster-enabled", b"no"])? {
-        Reply::Error(_) => {
-            "note: the source is a single server, but this user may not let the cluster appear as one. If a program \
-             does not find its keys, type: CONFIG SET cluster-enabled no"
-        }
-        _ => {
-            "note: the cluster now appears as a single server, like the source. For cluster clients, type: \
-             CONFIG SET cluster-enabled yes"
-        }
-    });
+    progress.print(
+        match session.execute_one(0, &[b"CONFIG", b"SET", b"cluster-enabled", b"no"])? {
+            Reply::Error(_) => {
+                "note: the source is a single server, but this user is not permitted to make the \
+             cluster appear as one. If a program does not find its keys, run: CONFIG SET \
+             cluster-enabled no"
+            }
+            _ => {
+                "note: the cluster now appears as a single server, like the source. For cluster \
+             clients, run: CONFIG SET cluster-enabled yes"
+            }
+        },
+    );
     Ok(())
 }
 

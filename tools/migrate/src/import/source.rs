@@ -28,7 +28,8 @@ pub(super) struct SourceArgs {
     #[arg(long, value_name = "FILE", help_heading = HEADING,
           help = "A file whose first line is the source's password. Or put the password itself into OARLOCK_SOURCE_PASSWORD")]
     source_password_file: Option<PathBuf>,
-    /// The authority that has signed the source's certificate, or that certificate itself, which then needs no host name [default: the system's].
+    /// The certificate authority (CA) that signed the source's certificate; or that certificate
+    /// itself, in which case its host name is not checked [default: the system's].
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     source_tls_ca: Option<PathBuf>,
     /// A client certificate, for a source that asks for one.
@@ -37,10 +38,11 @@ pub(super) struct SourceArgs {
     /// The private key of that certificate.
     #[arg(long, value_name = "FILE", help_heading = HEADING, requires = "source_tls_cert")]
     source_tls_key: Option<PathBuf>,
-    /// The URL is that of a Sentinel, and the source is its master of this name. --follow then follows a failover.
+    /// Treat the URL as a Sentinel's, and import from the master with this name. --follow then
+    /// continues across a failover.
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     source_master: Option<String>,
-    /// Read the source key by key, and do not ask it for a snapshot, for which it forks.
+    /// Read the source key by key instead of requesting a snapshot, which would make it fork.
     #[arg(long, help_heading = HEADING)]
     scan: bool,
 }

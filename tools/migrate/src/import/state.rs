@@ -82,9 +82,10 @@ impl StateDir {
         // Only the owner may read the copies.
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
         let lock = made.and_then(|()| File::open(path));
-        let lock = lock.with_context(|| format!("cannot make {name}; name another --state-dir"))?;
+        let lock =
+            lock.with_context(|| format!("cannot create {name}; name another --state-dir"))?;
         match lock.try_lock() {
-            Err(TryLockError::WouldBlock) => bail!("another import runs, with {name}"),
+            Err(TryLockError::WouldBlock) => bail!("another import is running and uses {name}"),
             // A file system without locks is no reason to refuse.
             _ => Ok(Self { path: path.to_owned(), _lock: lock }),
         }
@@ -101,7 +102,7 @@ impl StateDir {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         };
-        read.with_context(|| format!("cannot read {}; remove it to begin anew", path.display()))
+        read.with_context(|| format!("cannot read {}; remove it to start over", path.display()))
     }
 
     pub(super) fn save(&self, bookmark: &Bookmark) -> anyhow::Result<()> {

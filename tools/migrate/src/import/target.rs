@@ -158,8 +158,9 @@ impl Target {
     pub(super) fn expects_late_writes(&self, is_ending: bool) -> anyhow::Result<bool> {
         let Some((Node { id, addr, .. }, _)) = self.abandoned.oldest() else { return Ok(false) };
         let why = format!(
-            "node {id} at {addr} has not confirmed the end of some writes, and may still execute them, so start no client. \
-             Mend its network, or restart it. If its machine is gone, run `oarlock member remove {id}`"
+            "node {id} at {addr} has not confirmed that it dropped some abandoned writes, and may \
+             still execute them, so do not start any clients yet. Fix its network, or restart it. \
+             If its machine is gone, run `oarlock member remove {id}`"
         );
         ensure!(
             !is_ending || self.held_up_at.get_or_init(Instant::now).elapsed() < self.patience,
@@ -199,7 +200,7 @@ impl Target {
         match reply.error() {
             Some(error) if error.starts_with("NOPERM") => Ok(UnixClock::of_this_machine()),
             Some(error) => bail!("the cluster has replied: {error}"),
-            None => UnixClock::of_reply(&reply).context("the cluster's reply to TIME is no time"),
+            None => UnixClock::of_reply(&reply).context("the cluster's reply to TIME is malformed"),
         }
     }
 
@@ -460,7 +461,7 @@ impl Session<'_> {
         let patience = self.target.patience;
         if !self.retry.get_or_insert_with(|| Retry::new(patience)).wait_for_next() {
             let time = humantime::format_duration(patience);
-            bail!(UnknownResult(format!("the cluster has taken nothing for {time}: {why}")));
+            bail!(UnknownResult(format!("the cluster has accepted nothing for {time}: {why}")));
         }
         // This node may be cut off from the others.
         if has_no_leader {

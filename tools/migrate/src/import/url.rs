@@ -30,7 +30,8 @@ impl Url {
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         // As in `redis-cli -u`, a word without a colon is the password.
         let (user, password) = credentials.split_once(':').unwrap_or(("", credentials));
-        let user = String::from_utf8(unescape(user)?).context("the source's user is no text")?;
+        let user = String::from_utf8(unescape(user)?)
+            .context("the source's user name is not valid UTF-8")?;
         let password = unescape(password)?;
 
         ensure!(!rest.contains('?'), "the source's URL takes no options after a `?`; see --help");

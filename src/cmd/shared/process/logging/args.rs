@@ -18,22 +18,22 @@ pub(crate) struct LogArgs {
 
 #[derive(Clone, Copy, Default, ValueEnum)]
 pub(super) enum Format {
-    /// A sentence a line.
+    /// One line of text per event.
     #[default]
     Text,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum LogLevel {
-    /// What needs an operator.
+    /// Problems that need an operator.
     Error,
-    /// Also troubles that may pass, such as a node that does not answer.
+    /// Also problems that may be temporary, such as an unreachable node.
     Warn,
     /// Also leaders, members, groups, snapshots and backups.
     Info,
-    /// Also each connection, and each repetition of a trouble.
+    /// Also each connection, and each repetition of a problem.
     Debug,
     /// Also each step of Raft, in the notation of the labs.
     Trace,

@@ -139,7 +139,8 @@ fn write_all(queue: &Receiver<Queued>, format: Format, holds_repeats: bool, mut 
         match next {
             Ok(Queued::Event(event, lost)) => {
                 if lost > 0 {
-                    let message = format!("{lost} lines were lost here: standard error took none");
+                    let message =
+                        format!("{lost} lines were lost here, because standard error was blocked");
                     write(Event::new(Level::Warn, message));
                 }
                 let event = if holds_repeats { repeats.admit(event, now) } else { Some(event) };
@@ -238,7 +239,7 @@ mod tests {
         assert_eq!(read(EVENTS_MAX), numbers.collect::<Vec<_>>());
         queue.push(Event::new(Level::Info, "more".to_owned()));
         queue.push(Event::new(Level::Info, "and more".to_owned()));
-        let lost = format!("{EVENTS_MAX} lines were lost here: standard error took none");
+        let lost = format!("{EVENTS_MAX} lines were lost here, because standard error was blocked");
         assert_eq!(read(2), [&lost, "more", "and more"]);
     }
 }

@@ -37,7 +37,7 @@ impl Effect {
             str::from_utf8(word)
                 .ok()
                 .and_then(|it| it.parse().ok())
-                .context("the source names no database")
+                .context("the source sent an invalid database number")
         };
         Ok(match (&words[0].to_ascii_lowercase()[..], &words[1..]) {
             (
@@ -81,7 +81,8 @@ impl Write {
     pub(super) fn new(words: &[Bytes], db: u64) -> anyhow::Result<Self> {
         let row = DATA_COMMANDS.resolve(words).ok().filter(|row| row.is_supported()).with_context(|| {
             format!(
-                "the source's clients use {}, which Oarlock does not have. Let them do without it; then run FLUSHALL in Oarlock, and import again",
+                "the source's clients use {}, which Oarlock does not support. Change the clients \
+                 so that they do not use it; then run FLUSHALL in Oarlock, and import again",
                 words[0].to_ascii_uppercase().escape_ascii()
             )
         })?;

@@ -429,7 +429,7 @@ impl<'a> Follower<'a> {
         match rounds.results.try_recv() {
             Ok(result) => rounds.result = Some(result?),
             Err(TryRecvError::Empty) => {}
-            Err(TryRecvError::Disconnected) => bail!("the comparison has broken off"),
+            Err(TryRecvError::Disconnected) => bail!("the comparison was interrupted"),
         }
         let is_ending = self.sides.is_ending.load(Ordering::Relaxed);
         let is_due =
@@ -503,8 +503,8 @@ impl<'a> Follower<'a> {
         let is_confirmed = is_trusted && heard_at >= since;
         ensure!(
             is_confirmed || since.max(heard_at).elapsed() < sentinels::SILENCE_MAX,
-            "the source's Sentinels have fallen silent, and may have chosen another master. Ask them; if they have not, \
-             the same command goes on"
+            "the source's Sentinels have stopped sending messages, and may have chosen another \
+             master. Ask them; if they have not, run the same command to resume"
         );
         Ok(is_confirmed)
     }
@@ -543,10 +543,12 @@ impl<'a> Follower<'a> {
             self.sides.copier.report.differs_from_source(key);
         }
         let finding = match different.len() {
-            0 => "the cluster keeps getting writes that are not the source's".to_owned(),
+            0 => "the cluster keeps getting writes that do not come from the source".to_owned(),
             count => format!("{count} keys differ from the source"),
         };
-        anyhow!("{finding}; if a client writes to the cluster, stop it. The same command goes on")
+        anyhow!(
+            "{finding}; if a client writes to the cluster, stop it. Run the same command to resume"
+        )
     }
 
     fn lag(&self) -> Duration {

@@ -61,7 +61,7 @@ fn no_replication(error: &str) -> anyhow::Error {
     let cure = if error.starts_with("NOPERM") {
         "Give its user +psync +replconf, or stop the writers and import without --follow"
     } else {
-        "Managed services take no replicas; stop the writers, and import without --follow"
+        "Managed services do not accept replicas; stop the writers, and import without --follow"
     };
     anyhow!("the source refuses PSYNC: {}. {cure}", error.trim())
 }
@@ -76,7 +76,7 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
     );
     ensure!(
         info.get("cluster_enabled") != Some("1"),
-        "--follow takes no Redis Cluster; import it without that flag"
+        "--follow does not support Redis Cluster; import it without that flag"
     );
     if let Some((host, port)) = info.get("master_host").zip(info.get("master_port")) {
         bail!(Deposed(format!("{addr} is a replica; follow its master {host}:{port}")));
@@ -86,11 +86,13 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
     let commands = ["TIME", "SCAN 0 COUNT 1", "DUMP oarlock-import"].map(Command::of_text);
     let earliest = clock.millis().saturating_sub(EXPIRY_ERROR_MILLIS);
     let replies = SourceSession(connection).execute(0, &commands)?;
-    let theirs =
-        UnixClock::of_reply(&replies[0]).context("the source's reply to TIME is no time")?.millis();
+    let theirs = UnixClock::of_reply(&replies[0])
+        .context("the source's reply to TIME is malformed")?
+        .millis();
     ensure!(
         (earliest..=clock.millis() + EXPIRY_ERROR_MILLIS).contains(&theirs),
-        "the clocks of the source and of the cluster differ by {} ms, so keys would expire at other moments; set them",
+        "the clocks of the source and of the cluster differ by {} ms, so keys would expire at \
+         different times; synchronise the clocks",
         theirs.abs_diff(clock.millis())
     );
     Ok(())
@@ -274,7 +276,10 @@ fn parse(bytes: &[u8]) -> anyhow::Result<Option<(Words<'_>, usize)>> {
                 words.push(word);
                 rest = after;
             }
-            _ => bail!("the source's stream has no command: {}", resp::unexpected(&line)),
+            _ => bail!(
+                "expected a command in the source's replication stream: {}",
+                resp::unexpected(&line)
+            ),
         }
     }
     Ok(Some((words, bytes.len() - rest.len())))

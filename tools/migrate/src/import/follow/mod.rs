@@ -133,8 +133,8 @@ pub(super) fn run(
     progress.erase();
     if let Some(name) = watched_as {
         remark(format_args!(
-            "note: the source's Sentinels remember the import as a replica with port 0. If they stay in use, type \
-             `SENTINEL RESET {name}` at each, 30 s apart"
+            "note: the source's Sentinels remember the import as a replica with port 0. If they \
+             stay in use, run `SENTINEL RESET {name}` on each, 30 s apart"
         ));
     }
     tell_result(key_count(target, only_db)?, progress.elapsed(), blind_spot.as_deref())?;
@@ -186,7 +186,7 @@ fn follow_and_reconnect<'a>(
         ensure!(
             retry.wait_for_next(),
             NoAnswer(format!(
-                "the source is lost ({error:#}), and the cluster may lack writes. The same command goes on"
+                "the source is lost ({error:#}), and the cluster may lack writes. Run the same command to resume"
             ))
         );
         if source.has_sentinel()
@@ -216,8 +216,9 @@ impl Attempts {
         }
         ensure!(
             self.snapshots.get() < SNAPSHOTS_MAX,
-            "the source has forked {SNAPSHOTS_MAX} times for the import, and has cut it off each time. Raise its \
-             `client-output-buffer-limit replica` and its `repl-backlog-size`; the same command then goes on"
+            "the source has forked {SNAPSHOTS_MAX} times for the import, and has disconnected it \
+             each time. Raise its `client-output-buffer-limit replica` and its \
+             `repl-backlog-size`; then run the same command to resume"
         );
         Ok(())
     }
@@ -317,12 +318,17 @@ fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::
         .bookmark()?
         .filter(|it| it.source == source.name() && it.cluster_id == target.cluster_id);
     let following = bookmark.and_then(|it| it.following).with_context(|| {
-        format!("the cluster has keys that --follow would delete, and {} has no such import of this source. {cure}", state.path.display())
+        format!(
+            "the cluster has keys that --follow would delete, and {} has no record of an earlier \
+             --follow import of this source. {cure}",
+            state.path.display()
+        )
     })?;
     if following.active_at.elapsed().is_ok_and(|idle| idle > IDLE_MAX) {
         let since = humantime::format_rfc3339_seconds(following.active_at);
         bail!(
-            "this import has seen no write since {since}; going on would undo what clients have written to the cluster. {cure}"
+            "this import has seen no write since {since}; resuming would undo what clients have \
+             written to the cluster. {cure}"
         );
     }
     Ok(following)

@@ -109,7 +109,7 @@ impl<'a> OtherWriters<'a> {
     /// Why the counts may have missed a write, if they may.
     pub(super) fn blind_spot(&self) -> Option<String> {
         let Some(last) = &self.last else {
-            return Some("the nodes do not tell their numbers of writes".to_owned());
+            return Some("the nodes do not report their write counts".to_owned());
         };
         if self.has_excused_writes {
             return Some(

@@ -51,7 +51,7 @@ impl Copier<'_> {
         transfer::run(files, self.target, 0, on_progress, self.report)?;
         ensure!(
             self.report.counts().left_out_keys == 0,
-            "--follow leaves out no key; change or delete those at the source, and run the same command again"
+            "--follow cannot skip keys; change or delete those at the source, and run the same command again"
         );
         Ok(())
     }

@@ -53,8 +53,9 @@ pub(super) fn check(sides: &Sides<'_>, baseline: &Baseline) -> anyhow::Result<()
             .print(format_args!("would be deleted or replaced: {}", name_of_key(*db, key)));
     }
     bail!(
-        "going on would delete or replace {} keys of the cluster, so nothing was changed. If the clients use Oarlock \
-         already, do not run the import again. If they still use the source, add --replace",
+        "resuming would delete or replace {} keys of the cluster, so nothing was changed. If the \
+         clients use Oarlock already, do not run the import again. If they still use the source, \
+         add --replace",
         live.different.len()
     )
 }
