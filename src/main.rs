@@ -14,7 +14,7 @@ use std::process::ExitCode;
 #[cfg(target_os = "linux")]
 use clap::{CommandFactory as _, Parser, Subcommand};
 #[cfg(target_os = "linux")]
-use cmd::shared::process::{exit_code, logging, rights};
+use cmd::shared::process::{exit_code, logging, permissions};
 #[cfg(not(target_os = "linux"))]
 use labs_only::main;
 
@@ -109,6 +109,9 @@ fn main() -> ExitCode {
 
 #[cfg(target_os = "linux")]
 fn fail(error: &anyhow::Error) -> ExitCode {
-    logging::print_with_timeout(format!("oarlock: {}", rights::with_cure(format!("{error:#}"))));
+    logging::print_with_timeout(format!(
+        "oarlock: {}",
+        permissions::with_fix(format!("{error:#}"))
+    ));
     ExitCode::from(exit_code::code_of(error))
 }

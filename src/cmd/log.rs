@@ -3,8 +3,8 @@
 
 mod dump;
 mod each_group;
-mod offers;
 mod search;
+mod suggestions;
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use oarlock::storage::inspect::{self, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, StorageError};
 use oarlock_cli::output::{remark, say};
 use oarlock_migrate::backup::bucket::{BucketArgs, fetch};
-use oarlock_migrate::backup::groups::{MissingGroups, of_backup, scratch_beside};
+use oarlock_migrate::backup::groups::{MissingGroups, read_groups, scratch_beside};
 use oarlock_migrate::backup::{Attempt, for_tool};
 use oarlock_node::begin_new_cluster;
 use oarlock_raft::PeerId;
@@ -161,7 +161,7 @@ fn verify_groups(dir: &Path) -> anyhow::Result<()> {
     // The backup's own disk may be read-only.
     let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
     let salvage = Salvage::read(dir).map_err(anyhow::Error::from);
-    match salvage.and_then(|salvage| of_backup(&salvage, &scratch).map(drop)) {
+    match salvage.and_then(|salvage| read_groups(&salvage, &scratch).map(drop)) {
         Err(error) if !error.is::<MissingGroups>() => {
             remark(format_args!(
                 "note: cannot check whether the backup has all its groups: {error:#}"
@@ -225,7 +225,7 @@ fn refuse_damaged_replicas(dir: &Path) -> anyhow::Result<()> {
 
     let is_backup =
         DiskPersister::read_identity(dir)?.is_some_and(|it| it.node_id == backup::NO_NODE);
-    let cure = if is_backup {
+    let fix = if is_backup {
         "A backup cannot be repaired: use another one".to_owned()
     } else {
         format!(
@@ -237,7 +237,7 @@ fn refuse_damaged_replicas(dir: &Path) -> anyhow::Result<()> {
         )
     };
     bail!(
-        "{}\nNothing was changed. {cure}. If there is no other copy, `oarlock log new-cluster` saves what \
+        "{}\nNothing was changed. {fix}. If there is no other copy, `oarlock log new-cluster` saves what \
          is readable",
         defects.join("\n")
     )

@@ -54,18 +54,18 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
 
     // The node may lag and not know every group, so ask for the list again after each round. Once its replica of group
     // 1 has passed the comparison, the list is complete.
-    let mut pursuits: Vec<Pursuit> = Vec::new();
+    let mut verifications: Vec<GroupVerification> = Vec::new();
     let mut knows_all_groups = true;
     while !groups.is_empty() {
-        pursuits.extend(groups.iter().map(|it| Pursuit::new(GroupId(it.id))));
-        pursue_all(&end, &mut pursuits)?;
+        verifications.extend(groups.iter().map(|it| GroupVerification::new(GroupId(it.id))));
+        verify_all(&end, &mut verifications)?;
         let health = health::ask(addr, &anonymous);
         knows_all_groups = health.is_ok();
         groups = health.map(|it| it.groups).unwrap_or_default();
-        groups.retain(|group| pursuits.iter().all(|it| it.request.group.0 != group.id));
+        groups.retain(|group| verifications.iter().all(|it| it.request.group.0 != group.id));
     }
 
-    let mut report = Report::of(pursuits.into_iter().filter_map(|it| it.result).collect());
+    let mut report = Report::new(verifications.into_iter().filter_map(|it| it.result).collect());
     if !knows_all_groups {
         report.result = report.result.min(Conclusion::Incomplete);
     }
@@ -82,28 +82,28 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
 }
 
 /// Polls all groups until each has a result.
-fn pursue_all(end: &dyn End, pursuits: &mut [Pursuit]) -> Result<(), Denial> {
+fn verify_all(end: &dyn End, verifications: &mut [GroupVerification]) -> Result<(), Denial> {
     let progress = ProgressReporter::new(Stream::Stderr);
     loop {
-        for pursuit in pursuits.iter_mut().filter(|it| it.result.is_none()) {
-            pursuit.step(end).inspect_err(|_| progress.erase())?;
+        for verification in verifications.iter_mut().filter(|it| it.result.is_none()) {
+            verification.step(end).inspect_err(|_| progress.erase())?;
         }
-        let done = pursuits.iter().filter(|it| it.result.is_some()).count();
-        if done == pursuits.len() {
+        let done = verifications.iter().filter(|it| it.result.is_some()).count();
+        if done == verifications.len() {
             progress.erase();
             return Ok(());
         }
 
-        let mib = pursuits.iter().map(|it| it.bytes).sum::<u64>() >> 20;
+        let mib = verifications.iter().map(|it| it.bytes).sum::<u64>() >> 20;
         let time = clock(progress.elapsed());
-        let all = pursuits.len();
+        let all = verifications.len();
         progress.update(|| format!("{done} of {all} groups done, {mib} MiB read, {time}"));
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// The comparison of one group, while it is under way.
-struct Pursuit {
+struct GroupVerification {
     request: VerifyRequest,
     /// How many bytes its replicas have read.
     bytes: u64,
@@ -112,7 +112,7 @@ struct Pursuit {
     result: Option<GroupReport>,
 }
 
-impl Pursuit {
+impl GroupVerification {
     fn new(group: GroupId) -> Self {
         Self {
             request: VerifyRequest { group, ticket: None, forwarded: false },
@@ -129,7 +129,7 @@ impl Pursuit {
         let now = Instant::now();
         let obstacle = match state {
             Some(VerifyState::Done(comparison)) => {
-                self.result = Some(GroupReport::of(group, &comparison));
+                self.result = Some(GroupReport::new(group, &comparison));
                 return Ok(());
             }
             Some(VerifyState::Running { ticket, bytes }) => {
@@ -195,7 +195,7 @@ enum ReplicaVerdict {
 }
 
 impl Report {
-    fn of(groups: Vec<GroupReport>) -> Self {
+    fn new(groups: Vec<GroupReport>) -> Self {
         let worst = groups.iter().map(GroupReport::conclusion).min();
         Self { result: worst.unwrap_or(Conclusion::Incomplete), groups }
     }
@@ -241,8 +241,8 @@ impl Report {
 }
 
 impl GroupReport {
-    fn of(group: u64, comparison: &Comparison) -> Self {
-        let replicas = comparison.replicas.iter().map(ReplicaReport::of).collect();
+    fn new(group: u64, comparison: &Comparison) -> Self {
+        let replicas = comparison.replicas.iter().map(ReplicaReport::new).collect();
         Self { group, index: Some(comparison.index), error: None, replicas }
     }
 
@@ -258,7 +258,7 @@ impl GroupReport {
 }
 
 impl ReplicaReport {
-    fn of(replica: &ComparedReplica) -> Self {
+    fn new(replica: &ComparedReplica) -> Self {
         let verdict = match replica.verdict {
             Verdict::Agrees => ReplicaVerdict::Agrees,
             Verdict::Diverged => ReplicaVerdict::Diverged,

@@ -11,7 +11,7 @@ use oarlock_server::backup::restore::Sources;
 use oarlock_server::backup::restore::survey::{Backup, Survey, survey};
 use serde_json::json;
 
-use super::observer::OnTerminal;
+use super::observer::TerminalObserver;
 
 /// Read all backups and the archived log, and show what can be restored. Changes nothing.
 #[derive(clap::Args)]
@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     for sources in
         Sources::of_all_clusters(&[&*args.dirs, &args.with].concat(), &args.bucket.options())?
     {
-        let survey = survey(&sources, &scratch, &OnTerminal::new());
+        let survey = survey(&sources, &scratch, &TerminalObserver::new());
         say(if args.json {
             as_json(sources.cluster_id, &survey)
         } else {

@@ -9,15 +9,15 @@ use oarlock_server::backup::restore::Observer;
 const QUIET_TIME: Duration = Duration::from_secs(5);
 
 /// Reports progress on standard error. Dropping this value erases the progress line.
-pub(crate) struct OnTerminal(pub(crate) ProgressReporter);
+pub(crate) struct TerminalObserver(pub(crate) ProgressReporter);
 
-impl OnTerminal {
+impl TerminalObserver {
     pub(crate) fn new() -> Self {
         Self(ProgressReporter::new(Stream::Stderr))
     }
 }
 
-impl Observer for OnTerminal {
+impl Observer for TerminalObserver {
     fn progress(&self, line: &dyn Fn() -> String) {
         self.0.update(|| format!("{}, {}", line(), clock(self.0.elapsed())));
     }
@@ -33,7 +33,7 @@ impl Observer for OnTerminal {
     }
 }
 
-impl Drop for OnTerminal {
+impl Drop for TerminalObserver {
     fn drop(&mut self) {
         self.0.erase();
     }

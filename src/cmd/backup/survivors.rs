@@ -13,7 +13,7 @@ use oarlock::storage::{DiskPersister, StorageError};
 use oarlock_cli::output::remark;
 use oarlock_kvserver::Level;
 use oarlock_kvserver::sharding::{Action, RequestReader};
-use oarlock_migrate::backup::groups::{describe_slots, failed, of_backup};
+use oarlock_migrate::backup::groups::{describe_slots, failed, read_groups};
 use oarlock_raft::{NewClusterError, PeerId, first_of_new_cluster};
 use oarlock_server::backup::NO_NODE;
 use oarlock_server::backup::restore::fencing_floor;
@@ -47,7 +47,7 @@ impl SurvivorArgs {
         let is_backup = first.identity.node_id == NO_NODE;
         let folders = self.folders(first.dir());
         if is_backup && self.with.is_empty() && !self.allow_missing_groups {
-            of_backup(first, scratch)?;
+            read_groups(first, scratch)?;
         }
         self.take_furthest_first_group(first)?;
 

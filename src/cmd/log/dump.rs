@@ -16,9 +16,9 @@ use oarlock_server::backup::restore::{Observer as _, Sources};
 use oarlock_shards::GroupId;
 
 use super::each_group::for_each_group;
-use super::offers::Offers;
 use super::search::{Search, name_of_entry};
-use crate::cmd::backup::observer::OnTerminal;
+use super::suggestions::Suggestions;
+use crate::cmd::backup::observer::TerminalObserver;
 use crate::cmd::backup::restore_command;
 
 /// Print a node's directory record by record, or search the commands in it or in the archived log. Changes nothing.
@@ -41,11 +41,11 @@ pub(super) struct Args {
 struct Dump<'a> {
     args: &'a Args,
     out: BufWriter<StdoutLock<'static>>,
-    observer: OnTerminal,
+    observer: TerminalObserver,
     reader: RequestReader,
     /// The cluster that is printed, if there are several.
     cluster_id: Option<u64>,
-    offers: Offers,
+    suggestions: Suggestions,
     /// Whether damage may have hidden entries.
     is_damaged: bool,
 }
@@ -56,10 +56,10 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     let mut dump = Dump {
         args,
         out,
-        observer: OnTerminal::new(),
+        observer: TerminalObserver::new(),
         reader: RequestReader::default(),
         cluster_id: None,
-        offers: Offers::default(),
+        suggestions: Suggestions::default(),
         is_damaged: false,
     };
 
@@ -86,11 +86,11 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     unless_unread(dump.out.flush())?;
 
     drop(dump.observer);
-    match (&args.search.find, dump.offers.text(&restore_command(&args.dir, &args.bucket))) {
+    match (&args.search.find, dump.suggestions.text(&restore_command(&args.dir, &args.bucket))) {
         (None, _) => {}
         (Some(_), None) if dump.is_damaged => {}
         (Some(text), None) => remark(format_args!("no command in this log contains {text:?}")),
-        (Some(_), Some(offers)) => remark(offers),
+        (Some(_), Some(suggestions)) => remark(suggestions),
     }
     ensure!(
         !dump.is_damaged,
@@ -121,21 +121,23 @@ impl Dump<'_> {
                 unless_unread(writeln!(self.out, "cluster {id}:"))?;
             }
 
-            // Offer restores only for the newest cluster with a match. A match in an older cluster has already been
+            // Suggest restores only for the newest cluster with a match. A match in an older cluster has already been
             // undone.
-            let of_older = std::mem::take(&mut self.offers);
+            let from_older = std::mem::take(&mut self.suggestions);
             let groups = sources.groups()?;
             for &group in &groups {
                 let named = (groups.len() > 1).then_some(group);
                 let mut is_damaged = false;
                 unless_unread(
-                    archived_entries(sources, group, &OnTerminal::new(), || is_damaged = true)
-                        .try_for_each(|entry| self.commands(named, &entry)),
+                    archived_entries(sources, group, &TerminalObserver::new(), || {
+                        is_damaged = true
+                    })
+                    .try_for_each(|entry| self.commands(named, &entry)),
                 )?;
                 self.is_damaged |= is_damaged;
             }
-            if self.offers.is_empty() {
-                self.offers = of_older;
+            if self.suggestions.is_empty() {
+                self.suggestions = from_older;
             }
         }
         Ok(())
@@ -184,7 +186,7 @@ impl Dump<'_> {
 
         let cluster = self.cluster_id.map_or_else(String::new, |id| format!(" --cluster-id {id}"));
         let flags = format!("--until {}{cluster}", name_of_entry(group, index - 1));
-        self.offers.add(request.wall_micros, &lines, flags);
+        self.suggestions.add(request.wall_micros, &lines, flags);
         self.observer.0.erase();
         lines
             .iter()

@@ -12,10 +12,10 @@ use oarlock_server::backup;
 use oarlock_server::backup::restore::{Moment, Observer as _, Progress, Sources, Standby};
 use oarlock_sync::threads::Thread;
 
-use crate::cmd::backup::observer::OnTerminal;
+use crate::cmd::backup::observer::TerminalObserver;
 
 /// How often the archive is polled. Each poll costs one request per group.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often to look for a newer backup while the archived log is not growing. `BLOCKED_INTERVAL` applies instead while
 /// the replay is blocked.
@@ -41,7 +41,7 @@ pub(super) fn follow(
     find: &Find,
     scratch: &Arc<Scratch>,
 ) -> anyhow::Result<(Standby, Option<String>)> {
-    let observer = OnTerminal::new();
+    let observer = TerminalObserver::new();
     let neighbours = sources.neighbours.clone();
     let mut standby = Standby::begin(sources, Arc::clone(scratch), &observer)?;
     let stop = stop_requests().context("cannot listen for signals")?;
@@ -51,11 +51,11 @@ pub(super) fn follow(
         describe(&standby.progress())
     ));
 
-    let mut looked_at = Instant::now();
+    let mut polled_at = Instant::now();
     let mut backups_seen_at = Instant::now();
     let mut renewal: Option<Thread<Option<Standby>>> = None;
     let mut obstacle = None;
-    while stop.recv_deadline(looked_at + LOOK_INTERVAL).is_err() {
+    while stop.recv_deadline(polled_at + POLL_INTERVAL).is_err() {
         if let Some(thread) = renewal.take_if(|thread| thread.is_finished()) {
             backups_seen_at = Instant::now();
             if let Ok(Some(renewed)) = thread.join() {
@@ -66,7 +66,7 @@ pub(super) fn follow(
             }
         }
 
-        looked_at = Instant::now();
+        polled_at = Instant::now();
         standby.catch_up()?;
         let progress = standby.progress();
         observer.0.update(|| describe(&progress));
@@ -88,7 +88,7 @@ pub(super) fn follow(
 
     // Skip the final poll if the last one waited for a failing bucket, because it would only delay the promotion.
     observer.0.print("ending");
-    if obstacle.is_none() || looked_at.elapsed() < 2 * LOOK_INTERVAL {
+    if obstacle.is_none() || polled_at.elapsed() < 2 * POLL_INTERVAL {
         standby.catch_up()?;
     }
     let Progress { obstacle, waiting, .. } = standby.progress();
@@ -123,7 +123,7 @@ fn renew(
     let thread = Thread::optional("standby-renewal").spawn(move || {
         // Ignore the error: a failing bucket is already reported as the standby's `obstacle`.
         let sources = find().ok()?;
-        let observer = OnTerminal::new();
+        let observer = TerminalObserver::new();
         if let Some(successor) = successor_in(&sources, &neighbours) {
             observer.warn(&successor);
         }

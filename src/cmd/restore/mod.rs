@@ -20,7 +20,7 @@ use oarlock_server::backup::incomplete::Incomplete;
 use oarlock_server::backup::restore::{FirstNode, Moment, Restored, Sources, Until, replay};
 
 use self::follow::{Find, follow};
-use super::backup::observer::OnTerminal;
+use super::backup::observer::TerminalObserver;
 use super::shared::first_start::how_to_start;
 
 /// Restore a backup, or recover to a point in time, as the first node of a new cluster. The source
@@ -112,7 +112,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     } else {
         let build = |attempt: &Attempt| {
             let scratch = scratch_beside(&attempt.incomplete.join("data"));
-            let restored = replay(&sources, until, &scratch, &OnTerminal::new())?;
+            let restored = replay(&sources, until, &scratch, &TerminalObserver::new())?;
             let (built, identity) = write(&restored, &attempt.incomplete)?;
             Ok((built, (restored, identity, None)))
         };
@@ -145,7 +145,7 @@ fn stand_by(
     // standby.
     let incomplete = Incomplete::begin_over(dir)?;
     let (standby, doubt) = follow(sources, find, &scratch_beside(dir))?;
-    let restored = standby.end(&OnTerminal::new())?;
+    let restored = standby.end(&TerminalObserver::new())?;
     let (built, identity) = write(&restored, &incomplete)?;
     incomplete.put_in_place(&built)?;
     Ok((restored, identity, doubt))

@@ -95,7 +95,7 @@ impl Levels {
             member["group_levels"] = json!(node.map(|node| &node.groups));
         }
 
-        let groups = self.of_groups();
+        let groups = self.group_levels();
         cluster["level"] = json!(groups.get(&FIRST));
         cluster["group_levels"] = json!(groups);
         cluster["level_notes"] = json!(self.notes());
@@ -104,7 +104,7 @@ impl Levels {
     /// Notes on what keeps a group below the highest level, and on any `--hold-level` that the cluster has already
     /// passed.
     pub(super) fn notes(&self) -> Vec<String> {
-        let groups = self.of_groups();
+        let groups = self.group_levels();
         let Some(&level) = groups.get(&FIRST) else { return Vec::new() };
         let mut notes = Vec::new();
 
@@ -146,7 +146,7 @@ impl Levels {
     }
 
     /// The level of each group: the highest that any node has applied.
-    fn of_groups(&self) -> BTreeMap<GroupId, Level> {
+    fn group_levels(&self) -> BTreeMap<GroupId, Level> {
         let mut groups = BTreeMap::new();
         for (&group, &level) in self.0.values().flatten().flat_map(|node| &node.groups) {
             let highest = groups.entry(group).or_insert(level);

@@ -160,7 +160,7 @@ mod tests {
         checker().value(number, &key_name(key)).to_vec()
     }
 
-    fn of(number: u64) -> Vec<u8> {
+    fn value_of(number: u64) -> Vec<u8> {
         value(number, 0)
     }
 
@@ -180,15 +180,15 @@ mod tests {
         checker.answered(0, 2, at(5));
         let after = checker.settled(0);
         // The first had ended before the second began.
-        assert!(checker.check(0, after, Some(&of(1))).is_err());
-        assert_eq!(checker.check(0, between, Some(&of(1))), Ok(()));
+        assert!(checker.check(0, after, Some(&value_of(1))).is_err());
+        assert_eq!(checker.check(0, between, Some(&value_of(1))), Ok(()));
         assert_eq!(checker.check(0, before, None), Ok(()));
         // The second and third were under way together, the third still is.
         for number in [2, 3] {
-            assert_eq!(checker.check(0, after, Some(&of(number))), Ok(()));
+            assert_eq!(checker.check(0, after, Some(&value_of(number))), Ok(()));
         }
         checker.answered(0, 3, at(6));
-        assert_eq!(checker.check(0, checker.settled(0), Some(&of(2))), Ok(()));
+        assert_eq!(checker.check(0, checker.settled(0), Some(&value_of(2))), Ok(()));
     }
 
     #[test]
@@ -202,8 +202,8 @@ mod tests {
             checker.answered(0, number, now);
             at_first = at_first.or(checker.settled(0));
         }
-        assert_eq!(checker.check(0, at_first, Some(&of(1))), Ok(()));
-        assert!(checker.check(0, checker.settled(0), Some(&of(1))).is_err());
+        assert_eq!(checker.check(0, at_first, Some(&value_of(1))), Ok(()));
+        assert!(checker.check(0, checker.settled(0), Some(&value_of(1))).is_err());
     }
 
     #[test]
@@ -213,14 +213,14 @@ mod tests {
         let number = checker.begin(0, now);
         checker.answered(0, number, now);
         let settled = checker.settled(0);
-        let mut broken = of(number);
+        let mut broken = value_of(number);
         broken[60] = b'!';
         let another = value(number, 1);
-        for wrong in [&broken[..], &another, &of(number)[..63], b"", &of(number + 7)] {
+        for wrong in [&broken[..], &another, &value_of(number)[..63], b"", &value_of(number + 7)] {
             assert!(checker.check(0, settled, Some(wrong)).is_err());
         }
-        assert_eq!(checker.check(0, settled, Some(&of(number))), Ok(()));
-        let shown = String::from_utf8(of(26)).unwrap();
+        assert_eq!(checker.check(0, settled, Some(&value_of(number))), Ok(()));
+        let shown = String::from_utf8(value_of(26)).unwrap();
         assert_eq!(shown, format!("000000000000001a bench:00000000 {}", ".".repeat(32)));
     }
 

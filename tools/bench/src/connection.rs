@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use oarlock_rpc::tcp::Stream;
 
-use super::options::{Plan, Target};
+use super::options::{RunConfig, Target};
 use super::protocol::{Answer, Decoded, Protocol, Request};
 use super::workload::Kind;
 
@@ -48,14 +48,18 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Connects to `target`. The handshake of TLS and `AUTH` block, each for `timeout` at most.
-    pub(super) fn open(target: &Target, plan: &Plan, timeout: Duration) -> anyhow::Result<Self> {
+    pub(super) fn open(
+        target: &Target,
+        config: &RunConfig,
+        timeout: Duration,
+    ) -> anyhow::Result<Self> {
         let Target { name, addr } = target;
         let socket = TcpStream::connect_timeout(addr, timeout)
             .with_context(|| format!("cannot connect to {addr}; is a node running there?"))?;
-        let stream = plan.connector.redis_stream_over(socket, name, timeout)?;
+        let stream = config.connector.redis_stream_over(socket, name, timeout)?;
         stream.socket().set_nonblocking(true)?;
 
-        let mut protocol = plan.protocol.new_protocol();
+        let mut protocol = config.protocol.new_protocol();
         let mut output = Vec::new();
         protocol.hello(&mut output);
         Ok(Self {

@@ -16,7 +16,7 @@ use rustix::io::Errno;
 
 use super::checker::Checker;
 use super::connection::{Connection, Pending};
-use super::options::Plan;
+use super::options::RunConfig;
 use super::protocol::{Answer, Request};
 use super::results::Results;
 use super::workload::{Kind, Workload, key_name};
@@ -60,7 +60,7 @@ struct Sweep {
 }
 
 struct Driver<'a> {
-    plan: &'a Plan,
+    config: &'a RunConfig,
     workload: Workload,
     checker: Checker,
     poll: OwnedFd,
@@ -91,10 +91,10 @@ struct Driver<'a> {
     results: Results,
 }
 
-/// Runs the plan.
-pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
+/// Runs the benchmark.
+pub(super) fn run(config: &RunConfig, workload: Workload) -> anyhow::Result<Results> {
     let now = Instant::now();
-    if plan.interval.is_some() {
+    if config.interval.is_some() {
         // By default the kernel may oversleep by 50 µs. If this call fails, timing is only less
         // exact.
         _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1000));
@@ -104,25 +104,25 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
         sweep: workload
             .needs_filling()
             .then(|| Sweep { kind: Kind::Set, keys: 0..workload.keys() }),
-        written: vec![false; if plan.keeps { 0 } else { workload.keys() }],
+        written: vec![false; if config.keeps { 0 } else { workload.keys() }],
         workload,
-        plan,
+        config,
         poll: epoll::create(CreateFlags::CLOEXEC)?,
         events: Vec::with_capacity(EVENTS_MAX),
         clients: Vec::new(),
         lost: VecDeque::new(),
         connects: 0,
-        reminds_at: plan.protocol.needs_reminders().then(|| now + REMIND_AFTER),
+        reminds_at: config.protocol.needs_reminders().then(|| now + REMIND_AFTER),
         backlog: VecDeque::new(),
         due: now,
         next_tick: now,
         next_idle: 0,
         period: None,
         last_answer: now,
-        results: Results::new(plan.measured),
+        results: Results::new(config.measured),
     };
 
-    for client in 0..plan.clients {
+    for client in 0..config.clients {
         driver.clients.push(None);
         driver.connect(client)?;
     }
@@ -137,7 +137,7 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
     }
 
     driver.measure()?;
-    if !plan.keeps {
+    if !config.keeps {
         driver.remove()?;
     }
     for connection in driver.clients.iter_mut().flatten() {
@@ -149,12 +149,12 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
 impl Driver<'_> {
     fn connect(&mut self, client: usize) -> anyhow::Result<()> {
         // The offset grows with the attempts, so that reconnects move on to other nodes.
-        let Plan { targets, clients, .. } = self.plan;
+        let RunConfig { targets, clients, .. } = self.config;
         let target = &targets[(client + self.connects / clients) % targets.len()];
-        let is_first = self.connects < self.plan.clients;
+        let is_first = self.connects < self.config.clients;
         let timeout = if is_first { CONNECT_TIMEOUT } else { RECONNECT_TIMEOUT };
         self.connects += 1;
-        let connection = Connection::open(target, self.plan, timeout)?;
+        let connection = Connection::open(target, self.config, timeout)?;
         let token = EventData::new_u64(client as u64);
         epoll::add(&self.poll, connection.stream.socket(), token, EventFlags::IN)?;
         self.clients[client] = Some(connection);
@@ -202,8 +202,8 @@ impl Driver<'_> {
 
     fn measure(&mut self) -> anyhow::Result<()> {
         let now = Instant::now();
-        let begins = now + self.plan.warmup;
-        let ends = begins + self.plan.measured;
+        let begins = now + self.config.warmup;
+        let ends = begins + self.config.measured;
         self.period = Some(MeasuredPeriod { begins, ends });
         self.due = now;
         self.start_requests();
@@ -254,7 +254,7 @@ impl Driver<'_> {
                 self.lost.push_back((Instant::now() + RECONNECT_AFTER, client));
             }
         }
-        if self.plan.interval.is_some() {
+        if self.config.interval.is_some() {
             self.start_requests();
         }
         self.remind(now);
@@ -298,7 +298,7 @@ impl Driver<'_> {
 
     /// Sweeps always run as a closed loop.
     fn is_open_loop(&self) -> bool {
-        self.plan.interval.is_some() && self.sweep.is_none()
+        self.config.interval.is_some() && self.sweep.is_none()
     }
 
     /// Whether new requests are still being started.
@@ -388,7 +388,7 @@ impl Driver<'_> {
             return;
         }
 
-        let interval = self.plan.interval.expect("the open loop has one");
+        let interval = self.config.interval.expect("the open loop has one");
         while self.due <= now && self.is_sending(now) {
             self.backlog.push_back(self.due);
             self.due += interval;
@@ -405,7 +405,7 @@ impl Driver<'_> {
     fn idle_client(&mut self) -> Option<usize> {
         let count = self.clients.len();
         let is_idle = |client: &usize| {
-            self.clients[*client].as_ref().is_some_and(|c| c.pending.len() < self.plan.pipeline)
+            self.clients[*client].as_ref().is_some_and(|c| c.pending.len() < self.config.pipeline)
         };
         let found = (0..count).map(|step| (self.next_idle + step) % count).find(is_idle)?;
         self.next_idle = found + 1;
@@ -415,14 +415,14 @@ impl Driver<'_> {
     /// Starts requests on one client until its pipeline is full.
     fn refill(&mut self, client: usize) {
         let now = Instant::now();
-        let takes_many = self.sweep.is_some() && self.plan.protocol.supports_pipelining();
-        let pipeline = if takes_many { SWEEP_PIPELINE } else { self.plan.pipeline };
+        let takes_many = self.sweep.is_some() && self.config.protocol.supports_pipelining();
+        let pipeline = if takes_many { SWEEP_PIPELINE } else { self.config.pipeline };
         loop {
             let Some(connection) = &self.clients[client] else { return };
             if connection.pending.len() >= pipeline || !self.is_sending(now) {
                 return;
             }
-            let since = match self.plan.interval {
+            let since = match self.config.interval {
                 Some(_) if self.sweep.is_none() => match self.backlog.pop_front() {
                     Some(since) => since,
                     None => return,

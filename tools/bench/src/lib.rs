@@ -38,10 +38,10 @@ use oarlock_cli::{open_files, output};
 /// Runs the subcommand.
 #[doc(hidden)]
 pub fn run(args: &Args) -> anyhow::Result<()> {
-    let plan = options::plan(args)?;
+    let config = options::config(args)?;
     let workload = Workload::new(args)?;
-    open_files::make_room_for(plan.clients);
-    let results = driver::run(&plan, workload)?;
+    open_files::make_room_for(config.clients);
+    let results = driver::run(&config, workload)?;
 
     let files: [(_, fn(&_) -> String); 3] =
         [(&args.csv, report::csv), (&args.svg, plot::svg), (&args.pauses, report::pauses)];

@@ -1,4 +1,4 @@
-//! The flags of `oarlock bench`, and the plan that they make.
+//! The flags of `oarlock bench`, and the run configuration that they produce.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::PathBuf;
@@ -98,7 +98,7 @@ impl Args {
 }
 
 /// The settings of a run, with host names resolved and numbers checked.
-pub(super) struct Plan {
+pub(super) struct RunConfig {
     pub(super) targets: Vec<Target>,
     pub(super) connector: Connector,
     pub(super) clients: usize,
@@ -141,8 +141,8 @@ fn seconds(name: &str, value: f64, least: f64) -> anyhow::Result<Duration> {
     Ok(Duration::from_secs_f64(value))
 }
 
-/// Checks the flags, and turns them into a plan.
-pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
+/// Checks the flags, and turns them into a run configuration.
+pub(super) fn config(args: &Args) -> anyhow::Result<RunConfig> {
     let interval = match args.rate {
         None => None,
         Some(rate) => {
@@ -174,7 +174,7 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         "TLS and passwords are available only with --protocol redis"
     );
 
-    Ok(Plan {
+    Ok(RunConfig {
         connector,
         targets: args.addr.iter().map(|addr| resolve(addr)).collect::<anyhow::Result<_>>()?,
         clients: usize::try_from(args.clients).expect("bounded"),

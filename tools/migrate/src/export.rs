@@ -108,7 +108,7 @@ fn export(
         "{} is a node's directory; start the node, and export with --addr",
         dir.display()
     );
-    let groups = groups::of_backup(&first, &scratch)?;
+    let groups = groups::read_groups(&first, &scratch)?;
     drop(first);
 
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;

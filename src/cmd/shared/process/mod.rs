@@ -5,7 +5,7 @@ mod allocator;
 pub(crate) mod exit_code;
 pub(crate) mod logging;
 pub(crate) mod memory;
+pub(crate) mod permissions;
 #[cfg(target_os = "linux")]
 pub(crate) mod readiness;
-pub(crate) mod rights;
 pub(crate) mod stop;

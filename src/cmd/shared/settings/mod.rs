@@ -302,8 +302,8 @@ fn from_file<'a>(command: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, 
 
     let setting_of = |file::Entry { line, name, values }| {
         let origin = at(line);
-        if let Some((_, cure)) = REDIS_SETTINGS.iter().find(|(known, _)| *known == name) {
-            return Err(format!("{origin}: {name} is a Redis setting; {cure}"));
+        if let Some((_, fix)) = REDIS_SETTINGS.iter().find(|(known, _)| *known == name) {
+            return Err(format!("{origin}: {name} is a Redis setting; {fix}"));
         }
         match nearest(command, &name) {
             _ if name == "config" => {

@@ -30,7 +30,7 @@ impl Connection {
 
     /// Sends one command whose words have no spaces in them, and returns its reply.
     pub fn ask(&mut self, text: &str) -> io::Result<Reply> {
-        self.send([&Command::of_text(text)])?;
+        self.send([&Command::from_text(text)])?;
         self.reply()
     }
 

@@ -30,7 +30,7 @@ impl Command {
     }
 
     /// A command whose words have no spaces in them.
-    pub fn of_text(text: &str) -> Self {
+    pub fn from_text(text: &str) -> Self {
         Self::new(&text.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     }
 

@@ -30,7 +30,7 @@ pub fn scratch_beside(path: &Path) -> Arc<Scratch> {
 
 /// The groups of the backup whose first group is `first`, with their slots. Fails with
 /// [`MissingGroups`] if the backup lacks one.
-pub fn of_backup(
+pub fn read_groups(
     first: &Salvage,
     scratch: &Arc<Scratch>,
 ) -> anyhow::Result<BTreeMap<GroupId, Vec<Slots>>> {

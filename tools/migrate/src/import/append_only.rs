@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use oarlock_cli::output::remark;
 
-pub(super) const CURE: &str = "Import from the running server. If that is gone, copy all its append-only files to \
+pub(super) const FIX: &str = "Import from the running server. If that is gone, copy all its append-only files to \
      DIR/appendonlydir, or its single one to DIR; start `redis-server --appendonly yes --dir \
      DIR`, with the old server's --appendfilename; check that `INFO keyspace` shows the keys; and \
      import from there";
@@ -17,7 +17,7 @@ pub(super) const CURE: &str = "Import from the running server. If that is gone, 
 /// Fails if `path` is an append-only directory, or the `dir` of a server that has one.
 pub(super) fn refuse_directory(path: &Path) -> anyhow::Result<()> {
     if [path, &path.join("appendonlydir")].into_iter().any(|dir| !increments_in(dir).is_empty()) {
-        bail!("it holds append-only files, whose commands an import does not read. {CURE}");
+        bail!("it holds append-only files, whose commands an import does not read. {FIX}");
     }
     Ok(())
 }
@@ -28,14 +28,14 @@ pub(super) fn check_base(path: &Path) -> anyhow::Result<()> {
     let is_empty = |file: &PathBuf| file.metadata().is_ok_and(|it| it.len() == 0);
     if let Some(file) = increments.iter().find(|file| !is_empty(file)) {
         bail!(
-            "it is the base of an append-only directory, and lacks the later writes in {}. {CURE}",
+            "it is the base of an append-only directory, and lacks the later writes in {}. {FIX}",
             file.display()
         );
     }
     if increments.is_empty() {
         remark(format_args!(
             "warning: {} is the base of an append-only directory, and lacks all writes since the server last \
-             rewrote that. {CURE}",
+             rewrote that. {FIX}",
             path.display()
         ));
     }

@@ -61,13 +61,13 @@ impl Files {
         let mut reader = match RdbReader::open(File::open(path)?) {
             Err(error @ FileError::NoRdbFile) => bail!(
                 "{error}. Unpack a compressed file first; a Valkey with `rdbcompression lz4` must save it again with `yes`. An append-only file is not read. {}",
-                append_only::CURE
+                append_only::FIX
             ),
             opened => opened?.for_values_of(self.value_bytes_max),
         };
         let mut sections = BTreeMap::new();
         let mut offset = reader.position();
-        while let Some(record) = reader.next_record().map_err(with_cure)? {
+        while let Some(record) = reader.next_record().map_err(with_fix)? {
             if let Record::Functions(_) = record {
                 self.libraries.insert(reader.library_code().to_vec());
             }
@@ -155,7 +155,7 @@ impl Section {
     }
 }
 
-fn with_cure(error: FileError) -> anyhow::Error {
+fn with_fix(error: FileError) -> anyhow::Error {
     /// The opcode and the types of Redis 8.10's hash templates.
     const OF_TEMPLATES: [u8; 5] = [242, 29, 30, 31, 32];
 

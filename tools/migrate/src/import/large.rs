@@ -152,11 +152,11 @@ impl LargeKey<'_, '_> {
         let KeyRecord { db, key, .. } = self.record;
         let count = if lengths.is_some() { commands_for(self.record).1 } else { b"EXISTS" };
         let look = [
-            Command::of_text("UNWATCH"),
+            Command::from_text("UNWATCH"),
             Command::new(&[b"WATCH", key]),
             Command::new(&[count, key]),
         ];
-        let [multi, exec] = ["MULTI", "EXEC"].map(Command::of_text);
+        let [multi, exec] = ["MULTI", "EXEC"].map(Command::from_text);
         let transaction: Vec<_> = [&multi].into_iter().chain(commands).chain([&exec]).collect();
 
         loop {

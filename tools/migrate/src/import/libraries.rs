@@ -78,8 +78,8 @@ fn words_to_load(code: &[u8], replaces: bool) -> Vec<&[u8]> {
 }
 
 fn leave_out(code: &[u8], error: &str, report: &Report<'_>) {
-    let cure = if error.starts_with("ERR Library '") { "; --replace overwrites it" } else { "" };
-    report.leave_out_library(code, format_args!("{error}{cure}"));
+    let fix = if error.starts_with("ERR Library '") { "; --replace overwrites it" } else { "" };
+    report.leave_out_library(code, format_args!("{error}{fix}"));
 }
 
 /// Applies a `FUNCTION` with these `arguments`, which has succeeded at the source.

@@ -159,7 +159,7 @@ impl Comparison<'_> {
         depth: Depth,
     ) -> anyhow::Result<usize> {
         let wanted = if depth == Depth::Whole { KEYS_MAX } else { SAMPLE_KEYS };
-        let scan = [Command::of_text(&format!("SCAN {cursor} COUNT {wanted}"))];
+        let scan = [Command::from_text(&format!("SCAN {cursor} COUNT {wanted}"))];
         let page = if side == Side::Source {
             self.source.execute(db, &scan)?
         } else {

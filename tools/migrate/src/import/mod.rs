@@ -12,7 +12,7 @@
 //! The supporting modules are:
 //!
 //! - `target` communicates with the cluster, and `report` with the user.
-//! - `room` estimates for `--check` whether the keys fit into `maxmemory`, and refuses a target that would evict keys.
+//! - `capacity` estimates for `--check` whether the keys fit into `maxmemory`, and refuses a target that would evict keys.
 //! - `single` makes the cluster appear as a single server.
 //! - `time` decides which keys have expired.
 //! - `abandoned` tracks connections whose writes may still be executed, and `closing` confirms that they are closed.
@@ -21,6 +21,7 @@
 mod abandoned;
 mod append_only;
 mod batches;
+mod capacity;
 mod closing;
 mod compare;
 mod files;
@@ -30,7 +31,6 @@ mod libraries;
 mod live;
 mod pieces;
 mod report;
-mod room;
 mod server;
 mod single;
 mod sizes;
@@ -53,9 +53,9 @@ use oarlock_cli::progress::{ProgressReporter, Stream, clock};
 use oarlock_cli::resp::Reply;
 use oarlock_cli::servers::Servers;
 
+use self::capacity::SizeEstimate;
 use self::files::Files;
 use self::report::{Counts, Report};
-use self::room::Demand;
 use self::source::{Source, SourceArgs, WriteCounts};
 use self::state::{Bookmark, StateDir};
 use self::target::Target;
@@ -121,13 +121,13 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let source = args.source.source()?;
     let (target, state) = open(args)?;
     let earlier = state.bookmark()?;
-    target.check_rights().context(if earlier.is_some() {
+    target.check_permissions().context(if earlier.is_some() {
         "the interrupted import cannot resume yet; its keys are kept, and the same command will resume it"
     } else {
         "this import has not begun"
     })?;
     if !args.check {
-        room::refuse_eviction(&target)?;
+        capacity::refuse_eviction(&target)?;
     }
     if args.follow {
         return follow::run(&source, &target, state, (args.timeout, args.replace), progress);
@@ -148,12 +148,12 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let Databases { missing, with_keys } = look_at_databases(&files, &target)?;
     let report = Report::new(progress, unix_clock, missing);
     if let Some((db, count)) = with_keys.filter(|_| !args.replace && earlier.is_none()) {
-        let cure = "With --replace, the source's keys overwrite those of the same names, and the others stay";
+        let fix = "With --replace, the source's keys overwrite those of the same names, and the others stay";
         ensure!(
             args.check,
-            "database {db} of the cluster has {count} keys, so this import has not begun. {cure}"
+            "database {db} of the cluster has {count} keys, so this import has not begun. {fix}"
         );
-        report.print(format_args!("note: database {db} of the cluster has {count} keys. {cure}"));
+        report.print(format_args!("note: database {db} of the cluster has {count} keys. {fix}"));
     }
     if args.check {
         let demand = check(&source, &files, &report)?;
@@ -244,8 +244,8 @@ fn check_source(
 }
 
 /// Reports what would be left out, and returns the space that the other keys need.
-fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<Demand> {
-    let mut demand = Demand::new();
+fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<SizeEstimate> {
+    let mut demand = SizeEstimate::new();
     files.for_each(("checking", report.progress), |reader, record, _| match transfer::takable(
         reader, record, report,
     )? {
@@ -275,14 +275,14 @@ fn read(
 
     let dir = state.path.display();
     let Bookmark { began, keys_done, .. } = earlier;
-    let cure = format!("To start over, remove {dir} and give --replace");
+    let fix = format!("To start over, remove {dir} and give --replace");
     ensure!(
         earlier.following.is_none(),
-        "{dir} holds an import that can be resumed only with --follow. {cure}"
+        "{dir} holds an import that can be resumed only with --follow. {fix}"
     );
     ensure!(
         earlier.source == source.name() && earlier.cluster_id == target.cluster_id,
-        "{dir} holds an interrupted import of {} into cluster {}. {cure}, or name another --state-dir",
+        "{dir} holds an interrupted import of {} into cluster {}. {fix}, or name another --state-dir",
         earlier.source,
         earlier.cluster_id
     );
@@ -294,7 +294,7 @@ fn read(
     )?;
     ensure!(
         files.checksums == earlier.checksums,
-        "{} has changed since its import was interrupted. {cure}",
+        "{} has changed since its import was interrupted. {fix}",
         earlier.source
     );
     progress

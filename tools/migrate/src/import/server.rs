@@ -60,7 +60,7 @@ impl SourceSession {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        let select = Command::of_text(&format!("SELECT {db}"));
+        let select = Command::from_text(&format!("SELECT {db}"));
         let retry = Retry::new(SILENCE_MAX);
         let mut replies = loop {
             self.0.send([&select].into_iter().chain(commands)).map_err(SourceLost::from)?;
@@ -89,7 +89,9 @@ impl SourceSession {
     ) -> anyhow::Result<Info> {
         const SECTIONS: &str = "server replication";
 
-        self.0.send([&Command::of_text(&format!("INFO {SECTIONS}"))]).map_err(SourceLost::from)?;
+        self.0
+            .send([&Command::from_text(&format!("INFO {SECTIONS}"))])
+            .map_err(SourceLost::from)?;
         let input = self.0.input();
         let silence_max = input.get_ref().socket().read_timeout()?;
         input.get_ref().socket().set_read_timeout(Some(time))?;
@@ -102,11 +104,13 @@ impl SourceSession {
 
         let reply = self.0.reply().map_err(SourceLost::from)?;
         // A source that runs a script replies with an error, which `info` waits out.
-        if reply.error().is_some() { self.info(SECTIONS) } else { Ok(Info::of(&reply)) }
+        if reply.error().is_some() { self.info(SECTIONS) } else { Ok(Info::from_reply(&reply)) }
     }
 
     pub(super) fn info(&mut self, section: &str) -> anyhow::Result<Info> {
-        Ok(Info::of(&self.execute(0, &[Command::of_text(&format!("INFO {section}"))])?[0]))
+        Ok(Info::from_reply(
+            &self.execute(0, &[Command::from_text(&format!("INFO {section}"))])?[0],
+        ))
     }
 }
 
@@ -129,7 +133,7 @@ pub(super) fn refusal(error: &str) -> anyhow::Error {
 }
 
 impl Info {
-    pub(super) fn of(reply: &Reply) -> Self {
+    pub(super) fn from_reply(reply: &Reply) -> Self {
         Self(String::from_utf8_lossy(reply.bytes().unwrap_or_default()).into())
     }
 
@@ -215,7 +219,7 @@ impl<'a> Server<'a> {
 
     /// Asks the Sentinel at `addr` for the master called `name`. The source's password is sent only if the Sentinel
     /// requires one.
-    pub(super) fn of_sentinel(
+    pub(super) fn from_sentinel(
         connector: &'a Connector,
         addr: &str,
         name: &str,
@@ -254,7 +258,7 @@ impl<'a> Server<'a> {
         let reply = connection.ask("INFO");
         match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
             text @ Reply::Bulk(_) => {
-                let info = Info::of(&text);
+                let info = Info::from_reply(&text);
                 // Otherwise reads would make every key look recently used. An error reply is ignored, because the user
                 // may lack the permission.
                 if info.version() >= Some((7, 2)) {
@@ -378,7 +382,7 @@ fn begin_sync(connection: &mut Connection, info: &Info) -> io::Result<String> {
     // A server that supports this option does not buffer later writes for this client.
     connection.ask("REPLCONF rdb-only 1")?;
     introduce_replica(connection, info)?;
-    connection.send([&Command::of_text("SYNC")])?;
+    connection.send([&Command::from_text("SYNC")])?;
     line_after(connection, "$")?.map_err(io::Error::other)
 }
 

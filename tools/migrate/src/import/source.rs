@@ -173,7 +173,7 @@ impl Source {
             return Ok(Vec::new());
         };
         let found = match master {
-            Some(name) => Server::of_sentinel(connector, &url.addr, name)
+            Some(name) => Server::from_sentinel(connector, &url.addr, name)
                 .and_then(|it| Server::masters(connector, &it.addr)),
             None => Server::masters(connector, &url.addr),
         };

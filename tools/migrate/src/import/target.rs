@@ -98,17 +98,17 @@ impl Target {
 
     pub(super) fn session(&self) -> Session<'_> {
         let addr = self.preferred.load(Ordering::Relaxed);
-        Session { target: self, channel: None, addr, db: 0, retry: None, needs_rights: true }
+        Session { target: self, channel: None, addr, db: 0, retry: None, needs_permissions: true }
     }
 
     /// A session for optional commands, in which a permission error does not end the import.
     pub(super) fn lenient_session(&self) -> Session<'_> {
-        Session { needs_rights: false, ..self.session() }
+        Session { needs_permissions: false, ..self.session() }
     }
 
     /// Fails if the user lacks a permission that every import needs. The probes change nothing, because the payload of
     /// the `RESTORE` is invalid.
-    pub(super) fn check_rights(&self) -> anyhow::Result<()> {
+    pub(super) fn check_permissions(&self) -> anyhow::Result<()> {
         let lines = [
             "RESTORE oarlock-import 0 none",
             "DUMP oarlock-import",
@@ -116,7 +116,7 @@ impl Target {
             "MULTI",
             "DISCARD",
         ];
-        let commands = lines.map(Command::of_text);
+        let commands = lines.map(Command::from_text);
         let checked = self.session().execute(0, &commands);
         checked.map(drop).map_err(|error| match error.downcast() {
             Ok(UnknownResult(why)) => NoAnswer(why).into(),
@@ -198,9 +198,11 @@ impl Target {
     pub(super) fn clock(&self) -> anyhow::Result<UnixClock> {
         let reply = self.lenient_session().execute_one(0, &[b"TIME"])?;
         match reply.error() {
-            Some(error) if error.starts_with("NOPERM") => Ok(UnixClock::of_this_machine()),
+            Some(error) if error.starts_with("NOPERM") => Ok(UnixClock::from_system_time()),
             Some(error) => bail!("the cluster has replied: {error}"),
-            None => UnixClock::of_reply(&reply).context("the cluster's reply to TIME is malformed"),
+            None => {
+                UnixClock::from_reply(&reply).context("the cluster's reply to TIME is malformed")
+            }
         }
     }
 
@@ -322,7 +324,7 @@ pub(super) struct Session<'t> {
     /// The retry timer, if the last command failed.
     retry: Option<Retry>,
     /// Whether `NOPERM` ends the import. Otherwise it is a reply like any other.
-    needs_rights: bool,
+    needs_permissions: bool,
 }
 
 impl Session<'_> {
@@ -388,9 +390,9 @@ impl Session<'_> {
                 let mut causes =
                     lasting.filter_map(Reply::error).map(|it| it.trim_start_matches(DISCARDED));
                 if let Some(error) = causes.find(is_final)
-                    && (self.needs_rights || !error.starts_with("NOPERM"))
+                    && (self.needs_permissions || !error.starts_with("NOPERM"))
                 {
-                    bail!("the cluster has replied: {error}{}", cure_of(error));
+                    bail!("the cluster has replied: {error}{}", fix_for(error));
                 }
                 Ok(Some(replies))
             }
@@ -472,7 +474,7 @@ impl Session<'_> {
 }
 
 /// What to do about one of the [`FINAL_ERRORS`], unless the error says it.
-fn cure_of(error: &str) -> &'static str {
+fn fix_for(error: &str) -> &'static str {
     match error.split(' ').next() {
         Some("NOAUTH") => " Give --user and --password-file",
         Some("NOPERM") => {

@@ -23,14 +23,14 @@ pub(super) struct UnixClock {
 
 impl UnixClock {
     /// Creates a clock from the `reply` to `TIME`. Returns `None` if the reply is malformed.
-    pub(super) fn of_reply(reply: &Reply) -> Option<Self> {
+    pub(super) fn from_reply(reply: &Reply) -> Option<Self> {
         let number = |item: &Reply| str::from_utf8(item.bytes()?).ok()?.parse().ok();
         let [seconds, micros] = reply.items() else { return None };
         let unix = Duration::from_secs(number(seconds)?) + Duration::from_micros(number(micros)?);
         Some(Self { unix, read_at: Instant::now() })
     }
 
-    pub(super) fn of_this_machine() -> Self {
+    pub(super) fn from_system_time() -> Self {
         let unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Self { unix, read_at: Instant::now() }
     }

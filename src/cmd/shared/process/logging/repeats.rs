@@ -42,8 +42,8 @@ impl Repeats {
         let new_run =
             || Run { ends: now + PERIOD, allowed: BURST, last_message: String::new(), held: None };
         let run = self.0.entry((event.site, event.group)).or_insert_with(new_run);
-        let is_same_trouble = event.level < Level::Info && event.message == run.last_message;
-        if run.allowed > 0 && !is_same_trouble {
+        let is_same_problem = event.level < Level::Info && event.message == run.last_message;
+        if run.allowed > 0 && !is_same_problem {
             run.allowed -= 1;
             run.last_message.clone_from(&event.message);
             return Some(event);
@@ -89,11 +89,11 @@ mod tests {
     fn a_repeated_trouble_is_written_once_a_period_and_the_last_one_is_never_lost() {
         let mut repeats = Repeats::default();
         let start = Instant::now();
-        let trouble = |text: &str| Event::new(Level::Warn, text.to_owned());
-        let written = (0..100).filter_map(|_| repeats.admit(trouble("full"), start));
+        let problem = |text: &str| Event::new(Level::Warn, text.to_owned());
+        let written = (0..100).filter_map(|_| repeats.admit(problem("full"), start));
         assert_eq!(written.count(), 1);
-        assert!(repeats.admit(trouble("gone"), start).is_none());
-        assert!(repeats.admit(Event { group: Some(2), ..trouble("full") }, start).is_some());
+        assert!(repeats.admit(problem("gone"), start).is_none());
+        assert!(repeats.admit(Event { group: Some(2), ..problem("full") }, start).is_some());
 
         assert!(repeats.take_due(start + PERIOD / 2).is_empty());
         let due = repeats.take_due(start + PERIOD);
@@ -101,7 +101,7 @@ mod tests {
 
         assert!(repeats.take_due(start + 2 * PERIOD).is_empty());
         assert_eq!(repeats.deadline(), None);
-        let various = (0..100).map(|client| trouble(&format!("dropped {client}")));
+        let various = (0..100).map(|client| problem(&format!("dropped {client}")));
         let written = various.filter_map(|event| repeats.admit(event, start + 2 * PERIOD));
         assert_eq!(written.count(), BURST as usize);
     }

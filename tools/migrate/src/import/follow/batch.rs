@@ -32,7 +32,7 @@ pub(super) enum Effect {
 }
 
 impl Effect {
-    pub(super) fn of(words: &[Bytes], db: u64) -> anyhow::Result<Self> {
+    pub(super) fn from_words(words: &[Bytes], db: u64) -> anyhow::Result<Self> {
         let number = |word: &Bytes| {
             str::from_utf8(word)
                 .ok()
@@ -207,7 +207,7 @@ pub(super) fn sort_by_slot(writes: &mut [Write]) {
 
 /// Sends `writes` of the database `db` once.
 pub(super) fn send(session: &mut Session<'_>, db: u64, writes: &[Write]) -> anyhow::Result<Missed> {
-    let [multi, exec] = ["MULTI", "EXEC"].map(Command::of_text);
+    let [multi, exec] = ["MULTI", "EXEC"].map(Command::from_text);
     let mut commands = Vec::new();
     let mut places: Vec<Range<usize>> = Vec::new();
     for write in writes {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::batch::{self, Effect, Write};
 use super::checker::{self, Checked, Round};
-use super::link::{self, Deposed, Link};
+use super::link::{self, Link, NotMaster};
 use super::other_writers::OtherWriters;
 use super::recopy::{Copier, Recopy};
 use super::sentinels::{self, Sentinels};
@@ -292,7 +292,7 @@ impl<'a> Follower<'a> {
         })?;
         let offset = info.offset()?;
         if let Some((host, port)) = info.get("master_host").zip(info.get("master_port")) {
-            bail!(Deposed(format!(
+            bail!(NotMaster(format!(
                 "the source has become a replica of {host}:{port}, which gets the writes now"
             )));
         }
@@ -321,13 +321,13 @@ impl<'a> Follower<'a> {
             && let Some(words) = self.link.take()?
         {
             if let Some(view) = self.sides.sentinels.lock().hear(&words) {
-                bail!(Deposed(format!(
+                bail!(NotMaster(format!(
                     "the Sentinels have made {} the master of {}, and it gets the writes now",
                     view.master, view.name
                 )));
             }
             let db = self.link.position.db;
-            match Effect::of(&words, db)? {
+            match Effect::from_words(&words, db)? {
                 Effect::Select(db) => self.link.position.db = db,
                 Effect::Flush(only) if only.is_none_or(|db| self.sides.follows(db)) => {
                     self.note_write();
@@ -527,7 +527,7 @@ impl<'a> Follower<'a> {
         }
 
         if rounds.is_ready {
-            self.other_writers.note_all_mended();
+            self.other_writers.note_all_compared();
         }
         if is_ending {
             self.open.unchecked.append(&mut self.open.doubted);

@@ -36,7 +36,7 @@ pub(super) fn connect(server: &Server<'_>) -> Result<(Connection, Info), SourceL
 /// The followed server is no longer the master.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Deposed(pub(super) String);
+pub(super) struct NotMaster(pub(super) String);
 
 /// Fails if `server` does not allow this user to run `PSYNC`.
 ///
@@ -58,12 +58,12 @@ fn is_passing(error: &str) -> bool {
 }
 
 fn no_replication(error: &str) -> anyhow::Error {
-    let cure = if error.starts_with("NOPERM") {
+    let fix = if error.starts_with("NOPERM") {
         "Give its user +psync +replconf, or stop the writers and import without --follow"
     } else {
         "Managed services do not accept replicas; stop the writers, and import without --follow"
     };
-    anyhow!("the source refuses PSYNC: {}. {cure}", error.trim())
+    anyhow!("the source refuses PSYNC: {}. {fix}", error.trim())
 }
 
 /// Fails unless `server` can be followed into a cluster with this `clock`.
@@ -79,14 +79,14 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
         "--follow does not support Redis Cluster; import it without that flag"
     );
     if let Some((host, port)) = info.get("master_host").zip(info.get("master_port")) {
-        bail!(Deposed(format!("{addr} is a replica; follow its master {host}:{port}")));
+        bail!(NotMaster(format!("{addr} is a replica; follow its master {host}:{port}")));
     }
 
     // `SCAN` and `DUMP` check early that the user has the permissions for comparing and copying keys.
-    let commands = ["TIME", "SCAN 0 COUNT 1", "DUMP oarlock-import"].map(Command::of_text);
+    let commands = ["TIME", "SCAN 0 COUNT 1", "DUMP oarlock-import"].map(Command::from_text);
     let earliest = clock.millis().saturating_sub(EXPIRY_ERROR_MILLIS);
     let replies = SourceSession(connection).execute(0, &commands)?;
-    let theirs = UnixClock::of_reply(&replies[0])
+    let theirs = UnixClock::from_reply(&replies[0])
         .context("the source's reply to TIME is malformed")?
         .millis();
     ensure!(
@@ -130,7 +130,7 @@ impl Link {
         let wanted =
             from.map_or("? -1".to_owned(), |it| format!("{} {}", it.replication_id, it.offset + 1));
         let answer = introduce_replica(&mut connection, &info)
-            .and_then(|()| connection.send([&Command::of_text(&format!("PSYNC {wanted}"))]))
+            .and_then(|()| connection.send([&Command::from_text(&format!("PSYNC {wanted}"))]))
             .and_then(|()| line_after(&mut connection, "+"));
         // Count a missing reply as a snapshot: the source may fork, and drop the connection before its reply is sent.
         let is_refused_or_partial = answer
@@ -216,7 +216,7 @@ fn receive(connection: &mut Connection, spool: &Spool, mut offset: u64) -> anyho
         if Instant::now() >= acknowledges_at {
             acknowledges_at = Instant::now() + ACKNOWLEDGEMENT_INTERVAL;
             // Ignore errors. A later read reports a broken connection, after returning the bytes that did arrive.
-            _ = connection.send([&Command::of_text(&format!(
+            _ = connection.send([&Command::from_text(&format!(
                 "REPLCONF ACK {}",
                 off_the_commands(offset, &tail)
             ))]);

@@ -45,7 +45,7 @@ use signal_hook::consts::SIGINT;
 use signal_hook::flag;
 
 use self::follower::{Ending, Follower, STALL_MAX, Sides};
-use self::link::{Deposed, Link};
+use self::link::{Link, NotMaster};
 use self::recopy::Copier;
 use super::libraries;
 use super::report::Report;
@@ -165,17 +165,17 @@ fn follow_and_reconnect<'a>(
         let followed = follow(sides, source, state, &mut retry, &mut attempts).and_then(|ending| {
             let master =
                 || master_of(source, patience).map_err(|error| SourceLost(format!("{error:#}")));
-            let is_deposed = source.has_sentinel() && master()?.addr != sides.server().addr;
-            ensure!(!is_deposed, Deposed("the Sentinel names another master".to_owned()));
+            let is_demoted = source.has_sentinel() && master()?.addr != sides.server().addr;
+            ensure!(!is_demoted, NotMaster("the Sentinel names another master".to_owned()));
             Ok(ending)
         });
         let error = match followed {
             Ok(ending) => return Ok(ending),
-            Err(error) if error.is::<Deposed>() && !source.has_sentinel() => bail!(
+            Err(error) if error.is::<NotMaster>() && !source.has_sentinel() => bail!(
                 "{error}. To follow a master through its failovers, run FLUSHALL in Oarlock, and import from the URL of a \
                  Sentinel with --source-master NAME"
             ),
-            Err(error) if error.is::<SourceLost>() || error.is::<Deposed>() => error,
+            Err(error) if error.is::<SourceLost>() || error.is::<NotMaster>() => error,
             Err(error) => return Err(error),
         };
 
@@ -312,7 +312,7 @@ fn follow<'a>(
 /// Returns the progress of the earlier import that wrote the cluster's keys. Fails if the keys may have been written by
 /// clients instead.
 fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::Result<Following> {
-    let cure =
+    let fix =
         "If no client uses the cluster yet, run FLUSHALL in Oarlock, and start the import again";
     let bookmark = state
         .bookmark()?
@@ -320,7 +320,7 @@ fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::
     let following = bookmark.and_then(|it| it.following).with_context(|| {
         format!(
             "the cluster has keys that --follow would delete, and {} has no record of an earlier \
-             --follow import of this source. {cure}",
+             --follow import of this source. {fix}",
             state.path.display()
         )
     })?;
@@ -328,7 +328,7 @@ fn earlier_state(source: &Source, target: &Target, state: &StateDir) -> anyhow::
         let since = humantime::format_rfc3339_seconds(following.active_at);
         bail!(
             "this import has seen no write since {since}; resuming would undo what clients have \
-             written to the cluster. {cure}"
+             written to the cluster. {fix}"
         );
     }
     Ok(following)

@@ -68,7 +68,7 @@ impl<'a> OtherWriters<'a> {
             has_excused_writes: false,
         };
         this.last = this.read();
-        this.note_all_mended();
+        this.note_all_compared();
         this
     }
 
@@ -87,7 +87,7 @@ impl<'a> OtherWriters<'a> {
     }
 
     /// Notes that all keys were compared since the last write of another client.
-    pub(super) fn note_all_mended(&mut self) {
+    pub(super) fn note_all_compared(&mut self) {
         self.baseline.clone_from(&self.reading_for_later);
     }
 

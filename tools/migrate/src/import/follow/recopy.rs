@@ -67,11 +67,11 @@ impl Copier<'_> {
         is_valkey: bool,
         keys: Vec<Key>,
     ) -> anyhow::Result<Recopy> {
-        let mut commands = vec![Command::of_text(&format!("SELECT {}", keys[0].0))];
+        let mut commands = vec![Command::from_text(&format!("SELECT {}", keys[0].0))];
         commands.extend(keys.iter().flat_map(|(_, key)| {
             [&b"PEXPIRETIME"[..], b"DUMP"].map(|name| Command::new(&[name, key]))
         }));
-        commands.push(Command::of_text("INFO replication"));
+        commands.push(Command::from_text("INFO replication"));
         source.send(&commands).map_err(SourceLost::from)?;
         line_after(source, "+").map_err(SourceLost::from)?.map_err(|error| refusal(&error))?;
 
@@ -95,7 +95,7 @@ impl Copier<'_> {
         if let Some(error) = info.error() {
             return Err(refusal(error));
         }
-        Ok(Recopy { keys, offset: Info::of(&info).offset()? })
+        Ok(Recopy { keys, offset: Info::from_reply(&info).offset()? })
     }
 
     /// Replaces the keys of `recopy` in the cluster. The stream must have been applied exactly up to the offset of

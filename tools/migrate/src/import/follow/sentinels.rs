@@ -46,7 +46,7 @@ pub(super) struct View {
 
 impl View {
     /// A message has the Sentinel's host, port, id and epoch, and then the master's name, host, port and epoch.
-    fn of(words: &[Bytes]) -> Option<Self> {
+    fn from_words(words: &[Bytes]) -> Option<Self> {
         let [command, channel, message] = words else { return None };
         if **channel != *CHANNEL || !command.eq_ignore_ascii_case(b"publish") {
             return None;
@@ -61,7 +61,7 @@ impl View {
 impl Sentinels {
     /// Handles a command of the stream. If it is a hello message that announces a new master, returns its view.
     pub(super) fn hear(&mut self, words: &[Bytes]) -> Option<View> {
-        let view = View::of(words)?;
+        let view = View::from_words(words)?;
         self.note_message(Instant::now());
 
         let is_reached = |(addr, _): (SocketAddr, _)| {

@@ -92,7 +92,7 @@ impl Comparison<'_> {
             }
         }
 
-        let clock = self.clock.unwrap_or_else(UnixClock::of_this_machine);
+        let clock = self.clock.unwrap_or_else(UnixClock::from_system_time);
         let replies = self.ask_both(db, reads.into_iter())?;
         for ((key, count), [values, times]) in asked.into_iter().zip(replies.as_chunks().0) {
             let is_same = |nth: usize| {

@@ -9,13 +9,13 @@ const DIRECTORIES: [(&str, &str); 3] = [
 
 /// Appends the fix to the `message` of a permission error. It matches on the text, because some layers pass errors on
 /// as strings.
-pub(crate) fn with_cure(message: String) -> String {
+pub(crate) fn with_fix(message: String) -> String {
     let is_denied = message.contains(&format!("(os error {})", libc::EACCES));
     match DIRECTORIES.iter().find(|(dir, _)| is_denied && message.contains(dir)) {
-        Some((_, cure)) => {
+        Some((_, fix)) => {
             format!(
                 "{message}. If you ran a command-line tool, run it with sudo. For the service, \
-                 type: {cure} && sudo systemctl start oarlock"
+                 type: {fix} && sudo systemctl start oarlock"
             )
         }
         None => message,

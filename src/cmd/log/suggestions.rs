@@ -1,4 +1,4 @@
-//! The point-in-time recovery commands that `oarlock log dump --find` suggests (*offers*).
+//! The point-in-time recovery commands that `oarlock log dump --find` suggests.
 //!
 //! There is one for each match, because only the operator knows which command was the mistake.
 
@@ -7,9 +7,9 @@ use std::fmt::Write as _;
 use super::search::Line;
 
 /// The maximum number of suggestions. With more matches, the oldest one and the most recent ones are kept.
-const OFFERS_MAX: usize = 10;
+const SUGGESTIONS_MAX: usize = 10;
 
-struct Offer {
+struct Suggestion {
     time: Option<i64>,
     /// A description of the match for the user.
     label: String,
@@ -20,19 +20,19 @@ struct Offer {
 /// Some hits, the oldest first.
 #[derive(Default)]
 struct Hits {
-    offers: Vec<Offer>,
+    suggestions: Vec<Suggestion>,
     left_out: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Offers {
+pub(super) struct Suggestions {
     /// The matches on a command's name.
     named: Hits,
     /// The matches that have the text only in a key, a value or a script.
     others: Hits,
 }
 
-impl Offers {
+impl Suggestions {
     /// Records the matching `lines` of one log entry.
     pub(super) fn add(&mut self, time: Option<i64>, lines: &[Line], flags: String) {
         let named = lines.iter().find(|line| line.is_named);
@@ -41,25 +41,26 @@ impl Offers {
         let label = format!("{name} at {}", line.time.as_deref().unwrap_or("an unknown time"));
 
         let hits = if named.is_some() { &mut self.named } else { &mut self.others };
-        let at = hits.offers.partition_point(|offer| offer.time <= time);
-        hits.offers.insert(at, Offer { time, label, flags });
-        if hits.offers.len() > OFFERS_MAX {
-            hits.offers.remove(1);
+        let at = hits.suggestions.partition_point(|suggestion| suggestion.time <= time);
+        hits.suggestions.insert(at, Suggestion { time, label, flags });
+        if hits.suggestions.len() > SUGGESTIONS_MAX {
+            hits.suggestions.remove(1);
             hits.left_out += 1;
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.named.offers.is_empty() && self.others.offers.is_empty()
+        self.named.suggestions.is_empty() && self.others.suggestions.is_empty()
     }
 
     /// Formats the suggestions, with `restore` as the start of each command line.
     pub(super) fn text(&self, restore: &str) -> Option<String> {
-        let hits = [&self.named, &self.others].into_iter().find(|hits| !hits.offers.is_empty())?;
+        let hits =
+            [&self.named, &self.others].into_iter().find(|hits| !hits.suggestions.is_empty())?;
         let mut lines: Vec<_> = hits
-            .offers
+            .suggestions
             .iter()
-            .map(|Offer { label, flags, .. }| {
+            .map(|Suggestion { label, flags, .. }| {
                 format!(
                     "To go back to just before the {label}: {restore} {flags} --dir NEW_DIRECTORY"
                 )
@@ -73,7 +74,7 @@ impl Offers {
         }
 
         let mut text = lines.join("\n");
-        if !self.named.offers.is_empty() && !self.others.offers.is_empty() {
+        if !self.named.suggestions.is_empty() && !self.others.suggestions.is_empty() {
             _ = write!(text, "\nThe other lines have the text only in a key, a value or a script.");
         }
         Some(text)

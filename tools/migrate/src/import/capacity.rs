@@ -15,14 +15,14 @@ use super::target::Target;
 /// The safety factor for collections: a sorted set of short elements takes about this many times their bytes.
 const COLLECTION_FACTOR: u64 = 3;
 
-pub(super) struct Demand {
+pub(super) struct SizeEstimate {
     /// The bytes of keys and values in each slot.
     slot_bytes: Vec<u64>,
     /// How many of all those bytes are of collections.
     collection_bytes: u64,
 }
 
-impl Demand {
+impl SizeEstimate {
     pub(super) fn new() -> Self {
         Self { slot_bytes: vec![0; SLOTS.into()], collection_bytes: 0 }
     }
@@ -75,10 +75,10 @@ impl Demand {
         let shortage = format!(
             "the keys take at least {total} bytes, and the cluster's maxmemory is {maxmemory}{shares}"
         );
-        let cure = format!("raise it above {with_margin} with CONFIG SET maxmemory");
+        let fix = format!("raise it above {with_margin} with CONFIG SET maxmemory");
         let least = if may_replace { alone } else { together };
-        ensure!(least <= maxmemory, "{shortage}; {cure}");
-        report.print(format_args!("note: {shortage}. They may not fit; to be safe, {cure}"));
+        ensure!(least <= maxmemory, "{shortage}; {fix}");
+        report.print(format_args!("note: {shortage}. They may not fit; to be safe, {fix}"));
         Ok(())
     }
 
