@@ -48,7 +48,7 @@ pub enum Error {
     /// members](crate::ListedMembers).
     ///
     /// Start the node again unchanged: it then sets its files aside, and joins as a new node.
-    #[error("this node must join anew; start it again")]
+    #[error("this node must rejoin the cluster as a new node; start it again")]
     MustRejoin,
 }
 

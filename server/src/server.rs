@@ -38,7 +38,7 @@ impl Server {
         let config = config.checked()?;
         if !handle.take() {
             return Err(Error::Config(
-                "a handle is for one start of one node; make a new one".to_owned(),
+                "this handle has already been used to start something; create a new one".to_owned(),
             ));
         }
 

@@ -20,9 +20,9 @@ pub(crate) fn checked(
             address.check_for_others()?;
         } else if address.is_unspecified() {
             log::warn!(
-                "other machines cannot connect to {address}. Before you add a node, give this one \
-                 the address by which they reach it, with --listen-host 0.0.0.0 if need be, and \
-                 record that address with `oarlock member move`"
+                "other machines cannot connect to {address}. Before you add a node, give this node an address that \
+                 they can reach, with --listen-host 0.0.0.0 if necessary, and record that address with `oarlock \
+                 member move`"
             );
         }
         Ok(address)
@@ -49,7 +49,7 @@ pub(crate) fn checked(
         }
         let is_same = |(_, other): &&(PeerId, Address)| other.is_same(address);
         if let Some((other, _)) = peers[nth + 1..].iter().find(is_same) {
-            return Err(format!("nodes {id} and {other} have one address, {address}"));
+            return Err(format!("nodes {id} and {other} have the same address, {address}"));
         }
         if let Some((other, _)) = clients.iter().find(is_same) {
             return Err(format!(

@@ -20,7 +20,7 @@ pub enum ExecuteError<C> {
     InDoubt(InDoubt<C>),
     /// The command may have taken effect, but its result is no longer available. It will not take effect later.
     #[error(
-        "the command may have taken effect, but its answer is not kept; read the state to find out"
+        "the command may have taken effect, but its result is no longer stored; read the state to find out"
     )]
     Forgotten,
 }

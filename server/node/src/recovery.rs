@@ -37,7 +37,7 @@ pub enum RecoveryError {
     OldCluster(#[from] NewClusterError),
     /// The backup is damaged.
     #[error(
-        "{dir} is no whole backup: it lacks {}; restore another, or save what it has with `recover`",
+        "{dir} is not a complete backup: it lacks {}; restore another backup, or salvage its contents with `recover`",
         given_up.join(", and ")
     )]
     Damaged {
@@ -48,8 +48,8 @@ pub enum RecoveryError {
     },
     /// The node was in quarantine, because its state differed from that of the majority.
     #[error(
-        "this node's state differed from that of the other replicas; take another directory or a backup, or remove {mark} \
-         to go on with this one"
+        "this node's state differed from that of the other replicas; use another node's directory or a backup, or \
+         remove {mark} to use this directory anyway"
     )]
     Diverged {
         /// The marker file that records the divergence.
@@ -75,7 +75,7 @@ pub fn restore(
     let mut given_up = salvage.given_up.clone();
     if given_up.is_empty() && !salvage.is_whole_backup()? {
         given_up.push(format!(
-            "the entries after {}, or the file that names its end",
+            "the entries after {}, or the file that records its last entry",
             salvage.last().index
         ));
     }

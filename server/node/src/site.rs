@@ -101,11 +101,11 @@ pub enum StartError {
 /// Advice for the operator when an address cannot be bound.
 fn remedy(reason: &io::Error) -> &'static str {
     match reason.kind() {
-        io::ErrorKind::AddrInUse => "stop what uses it, or choose another",
-        io::ErrorKind::PermissionDenied => "choose a port from 1024 on",
+        io::ErrorKind::AddrInUse => "stop the program that uses it, or choose another address",
+        io::ErrorKind::PermissionDenied => "choose a port of 1024 or higher",
         _ => {
-            "if others reach this machine by that address, but it does not have it itself, let it listen on another: \
-             --listen-host 0.0.0.0"
+            "if that address reaches this machine but is not one of its own, as behind NAT, listen on all interfaces \
+             with --listen-host 0.0.0.0"
         }
     }
 }
@@ -293,7 +293,8 @@ fn disk_options(options: &SiteOptions) -> Result<DiskOptions, StartError> {
     let known = options.cluster_id.or(stored);
     if known.is_none() && options.joins {
         return Err(StartError::Members(
-            "a node that joins a cluster must be told its number: cluster_id".to_owned(),
+            "a node that joins a cluster must be given that cluster's id: set cluster_id"
+                .to_owned(),
         ));
     }
     let cluster_id = known.unwrap_or_else(|| derived_cluster_id(options));

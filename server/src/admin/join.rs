@@ -107,7 +107,7 @@ pub(crate) fn cluster_to_join(
     let asked = cluster.members.iter().find(|member| member.id == cluster.asked);
     if !asked.is_some_and(is_voter) {
         return Err(Error::Join(format!(
-            "node {} at {addr} is no voter of a cluster yet; join by one that is",
+            "node {} at {addr} is not a voting member of a cluster yet; use --join with the address of a node that is",
             cluster.asked
         )));
     }
@@ -115,9 +115,9 @@ pub(crate) fn cluster_to_join(
     let member = cluster.members.iter().find(|member| member.id == id);
     if member.is_some_and(|member| member.role != MemberRole::Learner) {
         return Err(Error::Join(format!(
-            "node {id} is a member of that cluster, and {} holds nothing of it. A node that has lost \
-             its directory must not come back under its id: start a new one as node {}, and let \
-             it take the place of this one with: oarlock member replace {id} {}=HOST:PORT",
+            "node {id} is a member of that cluster, but {} has none of its data. A node that has lost its directory \
+             must not come back with the same id. Start it as node {}, and then replace the old member with: oarlock \
+             member replace {id} {}=HOST:PORT",
             dir.display(),
             cluster.unused_id(),
             cluster.unused_id()
@@ -132,7 +132,7 @@ pub(crate) fn cluster_to_join(
     }
     if given_id.is_some_and(|given_id| given_id != cluster.cluster_id) {
         return Err(Error::Join(format!(
-            "the nodes at {addr} are of cluster {}",
+            "the nodes at {addr} belong to cluster {}",
             cluster.cluster_id
         )));
     }
@@ -156,9 +156,9 @@ fn warn_of_leftover(dir: &Path, cluster_id: u64, addr: &str, caller: &Caller) {
     options.handshake_timeout = LEFTOVER_CHECK_TIMEOUT;
     if let Err(DialError::Refused(why)) = try_connect(&options) {
         log::warn!(
-            "{} holds a node of cluster {cluster_id}, and the node stays in that cluster; but {addr} \
-             is of another: {why}. To join that cluster with a new node, name another --dir, or \
-             move this directory out of the way",
+            "{} holds a node of cluster {cluster_id}, and the node stays in that cluster; but {addr} belongs to \
+             another cluster: {why}. To join that cluster as a new node, use another --dir, or move this directory \
+             out of the way",
             dir.display()
         );
     }

@@ -119,11 +119,11 @@ pub fn likely_cause(addr: &str) -> &'static str {
     if reply.starts_with(b"-ERR unknown command 'time' at a Sentinel address") {
         "that is a node's Sentinel address, and its client address is needed."
     } else if reply.starts_with(b"-ERR max number of clients") {
-        "the node runs, but has as many clients as it takes (maxclients), and refuses further ones."
+        "the node runs, but has reached its client limit (maxclients), and refuses new connections."
     } else if !reply.is_empty() && is_gateway(addr) {
         "that is a gateway, and the client address of a node is needed."
     } else {
-        "is a node running there? One that waits for the others says why in its log, which \
+        "is a node running there? A node that is waiting for other nodes gives the reason in its log, which \
          `journalctl -u oarlock` shows for the service."
     }
 }
@@ -208,7 +208,7 @@ mod tests {
     #[virtual_time::test]
     fn a_full_node_is_not_taken_for_one_that_does_not_run() {
         let error = error_after("-ERR max number of clients reached\r\n");
-        assert!(error.contains("the node runs, but has as many clients as it takes"), "{error}");
+        assert!(error.contains("the node runs, but has reached its client limit"), "{error}");
         let error = error_after("");
         assert!(error.contains("is a node running there?"), "{error}");
     }

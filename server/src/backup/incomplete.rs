@@ -29,7 +29,7 @@ impl Incomplete {
     pub fn begin(destination: &Path) -> Result<Self, Error> {
         let shown = destination.display();
         if destination.exists() {
-            return Err(Error::Failed(format!("{shown} is there already; give a new name")));
+            return Err(Error::Failed(format!("{shown} is there already; choose a new name")));
         }
         Self::begin_over(destination)
     }

@@ -43,9 +43,9 @@ impl Readers {
     pub fn admit(self, path: &Path) -> Result<(), String> {
         self.admit_at(CWD, path).map_err(|error| {
             format!(
-                "the group {} may read the directory of the backups, but not {}: {error}. Add this user to that group, \
-                 or type `chgrp -R {0}` and `chmod -R g+rX` on the backups, and `chmod g+s` on their directory; or \
-                 `chmod g=` on it, if the group is not to read them",
+                "the group {} may read the directory of the backups, but not {}: {error}. Add this user to that \
+                 group, or run `chgrp -R {0}` and `chmod -R g+rX` on the backups, and `chmod g+s` on their \
+                 directory; or run `chmod g=` on the directory if the group should not read them",
                 self.group,
                 path.display()
             )

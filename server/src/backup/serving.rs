@@ -187,7 +187,7 @@ fn send_pieces(
         let piece = match committed.map(|committed| piece(committed, position)) {
             Some(Ok(piece)) => piece,
             Some(Err(error)) => {
-                log::error!("no backup of this node: {error}");
+                log::error!("cannot back up this node: {error}");
                 on_damage();
                 Piece::Refused(error)
             }

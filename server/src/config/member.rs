@@ -37,7 +37,7 @@ impl Member {
         }
 
         let (id, addresses) = text.split_once('=').ok_or(form)?;
-        let id: u64 = id.trim().parse().map_err(|_| format!("{id:?} is no node id; {form}"))?;
+        let id: u64 = id.trim().parse().map_err(|_| format!("{id:?} is not a node id; {form}"))?;
         if id == 0 {
             return Err("node ids begin at 1".to_owned());
         }

@@ -107,7 +107,8 @@ impl FixedMembers {
         }
         if self.join.is_some() && !self.peers.is_empty() {
             return Err(
-                "a node has peers for a new cluster, or joins a running one; keep one".to_owned()
+                "peers (for a new cluster) and join (for a running one) are both set; keep one"
+                    .to_owned(),
             );
         }
 
@@ -144,7 +145,7 @@ impl ListedMembers {
             }
             MemberSource::File(_) if self.expect.is_none() => {
                 return Err(
-                    "a file of members may be incomplete for a moment: set expect too".to_owned()
+                    "a members file may be temporarily incomplete: set expect too".to_owned()
                 );
             }
             MemberSource::File(_) => {}

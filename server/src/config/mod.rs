@@ -157,9 +157,8 @@ impl Config {
                 return Err("a password cannot be empty; give `None` for no password".to_owned());
             }
             if password.ends_with('\n') {
-                return Err(
-                    "a password ends with a line end; trim what you read from a file".to_owned()
-                );
+                return Err("a password ends with a newline; trim it after reading it from a file"
+                    .to_owned());
             }
         }
 

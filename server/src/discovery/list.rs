@@ -22,7 +22,7 @@ impl ListedMembers {
         let entries = self.entries()?;
         match (lone_name(&entries), self.expect) {
             (Some(name), None) => Err(Error::Config(format!(
-                "{name} is one name: say with --expect how many nodes it stands for"
+                "{name} is a single DNS name: use --expect to say how many nodes it resolves to"
             ))),
             (None, Some(expect)) if !self.is_file() && usize::from(expect) > entries.len() => {
                 Err(Error::Config(format!(
@@ -92,7 +92,7 @@ fn read_entries(file: &Path) -> Result<BTreeSet<String>, Error> {
     }
     if entries.is_empty() {
         return Err(Error::Config(format!(
-            "{} lists no node: write one address a line",
+            "{} lists no node: write one address per line",
             file.display()
         )));
     }
@@ -104,8 +104,7 @@ pub(super) fn own_among(addresses: &BTreeSet<String>) -> Result<Option<String>, 
     let own: Vec<&str> = addresses.iter().map(String::as_str).filter(|it| is_own(it)).collect();
     if own.len() > 1 {
         return Err(Error::Config(format!(
-            "this machine has several of the members' addresses ({}): say with --peer-addr which one \
-             is this node's",
+            "this machine has several of the members' addresses ({}): use --peer-addr to choose the one for this node",
             own.join(", ")
         )));
     }

@@ -102,8 +102,8 @@ impl Newcomer<'_> {
             self.config.dir.display()
         );
         let recover = format!(
-            "If most directories are lost for good, go on from a remaining one or from a backup: {} \
-             log new-cluster DIR ID=HOST:PORT/HOST:PORT",
+            "If most data directories are permanently lost, create a new cluster from a remaining one or from a \
+             backup: {} log new-cluster DIR ID=HOST:PORT/HOST:PORT",
             self.config.program
         );
         match obstacle {
@@ -111,13 +111,13 @@ impl Newcomer<'_> {
                 format!("its address {} is not among the members; list it", peer_of(&own.address))
             }
             Obstacle::Removed => format!(
-                "it was removed, and no member that answers lists its address {}. Stop it; or, to let \
-                 it join anew, list it at the members",
+                "it was removed, and no reachable member lists its address {}. Stop it; or, to let it rejoin, add it \
+                 to the members' lists",
                 peer_of(&own.address)
             ),
             Obstacle::Silent(addresses) => format!(
-                "a new cluster needs all nodes, because a silent one may hold data. {}Start them with \
-                 the same command line. {recover}",
+                "a new cluster needs all nodes, because an unreachable one may hold data. {}Start them with the same \
+                 command line. {recover}",
                 self.failures(addresses)
             ),
             Obstacle::TooFew(count) => format!(
@@ -125,8 +125,8 @@ impl Newcomer<'_> {
                  {count} are listed. Start the others with the same command line"
             ),
             Obstacle::Agreement => {
-                "the other nodes have not agreed to bootstrap with the same nodes. \
-                                    Give all the same list, and see their logs"
+                "the other nodes have not agreed to bootstrap with the same nodes. Give all nodes the same member \
+                 list, and check their logs"
                     .to_owned()
             }
             Obstacle::FoundersGone => format!(
@@ -139,16 +139,16 @@ impl Newcomer<'_> {
                     .to_owned()
             }
             Obstacle::KnowsCluster(address) => format!(
-                "the node at {address} knows of a cluster, of which no listed node answers. Start the \
-                 nodes that have their directories. {start_over}"
+                "the node at {address} knows of an existing cluster, but no listed node of that cluster is \
+                 reachable. Start the nodes that have their directories. {start_over}"
             ),
             Obstacle::Clusters(clusters) => {
                 let each =
                     clusters.iter().map(|(id, address)| format!("{address} of cluster {id}"));
                 let each = each.collect::<Vec<_>>().join(", ");
                 format!(
-                    "the listed nodes are of different clusters: {each}. List those of one only. \
-                     If one was restored, stop the others and empty their directories"
+                    "the listed nodes belong to different clusters: {each}. List the nodes of only one cluster. If \
+                     one node was restored, stop the others and empty their directories"
                 )
             }
             Obstacle::NoLeader(cluster) => format!(
@@ -157,12 +157,12 @@ impl Newcomer<'_> {
                 self.failures(&self.survey.silent)
             ),
             Obstacle::Level(level) => format!(
-                "the cluster is at level {level}, and this node offers level {}. Upgrade it, or start \
+                "the cluster is at feature level {level}, but this node offers only level {}. Upgrade it, or start \
                  it without --hold-level",
                 own.level
             ),
             Obstacle::Number => {
-                "the leader has not given it a number yet. Can the leader reach it?".to_owned()
+                "the leader has not assigned it a node id yet. Check that the leader can reach it".to_owned()
             }
         }
     }

@@ -134,7 +134,9 @@ impl Reconciler {
         let status = self.raft().status();
         let is_led = self.raft().stopped().is_none() && self.raft().hears_leader();
         if is_led && status.trouble == Some(HealthIssue::LostMemory) {
-            return Err(Dismissal::SetAside("its directory lacks what it once acknowledged"));
+            return Err(Dismissal::SetAside(
+                "its directory has lost data that it had acknowledged",
+            ));
         }
 
         if is_led {
@@ -158,7 +160,9 @@ impl Reconciler {
                 return Err(Dismissal::Removed { is_by_hand });
             }
             Some(Verdict::Void) => {
-                return Err(Dismissal::SetAside("the others have bootstrapped without it"));
+                return Err(Dismissal::SetAside(
+                    "the other nodes have bootstrapped a cluster without it",
+                ));
             }
             Some(Verdict::Foreign { cluster, address }) => {
                 return Err(Dismissal::Foreign { cluster, address });
@@ -206,8 +210,8 @@ impl Reconciler {
             } else if own.listed.as_ref().is_some_and(|listed| listed.contains(address)) {
                 of_strangers.insert(address.clone());
                 strangers.push(format!(
-                    "the listed node at {address} is of cluster {cluster}, not of {}, and is \
-                     ignored: take it off the list, or start it with an empty directory",
+                    "the listed node at {address} belongs to cluster {cluster}, not to {}, and is ignored: remove it \
+                     from the member list, or start it with an empty directory",
                     self.place.cluster
                 ));
             }
@@ -321,7 +325,9 @@ impl Reconciler {
             error = self.carry_out(decision, &seats).err();
         }
         let has_acted = decision.is_some() && error.is_none();
-        self.memory.of_change.set(error.map(|error| format!("the members cannot change: {error}")));
+        self.memory
+            .of_change
+            .set(error.map(|error| format!("the membership change has failed: {error}")));
         self.memory.last_decision = decision;
         has_acted
     }
@@ -374,7 +380,9 @@ fn describe(decision: &Decision) -> String {
         Decision::Retire { learner } => {
             format!("node {learner} has not finished joining, and is removed")
         }
-        Decision::Remove { voter } => format!("node {voter} is gone and silent, and is removed"),
+        Decision::Remove { voter } => {
+            format!("node {voter} is unreachable and not expected to return, and is removed")
+        }
     }
 }
 

@@ -171,8 +171,9 @@ fn read(path: &Path) -> Result<Option<Content>, Error> {
 /// Gets a random id from the kernel. Other generators could be seeded identically on machines that were cloned from one
 /// image.
 fn random_id() -> Result<u64, Error> {
-    getrandom::u64()
-        .map_err(|reason| Error::io("the system gives no random bytes", io::Error::other(reason)))
+    getrandom::u64().map_err(|reason| {
+        Error::io("cannot get random bytes from the operating system", io::Error::other(reason))
+    })
 }
 
 /// Moves the store in `dir` into a subdirectory. After a crash, the next call moves the rest.

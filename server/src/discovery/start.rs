@@ -204,20 +204,23 @@ impl Dismissals {
         let Place { cluster: own_cluster, node } = self.place;
         match dismissal {
             Dismissal::SetAside(why) => {
-                log::warn!("node {node} sets its directory aside, and joins anew: {why}");
+                log::warn!(
+                    "node {node} sets its directory aside, and rejoins as a new node: {why}"
+                );
                 self.record.mark_leaving(false).err().unwrap_or(Error::MustRejoin)
             }
             Dismissal::Removed { is_by_hand } => {
                 log::warn!(
-                    "node {node} sets its directory aside, and joins anew if it is listed: it was removed"
+                    "node {node} sets its directory aside, because it was removed; it rejoins as a new node if it is \
+                     listed"
                 );
                 self.record.mark_leaving(is_by_hand).err().unwrap_or(Error::MustRejoin)
             }
             Dismissal::Foreign { cluster, address } => Error::Unusable(format!(
-                "{} holds node {node} of cluster {own_cluster}, but most listed nodes are of other \
-                 clusters, such as {address} of cluster {cluster}. Correct the list; or, to join that \
-                 cluster as a new node, name an empty --dir; or, if this directory was restored and is \
-                 the one to keep, stop the others and empty their directories",
+                "{} holds node {node} of cluster {own_cluster}, but most listed nodes belong to other clusters, such \
+                 as {address} of cluster {cluster}. Correct the list; or, to join that cluster as a new node, use an \
+                 empty --dir; or, if this directory was restored and is the one to keep, stop the others and empty \
+                 their directories",
                 self.dir.display()
             )),
         }

@@ -161,7 +161,7 @@ impl Survey {
             _ if serves_clients(address) => {
                 "it is an address for clients; list that node's peer address instead".to_owned()
             }
-            Ok(()) => "it is slow, or that is no node's peer address".to_owned(),
+            Ok(()) => "it is slow, or that is not the peer address of a node".to_owned(),
             Err(error) => error.to_string(),
         }
     }

@@ -73,7 +73,9 @@ impl Gateway {
     pub fn start_with(config: GatewayConfig, handle: Handle) -> Result<Self, Error> {
         let config = config.checked()?;
         if !handle.take() {
-            return Err(Error::Config("a handle is for one start; make a new one".to_owned()));
+            return Err(Error::Config(
+                "this handle has already been used to start something; create a new one".to_owned(),
+            ));
         }
 
         let _entered = handle.thread_supervisor().enter();
@@ -151,7 +153,7 @@ impl Parts {
         if client_password.is_none() && addrs.iter().any(|it| !it.ip().to_canonical().is_loopback())
         {
             return Err(Error::Config(format!(
-                "every program that reaches {client_addr} would get the rights of the gateway's user; listen on \
+                "every program that reaches {client_addr} would get the permissions of the gateway's user; listen on \
                  127.0.0.1, or give the clients a password with --client-password-file"
             )));
         }

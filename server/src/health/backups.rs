@@ -52,8 +52,8 @@ pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut N
     }
     if let Some(error) = standing.error {
         let sentence = format!("A scheduled backup has failed at node {me}: {error}.");
-        let cure = "The node tries again by itself, and other nodes stand in. If its disk or its bucket is the \
-                    cause, look at its --backup-dir.";
+        let cure = "The node retries automatically, and other nodes take over meanwhile. If its disk or its bucket \
+             is the cause, check its --backup-dir.";
         notes
             .findings
             .push(Finding { node: Some(me), ..Finding::new(Kind::BackupFailed, sentence, cure) });
@@ -68,10 +68,12 @@ fn note_place(me: u64, schedule: &Schedule, notes: &mut Notes) {
     notes.gauges.extend([
         Gauge {
             name: "restorable_from_timestamp_seconds",
-            help: "Any moment after this one can be restored from the places of the nodes that answer; 0 if none can",
+            help: "The start of the point-in-time recovery window, over the backup destinations of all reachable \
+                 nodes; 0 if there is none",
             value: from as f64,
         },
-        Gauge { name: "restorable_until_timestamp_seconds", help: "The last such moment; 0 if there is none", value: until as f64 },
+        Gauge { name: "restorable_until_timestamp_seconds", help: "The end of the point-in-time recovery window; 0 \
+             if there is none", value: until as f64 },
     ]);
 
     let mut places = notes.restorable.iter().flat_map(|it| &it.places);
@@ -89,12 +91,15 @@ fn note_place(me: u64, schedule: &Schedule, notes: &mut Notes) {
     }
 
     if let Some(error) = schedule.place_error() {
-        let sentence = format!("The place for backups fails at node {me}: {error}.");
+        let sentence = format!("Node {me} cannot use its backup destination: {error}.");
         let cure = match schedule.bucket {
             Some(_) => {
-                "The node tries again by itself. Check the bucket, and the node's keys and endpoint."
+                "The node retries automatically. Check the bucket, and the node's keys and endpoint."
             }
-            None => "Mount it. Until then its backups and its archive go to the disk below.",
+            None => {
+                "Mount it. Until then its backups and its archive are written to the disk that holds the mount \
+                 point."
+            }
         };
         notes.findings.push(Finding {
             node: Some(me),
@@ -134,7 +139,7 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
         find(
             Kind::ArchiveFull,
             sentence,
-            "Make room on the disk of its --backup-dir, or lower --backup-keep.",
+            "Free space on the disk of its --backup-dir, or lower --backup-keep.",
         );
     }
     let lag_max = if schedule.bucket.is_some() { BUCKET_LAG_MAX } else { ARCHIVE_LAG_MAX };
@@ -143,11 +148,11 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
         None => "its disk for backups does not answer".to_owned(),
     });
     if let Some(error) = status.error.or(hang) {
-        let sentence = format!("Node {me} archives no log: {error}.");
+        let sentence = format!("Node {me} cannot archive its log: {error}.");
         let cure = if schedule.bucket.is_some() {
-            "The node tries again by itself. Look at the bucket, and at the node's --s3-endpoint and --s3-keys-file."
+            "The node retries automatically. Check the bucket, and the node's --s3-endpoint and --s3-keys-file."
         } else {
-            "The node tries again by itself. Look at its --backup-dir."
+            "The node retries automatically. Check its --backup-dir."
         };
         find(Kind::ArchiveFailed, sentence, cure);
     }
@@ -161,7 +166,7 @@ fn note_archive(me: u64, schedule: &Schedule, period: Duration, notes: &mut Note
         find(
             Kind::ArchiveGap,
             sentence,
-            "The next backup ends that. The nodes make one at once, unless they have just done so.",
+            "The next backup fixes this. The nodes start one immediately, unless they have just done so.",
         );
     }
 }

@@ -45,7 +45,7 @@ impl Holder {
                 "renew its files, --tls-cert and --tls-key"
             }
             Self::Authority => {
-                "add a new authority to --tls-ca and to all clients, and then let it sign the \
+                "add a new certificate authority (CA) to --tls-ca and to all clients, and then use it to sign the \
                  certificates of nodes and clients"
             }
         }
@@ -59,7 +59,7 @@ pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) 
         expires_at.duration_since(SystemTime::UNIX_EPOCH).ok().map(|it| it.as_secs());
     notes.gauges.push(Gauge {
         name: "certificate_expiry_timestamp_seconds",
-        help: "When the certificate for TLS expires, or its authority if that is earlier",
+        help: "When the TLS certificate expires, or its CA certificate if that is earlier",
         value: expires_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
     });
 
@@ -74,14 +74,14 @@ pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) 
     let end = humantime::format_rfc3339_seconds(expires_at.max(SystemTime::UNIX_EPOCH));
     let sentence = format!("The {} of node {me} {verb} at {end}.", expiry.of.noun());
     let cure =
-        format!("{}. The node takes new files without a restart.", capitalized(expiry.of.cure()));
+        format!("{}. The node reloads the files without a restart.", capitalized(expiry.of.cure()));
     notes.findings.push(Finding { severity, ..Finding::new(kind, sentence, cure) });
 }
 
 /// The finding that node `me` cannot use the files that are on its disk now.
 pub(crate) fn renewal_refused(me: u64, error: &TlsError) -> Finding {
     let sentence = format!(
-        "Node {me} keeps its earlier files for TLS, and could not start with the new ones: {error}."
+        "Node {me} still uses its previous TLS files, and would fail to restart with the new ones: {error}."
     );
     Finding::new(
         Kind::RenewalRefused,
@@ -95,8 +95,8 @@ pub(crate) fn lacks_host(me: u64, host: &str) -> Finding {
     let sentence = format!(
         "The certificate of node {me} does not name {host}, by which clients are told to reach it."
     );
-    let cure = "Sign one with that host in its subjectAltName, and replace the files of --tls-cert and \
-                --tls-key. The node takes them without a restart.";
+    let cure = "Sign one with that host in its subjectAltName, and replace the files of --tls-cert and --tls-key. \
+         The node reloads them without a restart.";
     Finding::new(Kind::CertificateLacksHost, sentence, cure)
 }
 

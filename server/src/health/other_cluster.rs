@@ -27,7 +27,7 @@ pub(crate) fn watch(monitor: &Monitor, raft: Raft, dialers: ForeignPeers) {
         let Some(issue) = issue else { return };
 
         let sentence =
-            format!("Node {me} is listed together with nodes that are not of its cluster.");
+            format!("Node {me} is listed together with nodes that do not belong to its cluster.");
         let cure = capitalized(&issue.explain(status.id, &status.configuration));
         let finding = Finding::new(Kind::ForeignNode, sentence, format!("{cure}."));
         notes.findings.push(Finding { node: Some(me), ..finding });

@@ -14,9 +14,10 @@ pub(crate) fn watch(monitor: &Monitor, front: &Arc<FrontEnd>) {
     let front = Arc::downgrade(front);
     monitor.add_source(move |notes| {
         if front.upgrade().is_some_and(|front| front.is_paused()) {
-            let sentence =
-                format!("The clients of node {me} wait, because one has sent CLIENT PAUSE.");
-            let cure = "The pause ends after its time, or with CLIENT UNPAUSE.";
+            let sentence = format!(
+                "The clients of node {me} are paused, because a client has sent CLIENT PAUSE."
+            );
+            let cure = "The pause ends when its timeout expires, or with CLIENT UNPAUSE.";
             notes.findings.push(Finding {
                 node: Some(me),
                 ..Finding::new(Kind::ClientsPaused, sentence, cure)

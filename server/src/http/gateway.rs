@@ -25,7 +25,9 @@ pub(crate) fn open(address: &str, gateway: &RunningGateway) -> Result<Accepting,
             None => Response::text("200 OK", "The gateway reaches a leader of every group."),
         },
         ("/metrics", figures) => metrics::of_gateway(figures, front.figures()),
-        _ => Response::text("404 Not Found", "There are /livez, /readyz and /metrics."),
+        _ => {
+            Response::text("404 Not Found", "The available paths are /livez, /readyz and /metrics.")
+        }
     };
     connections::accept(listener, move |socket| exchange(socket, &respond))
         .map_err(|reason| Error::io("cannot start the thread for HTTP", reason))

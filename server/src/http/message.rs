@@ -108,8 +108,8 @@ fn read_request(stream: &mut impl Read) -> io::Result<Result<Request, Response>>
             }
             Err(error) => {
                 let why = format!(
-                    "This is no HTTP/1 request: {error}. Redis clients and oarlock's commands use \
-                     the node's client address."
+                    "This is not an HTTP/1 request: {error}. Redis clients and oarlock's commands use the node's \
+                     client address."
                 );
                 return Ok(Err(Response::text("400 Bad Request", &why)));
             }
@@ -124,7 +124,8 @@ fn request_of(parsed: &httparse::Request<'_, '_>) -> Result<Request, Response> {
     // HAProxy's health checks use `OPTIONS` by default.
     let is_probe = parsed.method == Some("OPTIONS") && PROBE_PATHS.contains(&path);
     if !asks_stop_turn && !is_probe && !matches!(parsed.method, Some("GET" | "HEAD")) {
-        let refusal = Response::text("405 Method Not Allowed", "This address only reads: use GET.");
+        let refusal =
+            Response::text("405 Method Not Allowed", "This address is read-only: use GET.");
         return Err(refusal.with_header("Allow: GET, HEAD"));
     }
 

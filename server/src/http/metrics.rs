@@ -147,7 +147,7 @@ impl Collector for OfGateway {
         )?;
         out.gauge(
             "gateway_unreached_nodes",
-            "The members that do not",
+            "The members that do not serve the gateway",
             gateway.unreached_nodes as u64,
         )?;
         out.gauge("memory_resident_bytes", "The process's memory", front.resident_bytes)?;
@@ -190,7 +190,7 @@ impl Scrape {
             (vec![("severity", name_of(severity))], count as u64)
         };
         let counts = [Severity::Critical, Severity::Warning].map(count);
-        out.gauges("findings", "The number of things that are wrong", counts)?;
+        out.gauges("findings", "The number of health findings", counts)?;
 
         let describe = |finding: &Finding| {
             let mut labels =
@@ -198,7 +198,7 @@ impl Scrape {
             labels.extend(finding.node.map(|node| ("node", node.to_string())));
             (labels, 1)
         };
-        out.gauges("finding", "1 for each thing that is wrong", findings.iter().map(describe))
+        out.gauges("finding", "1 for each health finding", findings.iter().map(describe))
     }
 
     /// The groups of the whole cluster, as this node sees them.
@@ -269,7 +269,9 @@ impl Scrape {
         metric("snapshots", "The snapshots written or received", |it| {
             Counter(it.counters.snapshots)
         })?;
-        metric("disk_has_room", "1 if the log has room", |it| Gauge(it.status.has_room.into()))?;
+        metric("disk_has_room", "1 if the log has free disk space", |it| {
+            Gauge(it.status.has_room.into())
+        })?;
         metric("keys", "The number of keys", |it| Gauge(it.status.keys))?;
         metric("data_bytes", "The size of keys and values", |it| Gauge(it.status.data_bytes))?;
         metric(

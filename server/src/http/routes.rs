@@ -76,7 +76,8 @@ impl Routes {
         if !self.node.get().is_some_and(is_foreign) {
             return self.respond(request, client, None);
         }
-        let why = "A cluster without a password shows keys only under its own names. Open the console by the node's address.";
+        let why = "A cluster without a password shows keys only if the URL uses one of the node's own host names. \
+             Open the console at the node's address.";
         self.respond_with(request, client, |node| node.console_without_keys(&request.path, why))
     }
 
@@ -114,7 +115,7 @@ impl Routes {
         if !client.ip().to_canonical().is_loopback() {
             return Response::text(
                 "403 Forbidden",
-                "Ask on the node's machine, at a loopback address.",
+                "Send this request from the node's machine, to a loopback address.",
             );
         }
         // A node that is not serving yet may stop at once, because no majority depends on it.
@@ -150,7 +151,10 @@ impl RunningNode {
                 console::queues(&longest, &self.monitor.groups_elsewhere())
             }
             _ => console::file(path).unwrap_or_else(|| {
-                Response::text("404 Not Found", "There are /, /livez, /readyz and /metrics.")
+                Response::text(
+                    "404 Not Found",
+                    "The available paths are /, /livez, /readyz and /metrics.",
+                )
             }),
         }
     }

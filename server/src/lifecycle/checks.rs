@@ -25,7 +25,7 @@ fn refuse_backup(Config { dir, program, .. }: &Config) -> Result<(), Error> {
     if identity.is_some_and(|found| found.node_id == NO_NODE) {
         let command = restore_command(program, dir);
         return Err(Error::Unusable(format!(
-            "{} is a backup; to make a store of it: {command}",
+            "{} is a backup; to restore it as a data directory, run: {command}",
             dir.display()
         )));
     }

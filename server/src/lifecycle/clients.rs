@@ -90,15 +90,15 @@ pub(super) fn rpc_on_client_address(
 pub(super) fn allow_own_passwords(config: &Config, front: &FrontEnd) {
     if config.password.is_some() && !front.has_users() {
         log::warn!(
-            "as long as the cluster has no users, programs on this machine need no password to read and \
-             change keys and members; make a user with ACL SETUSER to end that"
+            "as long as the cluster has no users, programs on this machine need no password to read and change keys \
+             and members; to prevent that, create a user with ACL SETUSER"
         );
     }
     if let Some(password) = &config.rescue_password {
         front.set_rescue_password(password);
         log::warn!(
-            "the user oarlock-rescue has all rights at this node; restart it without \
-             --rescue-password-file once you have set a new password"
+            "the user oarlock-rescue has all permissions at this node; restart it without --rescue-password-file \
+             once you have set a new password"
         );
     }
 }

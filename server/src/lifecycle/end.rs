@@ -151,8 +151,8 @@ fn hand_over(
 /// Transfers the leadership before this node stops, so that clients do not wait for an election.
 fn transfer_leadership(kv: &KvServer) {
     match kv.replicated().transfer_leadership(HAND_OVER_TIMEOUT) {
-        Ok(leader) => log::info!("passed the leadership on: node {leader} leads now"),
+        Ok(leader) => log::info!("transferred the leadership: node {leader} leads now"),
         Err(LeadershipTransferError::NotLeader { .. }) => {}
-        Err(error) => log::info!("stopping without passing the leadership on: {error}"),
+        Err(error) => log::info!("stopping without transferring the leadership: {error}"),
     }
 }

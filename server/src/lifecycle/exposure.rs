@@ -36,7 +36,7 @@ pub(super) fn close_to_others(dir: &Path) {
     }
     let name = dir.display();
     match fs::set_permissions(dir, Permissions::from_mode(mode & !OTHERS)) {
-        Ok(()) => log::info!("closed {name} to all users but its owner and its group"),
+        Ok(()) => log::info!("restricted access to {name} to its owner and its group"),
         Err(error) => log::warn!(
             "all users of this machine may enter {name}, and `chmod o=` fails there: {error}"
         ),
@@ -47,8 +47,8 @@ pub(super) fn close_to_others(dir: &Path) {
 pub(super) fn warn_of_missing_secret(bound: &[SocketAddr]) {
     if let Some(addr) = exposed(bound) {
         log::warn!(
-            "every program that reaches {addr} is trusted as a node; to end that, write a secret with \
-             `openssl rand -hex 32 > FILE`, and restart all nodes together with --secret-file FILE"
+            "every program that reaches {addr} is trusted as a node; to prevent that, create a secret with `openssl \
+             rand -hex 32 > FILE`, and restart all nodes together with --secret-file FILE"
         );
     }
 }
@@ -78,9 +78,9 @@ pub(super) fn warn_if_open(
         let default_user = settings.users().get(DEFAULT_USER.as_bytes());
         if login.is_ok() && default_user.is_none_or(|user| user.is_unrestricted()) {
             log::warn!(
-                "every program that reaches {addr} may do everything without a password; to end that, \
-                 type in redis-cli `ACL SETUSER admin on >PASSWORD ~* &* +@all` and then `ACL SETUSER \
-                 default off`, or restart each node with --password-file FILE"
+                "every program that reaches {addr} may do everything without a password; to prevent that, run in \
+                 redis-cli `ACL SETUSER admin on >PASSWORD ~* &* +@all` and then `ACL SETUSER default off`, or \
+                 restart each node with --password-file FILE"
             );
         }
     };
@@ -98,8 +98,8 @@ pub(super) fn advise_if_open(bound: &[SocketAddr], front: &Arc<FrontEnd>, monito
     monitor.add_source(move |notes| {
         if front.upgrade().is_some_and(|front| front.is_open()) {
             notes.advice.push(
-                "The cluster is open: programs on other machines may do everything without a password. Type \
-                 `ACL SETUSER admin on >PASSWORD ~* &* +@all`, and then `ACL SETUSER default off`.".to_owned(),
+                "The cluster is open: programs on other machines may do everything without a password. Run `ACL \
+                 SETUSER admin on >PASSWORD ~* &* +@all`, and then `ACL SETUSER default off`.".to_owned(),
             );
         }
     });

@@ -52,7 +52,7 @@ pub(super) fn start(
                 _ => continue,
             }
             if users.make(&front, groups.has_other_groups()) {
-                return log::info!(target: AUDIT_TARGET, "made the first users, from --users-file");
+                return log::info!(target: AUDIT_TARGET, "created the initial users from --users-file");
             }
         }
     };

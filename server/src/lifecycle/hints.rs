@@ -43,7 +43,7 @@ pub(crate) fn hints(
             continue;
         }
         if configuration.is_retired(id) {
-            hints.push(format!("node {id} is in a --peer, but was removed from the cluster"));
+            hints.push(format!("node {id} is given in --peer, but was removed from the cluster"));
         } else {
             hints.push(add_hint(member, &at, program));
         }
@@ -53,8 +53,8 @@ pub(crate) fn hints(
 
 fn add_hint(member: &Member, at: &str, program: &str) -> String {
     format!(
-        "node {} is in a --peer, but is no member: --peer counts only when a cluster is bootstrapped. To let it in, start it \
-         with --join {at}, and then: {program} member add {member} --addr {at}",
+        "node {} is given in --peer, but is not a member: --peer is used only when a cluster is bootstrapped. To add \
+         it, start it with --join {at}, and then: {program} member add {member} --addr {at}",
         member.id
     )
 }

@@ -62,13 +62,13 @@ fn log_bounds(Bounds { limit, state_bytes_max }: Bounds) {
     log::info!("this node has {}", describe(limit));
     if limit.bytes < NODE_BYTES_MIN {
         log::error!(
-            "with less than {} MiB of memory this node may end, and would not start again: {}",
+            "with less than {} MiB of memory this node may crash, and would not start again: {}",
             NODE_BYTES_MIN / MIB,
             remedy(limit.source)
         );
     } else if limit.bytes < NODE_BYTES_ADVISED {
         log::warn!(
-            "with less than {} MiB of memory, the largest transactions and scripts can end this node: {}",
+            "with less than {} MiB of memory, the largest transactions and scripts can crash this node: {}",
             NODE_BYTES_ADVISED / MIB,
             remedy(limit.source)
         );

@@ -43,9 +43,8 @@ impl Host {
         if let Some(host) = self.missing() {
             let kind = if matches!(self.name, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
             log::warn!(
-                "the certificate for TLS does not name {host}, by which clients are told to reach this \
-                 node, so they will refuse it; sign it again with {kind}:{host} in its subjectAltName, \
-                 and replace its files"
+                "the TLS certificate does not name {host}, by which clients are told to reach this node, so they \
+                 will refuse it; sign it again with {kind}:{host} in its subjectAltName, and replace its files"
             );
         }
     }

@@ -98,10 +98,10 @@ impl Renewal {
                     Arc::clone(&self.validity),
                     self.host.take(),
                 );
-                log::info!("took the renewed files for TLS; {}", self.validity());
+                log::info!("loaded the renewed TLS files; {}", self.validity());
             }
             Err(error) if earlier.as_ref() != Some(&error) => {
-                log::warn!("the earlier files for TLS stay in use: {error}");
+                log::warn!("the previous TLS files stay in use: {error}");
             }
             Ok(false) | Err(_) => {}
         }

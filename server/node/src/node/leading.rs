@@ -163,7 +163,7 @@ impl<M: StateMachine<Output: Wire>> LeaderService<M> {
                 Ok(bytes) => reply.reply(bytes),
                 // The command was executed, but its output cannot be sent.
                 Err(error) => {
-                    log::error!(target: "CLNT", "an answer cannot be sent: {error}");
+                    log::error!(target: "CLNT", "cannot send a reply: {error}");
                     answer::<Submitted<M>>(reply, Err(LeaderError::Unknown { id: None }));
                 }
             }
@@ -181,13 +181,14 @@ impl<M: StateMachine<Output: Wire>> LeaderService<M> {
         let request = match codec::decode(args) {
             Ok(request) => request,
             Err(error) => {
-                return log::warn!(target: "CONF", "ignored a change of members that cannot be read: {error}");
+                return log::warn!(target: "CONF", "ignored a membership change request that cannot be decoded: \
+                     {error}");
             }
         };
         let raft = self.0.raft().clone();
         let change = move || answer(reply, change(&raft, request));
         if let Err(error) = Thread::optional("members-change").spawn_detached(change) {
-            log::error!(target: "CONF", "cannot start a thread to change the members: {error}");
+            log::error!(target: "CONF", "cannot start a thread for the membership change: {error}");
         }
     }
 }
@@ -224,7 +225,7 @@ fn encode_answer<T: Wire>(answer: &T) -> Result<Vec<u8>, CodecError> {
 fn answer<T: Wire>(reply: ReplySlot, value: T) {
     match codec::encode(&value) {
         Ok(bytes) => reply.reply(bytes),
-        Err(error) => log::error!(target: "CLNT", "an answer cannot be sent: {error}"),
+        Err(error) => log::error!(target: "CLNT", "cannot send a reply: {error}"),
     }
 }
 

@@ -177,7 +177,8 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         });
 
         if let Some(error) = lasting_refusal.filter(|_| executed.is_err()) {
-            log::warn!(target: "CLNT", "a command stays in doubt, because this leader refuses it: {error}");
+            log::warn!(target: "CLNT", "the outcome of a command remains unknown, because this leader rejects its \
+                 retry: {error}");
         }
 
         match executed.unwrap_or_else(|not_accepted| Err(not_accepted.into())) {

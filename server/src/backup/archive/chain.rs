@@ -239,7 +239,7 @@ impl Chain {
         let mut entry_at = |index| match (reader.entry_at(index), promised) {
             (Err(error), _) if may_be_torn && error.kind() == ErrorKind::InvalidData => Ok(None),
             (Ok(None), Some(last)) => {
-                let why = format!("it is cut off, and once had the entries up to {last}");
+                let why = format!("it is truncated; it originally had the entries up to {last}");
                 Err(io::Error::new(ErrorKind::UnexpectedEof, why))
             }
             (entry, _) => entry,

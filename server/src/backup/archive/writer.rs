@@ -96,7 +96,7 @@ impl Writer {
         for (group, file) in removed.unwrap_or_default() {
             let last = file.last.unwrap_or(file.first);
             log::warn!(
-                "removed the archived log of group {group} up to entry {last}: the data needs its room"
+                "removed the archived log of group {group} up to entry {last}: the node's data needs the disk space"
             );
             self.queue.runs.lock().cut(group, last, file.committed_by());
             self.queue.status.lock().shortened_at = Some(Instant::now());
@@ -122,7 +122,7 @@ impl Writer {
         let mut status = self.queue.status.lock();
         match (&error, &status.error) {
             (Some(error), None) => log::error!("the log is not archived: {error}"),
-            (None, Some(_)) if !is_full => log::info!("the log is archived again"),
+            (None, Some(_)) if !is_full => log::info!("log archiving has resumed"),
             _ if is_full && !status.is_full => {
                 log::error!("the log is not archived: the disk for backups is nearly full");
             }

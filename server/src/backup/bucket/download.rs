@@ -125,7 +125,7 @@ impl StoredBackup {
 fn content_of(folder: &Bucket, Chunk { name, .. }: &Chunk) -> Result<Vec<u8>, Error> {
     let content = unpack(folder, name, &folder.get(name)?)?;
     if name_of_chunk(&content) != *name {
-        return Err(damaged(folder, name, &"it has another content than its name says"));
+        return Err(damaged(folder, name, &"its content does not match its name"));
     }
     Ok(content)
 }

@@ -96,8 +96,8 @@ pub fn refuse_copy_of_bucket(path: &Path) -> Result<(), Error> {
     let has_only_clusters = !inner.is_empty() && inner.iter().all(|it| is_of_cluster(it));
     if has_only_clusters || whole.ancestors().any(is_of_cluster) {
         return Err(Error::Failed(format!(
-            "{} has the objects of a bucket, which are read only there; copy the whole folder \
-             {CLUSTER_PREFIX}ID into any bucket, and name s3://BUCKET/PREFIX",
+            "{} contains objects copied from a bucket, which can only be read from a bucket; copy the whole folder \
+             {CLUSTER_PREFIX}ID into any bucket, and specify s3://BUCKET/PREFIX",
             path.display()
         )));
     }

@@ -50,7 +50,7 @@ pub(in crate::backup) fn back_up(
     pins: Option<&Incomplete>,
     has_archive: bool,
 ) -> Result<(String, Summary), Error> {
-    source.report("looking at what the bucket has");
+    source.report("listing the objects in the bucket");
     let previous = newest_backup(cluster)?;
     let upload = Upload {
         chunks: cluster.chunks(),

@@ -197,7 +197,7 @@ impl Uploader {
         let earlier = std::mem::replace(&mut self.queue.status.lock().error, error.clone());
         match (error, earlier) {
             (Some(error), None) => log::error!("the log is not archived: {error}"),
-            (None, Some(_)) => log::info!("the log is archived again"),
+            (None, Some(_)) => log::info!("log archiving has resumed"),
             _ => {}
         }
 

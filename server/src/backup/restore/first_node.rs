@@ -33,7 +33,7 @@ impl FirstNode {
         let unused =
             Configuration::decode(&snapshot.meta.configuration).map(|old| old.unused_id().0);
         let unused = unused.map_err(|_| {
-            Error::Failed("the cluster had no members yet; choose a later moment".to_owned())
+            Error::Failed("the cluster had no members yet; choose a later point in time".to_owned())
         })?;
         let member =
             Member::new(self.id.unwrap_or(unused), &self.peer_addr, Some(self.client_addr.clone()));

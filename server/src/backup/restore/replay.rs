@@ -19,8 +19,8 @@ use crate::backup::error::Error;
 /// The archives of running groups end within this many seconds of each other.
 pub(super) const UNEVEN_SECONDS_MAX: i64 = 10;
 
-const CURE: &str = "If other machines have backups or an archive, name copies of those with --with DIR. \
-                    `oarlock backup list` shows what can be restored";
+const CURE: &str = "If other machines have backups or an archive, pass copies of them with --with DIR. `oarlock \
+     backup list` shows what can be restored";
 
 /// The state of a cluster as one group.
 pub struct Restored {
@@ -317,9 +317,9 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
     }
     let Some((first, moment)) = route.scan.end.undated.zip(goal.moment()) else { return Ok(route) };
     Err(Error::Failed(format!(
-        "the entries {first} to {} of {} have no time, because their leader kept no archive; they may be from before or \
-         after {moment}. Find the last good one with `oarlock log dump`, and give its index to --until. Or restore \
-         one of the backups that `oarlock backup list` shows",
+        "the entries {first} to {} of {} have no timestamp, because their leader was not archiving; they may be from \
+         before or after {moment}. Find the last good one with `oarlock log dump`, and give its index to --until. Or \
+         restore one of the backups that `oarlock backup list` shows",
         route.scan.end.last.index, route.group
     )))
 }
@@ -332,9 +332,9 @@ pub(super) fn warn_of_old_end(end: Option<Moment>, sources: &Sources, observer: 
     let now = Moment::of_seconds(unix_time().as_secs());
     let Some(end) = end.filter(|end| end.plus_seconds(UNEVEN_SECONDS_MAX) < now) else { return };
     let cure = if sources.has_archive_of_one_node() {
-        "If the cluster has served since, other machines have the later writes; give copies of their --backup-dir"
+        "If the cluster has accepted writes since then, other machines have them; give copies of their --backup-dir"
     } else {
-        "If the cluster has taken writes since, only its nodes have them; give the directory of one"
+        "If the cluster has accepted writes since then, only its nodes have them; give one node's data directory"
     };
     observer.warn(&format!(
         "cluster {}: this archive ends at {end}, and it is {now}. {cure} to `oarlock restore`, with --with DIR",
@@ -354,7 +354,7 @@ fn missing(group: GroupId, until: Until) -> Error {
 fn too_short(route: &Route<'_>) -> Error {
     let why = route.obstacle.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
     Error::Failed(format!(
-        "the log of {} ends too early, with {}{why}. {CURE}, and `--until end` takes all that there is",
+        "the log of {} ends too early, with {}{why}. {CURE}, and `--until end` restores everything that is available",
         route.group,
         route.describe_end()
     ))

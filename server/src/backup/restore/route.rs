@@ -97,7 +97,7 @@ impl<'a> Route<'a> {
                 Ok(route) => best = route.into_iter().chain(best).max_by_key(|it| it.scan.end.last),
                 Err(error @ Error::Unavailable(_)) => return Err(error),
                 Err(error) => {
-                    observer.warn(&format!("{} is passed over: {error}", base.path.display()));
+                    observer.warn(&format!("{} is skipped: {error}", base.path.display()));
                     if base.is_in_bucket() && !base.is_gone() {
                         bucket_damage.get_or_insert(error.to_string());
                     }
@@ -166,7 +166,7 @@ impl<'a> Route<'a> {
         let scan = scan(log.base(), log.entries(&mut chain).inspect(tell), goal)?;
         let obstacle = chain.obstacle().filter(|_| !scan.is_reached);
         if let Some(damage) = chain.bucket_damage.as_ref().filter(|_| obstacle.is_none()) {
-            observer.warn(&format!("an object is passed over: {damage}"));
+            observer.warn(&format!("an object is skipped: {damage}"));
         }
         let torn_file = if scan.is_reached { None } else { chain.torn_file() };
         let has_entries = scan.end.last.index > 0;
@@ -202,7 +202,8 @@ impl<'a> Route<'a> {
             return Some(format!("the log of {group} breaks off after {end}: {why}"));
         }
         Some(format!(
-            "{} ends within a write, as after a crash or in a copy of a running archive. Any writes to {group} after {end} are missing",
+            "{} ends in the middle of a write, as after a crash or in a copy of a running archive. Any writes to \
+             {group} after {end} are missing",
             self.torn_file.as_ref()?.display()
         ))
     }

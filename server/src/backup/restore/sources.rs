@@ -111,7 +111,8 @@ impl Sources {
         }
         let Ok([mut chosen]) = <[Self; 1]>::try_from(clusters) else {
             return Err(Error::Failed(format!(
-                "there is data of the clusters {}; name one with --cluster-id. `oarlock backup list` shows their times",
+                "found data of several clusters ({}); choose one with --cluster-id. `oarlock backup list` shows \
+                 their times",
                 ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
             )));
         };
@@ -136,7 +137,11 @@ impl Sources {
             && backups.len() > 1
             && backups.iter().any(|it| it.origin == Origin::Hand)
         {
-            return Err(Error::Failed("there are several backups, not all with a time; name one. `oarlock backup list` shows them".to_owned()));
+            return Err(Error::Failed(
+                "there are several backups, and not all have a timestamp; specify one. `oarlock \
+                 backup list` shows them"
+                    .to_owned(),
+            ));
         }
         Ok(chosen)
     }
@@ -310,7 +315,7 @@ fn add(clusters: &mut BTreeMap<u64, Sources>, path: &Path, is_named: bool) -> Re
     let place = path.canonicalize()?;
     if place.parent().is_some_and(|whole| group_dirs(whole).values().any(|it| *it == place)) {
         return Err(Error::Failed(format!(
-            "{} has only one group of several; name the directory above it",
+            "{} contains only one group of several; specify its parent directory",
             path.display()
         )));
     }

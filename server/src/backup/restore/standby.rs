@@ -183,7 +183,7 @@ impl Standby {
             short.map(|(id, _)| format!("the log of {id} ends before those of the other groups"));
         let waiting = self.groups.iter().find_map(|(id, it)| {
             Some(format!(
-                "{id} has given slots to {}, whose log does not have them",
+                "{id} has migrated slots to {}, whose log does not contain them",
                 it.log.awaited.as_ref()?.to
             ))
         });

@@ -111,7 +111,7 @@ impl Maker {
         let error = self.place.look(&outlook).err().map(|error| error.to_string());
         let earlier = std::mem::replace(&mut self.schedule.state.lock().place_error, error.clone());
         if let (Some(error), None) = (&error, earlier) {
-            log::error!("the place for backups fails: {error}");
+            log::error!("cannot use the backup destination: {error}");
         }
         self.publish(&outlook);
         self.place.is_usable() && self.place.is_own_turn(&outlook)

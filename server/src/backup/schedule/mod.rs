@@ -137,7 +137,7 @@ impl Drop for Archiving {
     fn drop(&mut self) {
         if !self.0.close(ARCHIVE_WAIT_MAX) {
             log::warn!(
-                "the archive still waits for its disk or its bucket; the node ends without it"
+                "archiving is still blocked on its disk or bucket; the node exits without waiting for it"
             );
         }
         if !self.0.lag().is_zero() {
@@ -171,11 +171,11 @@ pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
         },
     };
     Some(format!(
-        "it bootstraps no new cluster beside {evidence}. Mount its disk, or start the nodes that have their \
-         directories. If too few of those are left, stop all nodes, move their directories aside, and type on one \
-         machine that has the backups: `{} restore {} --dir {} --peer-addr HOST:PORT --client-addr HOST:PORT`. Add \
-         `--with DIR` for each node's directory that has data, since it may have later writes. To begin empty on \
-         purpose, restart each node with an empty --backup-dir",
+        "it will not bootstrap a new cluster, because it has found {evidence}. Mount its data disk, or start the \
+         nodes that have their directories. If too few of those are left, stop all nodes, move their directories \
+         aside, and run this on one machine that has the backups: `{} restore {} --dir {} --peer-addr HOST:PORT \
+         --client-addr HOST:PORT`. Add `--with DIR` for each node's directory that has data, since it may have later \
+         writes. To start an empty cluster on purpose, restart each node with an empty --backup-dir",
         config.program,
         source.join(" "),
         config.dir.display()
@@ -187,7 +187,7 @@ pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
 fn evidence_in(bucket: &Bucket) -> Option<String> {
     let clusters = ClusterFolder::all_at(&bucket.with_patience(BUCKET_PATIENCE));
     let clusters = clusters
-        .inspect_err(|error| log::warn!("whether a cluster has existed is not known: {error}"))
+        .inspect_err(|error| log::warn!("cannot check the backups for an earlier cluster: {error}"))
         .ok()?;
     Some(format!("the backups of cluster {} in {bucket}", clusters.last()?.cluster_id))
 }

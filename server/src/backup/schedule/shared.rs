@@ -114,7 +114,8 @@ impl Schedule {
             .timed_out()
         {
             log::warn!(
-                "a scheduled backup still waits for its disk, its bucket or its verifier; the node ends without it"
+                "a scheduled backup is still blocked on its disk, bucket or verification; the node exits without \
+                 waiting for it"
             );
         }
     }

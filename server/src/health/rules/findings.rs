@@ -154,8 +154,7 @@ impl Fault<'_> {
 
         let own = self.picture.status(self.picture.me, FIRST);
         let advice = own.into_iter().chain(statuses()).find_map(|it| it.trouble.as_deref())?;
-        let sentence =
-            "All nodes that answer are empty, and may not begin a new cluster: no key is served.";
+        let sentence = "All reachable nodes are empty, and are not allowed to bootstrap a new cluster: no key is served.";
         let finding = Finding::new(kind, sentence, capitalized(advice));
         Some(Finding { severity: Severity::Critical, ..finding })
     }
@@ -181,25 +180,24 @@ impl Fault<'_> {
             Kind::LostMajority if placement::is_placed(self.picture) => Finding::new(
                 kind,
                 loss,
-                "Bring those nodes back, with their directories and the folders of their groups. \
-                 Only if those are gone for good, stop all nodes and begin anew from the directories \
-                 that are left, which may lack answered writes. Add a backup for a group that none \
-                 of them has:",
+                "Bring those nodes back, with their directories and the folders of their groups. Only if those are \
+                 permanently lost, stop all nodes and create a new cluster from the remaining directories, which may \
+                 lack acknowledged writes. Add a backup for a group that none of them has:",
             )
             .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT --with OTHER_DIRECTORY…"),
             Kind::LostMajority => Finding::new(
                 kind,
                 loss,
-                "Start the nodes that are down, with their directories. Only if those are gone for \
-                 good, stop all nodes and begin anew from the directory with the latest log, which \
-                 may lack answered writes. If there is an archive, `oarlock restore BACKUP_DIR --with \
-                 DIRECTORY` keeps more. Otherwise type:",
+                "Start the nodes that are down, with their directories. Only if those are permanently lost, stop all \
+                 nodes and create a new cluster from the directory with the latest log, which may lack acknowledged \
+                 writes. If there is an archive, `oarlock restore BACKUP_DIR --with DIRECTORY` recovers more. \
+                 Otherwise run:",
             )
             .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT"),
             Kind::WritesRefused => Finding::new(
                 kind,
-                format!("{subject} {has} no majority with room on disk: writes are refused."),
-                "Free space on the full disks, or enlarge them. Writes then resume by themselves.",
+                format!("{subject} {has} no majority with free disk space: writes are refused."),
+                "Free space on the full disks, or enlarge them. Writes then resume automatically.",
             ),
             Kind::StuckChange => return self.stuck_change(),
             Kind::ReplicasDisagree => return self.disagreement(),
@@ -226,7 +224,7 @@ impl Fault<'_> {
     fn stuck_change(&self) -> Finding {
         let changing = self.nodes_where(|member| member.role != MemberRole::Voter);
         let sentence = format!(
-            "A change of members{} has not ended within a minute. It concerns {changing}.",
+            "A membership change{} has not completed within a minute. It concerns {changing}.",
             self.in_groups()
         );
         let cure = "A new node may still be catching up. Otherwise repeat the `oarlock member` \
@@ -242,8 +240,8 @@ impl Fault<'_> {
             listed("node", &Vec::from_iter(nodes)),
             self.in_groups()
         );
-        let first = "If a replica is down, start it and run `oarlock verify`. If the difference \
-                     stays undecided, take a backup at each of those nodes, and decide which to believe.";
+        let first = "If a replica is down, start it and run `oarlock verify`. If the difference stays undecided, \
+             take a backup at each of those nodes, and decide which one is correct.";
         let (then, command) = if self.all_groups.len() == 1 {
             (
                 "Remove the others, and then add nodes with empty directories:",
@@ -251,7 +249,7 @@ impl Fault<'_> {
             )
         } else {
             (
-                "Stop all nodes, and begin anew from its backup:",
+                "Stop all nodes, and create a new cluster from that node's backup:",
                 "oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT",
             )
         };
@@ -276,9 +274,9 @@ impl Fault<'_> {
             return self.replacing(finding("Check its disk."), node);
         }
         finding(
-            "No other node has that data, and this one may not start again. Take a backup now, and \
-             restore it on a sound disk. If the backup fails, restart the node, which replaces a \
-             damaged snapshot from its log if it can, and try again. An earlier backup is the last resort:",
+            "No other node has that data, and this one may not start again. Take a backup now, and restore it on a \
+             healthy disk. If the backup fails, restart the node, which replaces a damaged snapshot from its log if \
+             it can, and try again. An earlier backup is the last resort:",
         )
         .typing("oarlock backup DIRECTORY")
     }
@@ -287,9 +285,9 @@ impl Fault<'_> {
     fn replacing(&self, mut finding: Finding, node: u64) -> Finding {
         if self.picture.has_member_list && self.has_leaders() && !self.may_stop.contains(&node) {
             finding.cure.push_str(
-                " Do not stop it yet, since no sound majority is left without it. Take a backup. Then \
-                 mend the other nodes, or list and start further ones, until it may be stopped. If it \
-                 stops by itself, start it again with its directory.",
+                " Do not stop it yet, because there is no healthy majority without it. Take a backup. Then repair \
+                 the other nodes, or list and start additional ones, until it may be stopped. If it stops by itself, \
+                 start it again with its directory.",
             );
             return finding;
         }
@@ -309,8 +307,8 @@ impl Fault<'_> {
                 let me = self.picture.me;
                 let replicas = placement::fate_of_replicas(self.picture, self.all_groups, node);
                 let cure = &format!(
-                    "Start it. If it runs, give both nodes the same --secret-file, or mend the network; \
-                     their logs say which.{replicas}"
+                    "Start it. If it runs, give both nodes the same --secret-file, or fix the network; their logs \
+                     say which.{replicas}"
                 );
                 let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
                 let unlisted = listing::cure_of_unlisted(self.picture, self.all_groups, node);
@@ -319,14 +317,13 @@ impl Fault<'_> {
                     return Finding { cure, ..dead };
                 }
                 let verb = format!(
-                    " If it is gone for good, shrink the cluster with `oarlock member remove {node}`; \
-                     or start"
+                    " If it is permanently lost, shrink the cluster with `oarlock member remove {node}`; or start"
                 );
                 self.with_replacement(dead, node, &verb)
             }
             Kind::DivergedReplica => {
-                let predicate = format!("has other data than the majority{in_groups}");
-                let cure = "It does not lead, and gives its data to no other node. Replace it.";
+                let predicate = format!("has data that differs from the majority's{in_groups}");
+                let cure = "It does not become leader, and does not send its data to other nodes. Replace it.";
                 self.replacing(finding(predicate, cure), node)
             }
             Kind::DamagedFile => self.damaged_file(node),
@@ -360,12 +357,11 @@ impl Fault<'_> {
             ),
             _ if self.is_joining(node) => finding(
                 format!("is joining, and {}", self.progress_of(node)),
-                "It needs nothing but time. If these figures stand still, check its network and its disk.",
+                "No action is needed. If these numbers stop advancing, check its network and its disk.",
             ),
             _ => finding(
                 format!("is more than three seconds behind the other members{in_groups}"),
-                "After a restart it catches up by itself. If this lasts, check its processor, its \
-                 disk and its network.",
+                "After a restart it catches up automatically. If this lasts, check its CPU, its disk and its network.",
             ),
         }
     }
@@ -472,7 +468,7 @@ impl Fault<'_> {
 
 fn not_a_member(picture: &Picture) -> Finding {
     let me = picture.me;
-    let sentence = format!("Node {me} is no member of a cluster.");
+    let sentence = format!("Node {me} is not a member of a cluster.");
     let finding = if picture.has_member_list {
         let cure =
             "The leader adds it if --members names it. The node's log says what it waits for.";

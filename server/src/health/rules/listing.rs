@@ -22,8 +22,8 @@ pub(super) fn cure_of_displaced(picture: &Picture, node: u64, has_leaders: bool)
     let rest = if has_leaders {
         "which takes its place once every group has a leader."
     } else {
-        "but a group needs the former one. If its disk is merely not mounted, stop the node, mount \
-         the disk, and start it."
+        "but a group still needs the old node. If its disk is merely not mounted, stop the node, mount the disk, and \
+         start it."
     };
     Some(format!("Its machine has started with an empty directory, as node {new}, {rest}"))
 }
@@ -36,8 +36,8 @@ pub(super) fn cure_of_unlisted(picture: &Picture, groups: &[Group], node: u64) -
     let expected = expected(picture).filter(|_| listings(picture).all(lacks_it))?;
 
     Some(if voters(groups) > expected {
-        "It is no longer listed, so the leader removes it once it has been silent for \
-         --remove-after. To keep it, list it again and start it."
+        "It is no longer listed, so the leader removes it once it has been unreachable for --remove-after. To keep \
+         it, list it again and start it."
             .to_owned()
     } else {
         format!(
@@ -54,8 +54,8 @@ fn foreign_nodes(picture: &Picture) -> Option<Finding> {
     let sentence = format!(
         "A listed node belongs to another cluster, at {addresses}. Its clients see other data."
     );
-    let cure = "Take it off the list; or stop it, and start it with an empty directory, so that it \
-                joins this cluster. Restore a backup on one machine only.";
+    let cure = "Remove it from the member list; or stop it, and start it with an empty directory, so that it joins \
+         this cluster. Restore a backup on one machine only.";
     (!addresses.is_empty()).then(|| Finding::new(Kind::ForeignNode, sentence, cure))
 }
 
@@ -63,8 +63,8 @@ fn too_few_voters(picture: &Picture, groups: &[Group]) -> Option<Finding> {
     let expected = expected(picture)?;
     let voters = voters(groups);
     let sentence = format!("The cluster has only {voters} of the {expected} expected voters.");
-    let cure = "Start the other listed nodes with empty directories. They join by themselves, or \
-                their logs say what they wait for.";
+    let cure = "Start the other listed nodes with empty directories. They join automatically, or their logs say what \
+         they wait for.";
     (1..expected).contains(&voters).then(|| Finding::new(Kind::TooFewVoters, sentence, cure))
 }
 

@@ -225,7 +225,7 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
         let nodes: Vec<u64> = expired.iter().filter_map(|it| it.node).collect();
         format!("Clients cannot connect to {} with TLS.", listed("node", &nodes))
     } else if findings.iter().any(|finding| finding.kind.is_damage()) {
-        "All keys are served, but not every copy of them is sound.".to_owned()
+        "All keys are served, but not every replica is healthy.".to_owned()
     } else if findings.is_empty() && !unsound.is_empty() {
         format!("All keys are served, but the state of {} is unclear.", listed("node", &unsound))
     } else if findings.is_empty() {
@@ -273,13 +273,13 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
         "a group has no leader".to_owned()
     } else if unsound.is_empty() && !cannot_start.is_empty() {
         format!(
-            "{} could not serve again with the present files for TLS",
+            "{} would fail to restart with the current TLS files",
             listed("node", &cannot_start)
         )
     } else if let Some((one, other)) = pairs.find(|&(one, other)| picture.is_link_cut(one, other)) {
         format!("nodes {one} and {other} cannot reach each other")
     } else if unsound.is_empty() {
-        "it takes three voters to do without one".to_owned()
+        "at least three voters are needed to tolerate the loss of one".to_owned()
     } else {
         format!("a majority would be lost, since it cannot count on {}", listed("node", &unsound))
     };
@@ -316,7 +316,7 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
     let obstacle = if picture.report(me).is_some_and(|own| own.is_stopping) {
         Some("is stopping".to_owned())
     } else if own_members().next().is_none() {
-        Some("is no member of a cluster".to_owned())
+        Some("is not a member of a cluster".to_owned())
     } else if groups.iter().any(|group| picture.is_diverged(me, group.id)) {
         Some("has data that differs from that of the other replicas".to_owned())
     } else if !needed().any(|group| group.is_served_here) {

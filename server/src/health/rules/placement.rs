@@ -49,8 +49,8 @@ pub(super) fn ownerless_slots(picture: &Picture) -> Option<Finding> {
         ranges.join(" "),
         listed("group", &groups)
     );
-    let cure = "No key is lost. The move goes on by itself once group 1, the old group and the new \
-                group have leaders that reach each other. To see the leaders:";
+    let cure = "No key is lost. The migration resumes automatically once group 1, the old group and the new group \
+         have leaders that reach each other. To see the leaders:";
     let finding = Finding::new(Kind::OwnerlessSlots, sentence, cure).typing("oarlock group list");
     Some(Finding { severity: Severity::Critical, groups, ..finding })
 }
@@ -61,12 +61,12 @@ pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {
     let finding = if let Some(reconciliation) =
         picture.reconciliation.as_ref().filter(|it| it.overview.is_withdrawing)
     {
-        let cure = "It goes on by itself once its groups have leaders. To see how far it is:";
+        let cure = "The migration resumes automatically once its groups have leaders. To see its progress:";
         Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
             .typing("oarlock group list")
     } else if let Some(reconciliation) = &picture.reconciliation {
-        let cure = "Slots with much data take long, and `oarlock group list` shows how far they \
-                    are. To withdraw the change:";
+        let cure = "Slots with much data take long, and `oarlock group list` shows their progress. To withdraw the \
+             change:";
         Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
             .typing("oarlock group cancel")
     } else {
@@ -94,11 +94,11 @@ pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Find
         format!("A change of replicas has not advanced for {seconds} s{}", waits(reconciliation));
     let (cure, command) = if is_draining {
         (
-            "It goes on by itself once that is mended. To keep the leaving nodes:",
+            "It resumes automatically once that is fixed. To keep the leaving nodes:",
             "oarlock group cancel",
         )
     } else {
-        ("It goes on by itself once that is mended. To see how far it is:", "oarlock group list")
+        ("It resumes automatically once that is fixed. To see its progress:", "oarlock group list")
     };
     Some(Finding::new(Kind::StuckChange, sentence, cure).typing(command))
 }
@@ -114,8 +114,8 @@ pub(super) fn missing_zones(picture: &Picture) -> Vec<Finding> {
     let lacks_zone = |node: &u64| picture.report(*node).is_some_and(|report| report.lacks_zone);
     let finding = |node: u64| {
         let sentence = format!(
-            "Node {node} has no zone, although others have: it may get replicas of a group that its \
-             real zone has already."
+            "Node {node} has no zone, although other nodes have one: it may get a replica of a group that already \
+             has one in the same real zone."
         );
         let cure = "Start it again with --zone.";
         Finding { node: Some(node), ..Finding::new(Kind::MissingZone, sentence, cure) }
@@ -133,10 +133,10 @@ fn waits(reconciliation: &Reconciliation) -> String {
 
 pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
     if has_leaders {
-        "Nothing needs to be done: the replica is being made anew from the others."
+        "Nothing needs to be done: the replica is being rebuilt from the others."
     } else {
-        "If the folder still exists, stop the node, and put it in the place of the new, empty \
-         one. Otherwise the replica is made anew once other replicas have a leader."
+        "If the folder still exists, stop the node, and put it in the place of the new, empty one. Otherwise the \
+         replica is rebuilt once other replicas have a leader."
     }
 }
 
@@ -159,14 +159,14 @@ pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -
     let delay = first.leader.and_then(|leader| picture.report(leader)?.replace_after);
     let is_led = held.iter().all(|group| group.leader.is_some());
     match delay.filter(|_| is_led) {
-        None => " Its replicas are made anew only in groups that have a leader.".to_owned(),
+        None => " Its replicas are rebuilt only in groups that have a leader.".to_owned(),
         Some(_) if hosts.count() < usize::from(replicas) => {
             " No other node is free to take over its replicas.".to_owned()
         }
         Some(delay) if stays(node) && picture.silence(node) < delay => format!(
-            " Its replicas are made anew on other nodes once it has been silent for {}.",
+            " Its replicas are rebuilt on other nodes once it has been unreachable for {}.",
             humantime::format_duration(delay)
         ),
-        Some(_) => " Its replicas are being made anew on other nodes.".to_owned(),
+        Some(_) => " Its replicas are being rebuilt on other nodes.".to_owned(),
     }
 }

@@ -376,15 +376,15 @@ fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
     let mut picture = placed(&[2, 3, 4]);
     member(&mut picture, 3, 2).trouble = Some("lost".to_owned());
     let lost = &assess(&picture).findings[0];
-    assert!(lost.cure.contains("being made anew") && lost.command.is_none(), "{lost:?}");
+    assert!(lost.cure.contains("being rebuilt") && lost.command.is_none(), "{lost:?}");
 
     let cure_with = |silent: &[u64], silence| {
         let mut picture = placed(&[2, 3, 4]);
         picture.nodes.extend(silent.iter().map(|node| (*node, Contact::Silent(silence))));
         assess(&picture).findings[0].cure.clone()
     };
-    assert!(cure_with(&[4], LONG).contains("once it has been silent for 5m."));
-    assert!(cure_with(&[4], 3 * LONG).contains("are being made anew"));
+    assert!(cure_with(&[4], LONG).contains("once it has been unreachable for 5m."));
+    assert!(cure_with(&[4], 3 * LONG).contains("are being rebuilt"));
     assert!(cure_with(&[3, 4], LONG).contains("No other node is free"));
     assert!(cure_with(&[2, 3, 4], LONG).contains("--secret-file. Bring those nodes back"));
 }
@@ -446,7 +446,7 @@ fn a_diverged_replica_is_critical_and_its_node_is_neither_ready_nor_counted_on()
     assert_eq!(ready_nodes(&picture), [1, 2]);
 
     let health = assess(&picture);
-    assert_eq!(health.summary, "All keys are served, but not every copy of them is sound.");
+    assert_eq!(health.summary, "All keys are served, but not every replica is healthy.");
     assert_eq!(
         (health.findings[0].severity, health.verdict.may_stop),
         (Severity::Critical, vec![3])

@@ -25,7 +25,8 @@ pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
                 name.to_uppercase(),
                 time.as_secs()
             );
-            let cure = "Let it end. SLOWLOG GET at its client's node then shows the command and the client.";
+            let cure = "Wait for it to finish. SLOWLOG GET at the node that received it then shows the command and \
+                 the client.";
             findings.push(Finding {
                 groups: vec![*id],
                 ..Finding::new(Kind::LongCommand, sentence, cure)

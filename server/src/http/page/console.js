@@ -150,7 +150,7 @@ function showNodes({ nodes, groups, node: me }) {
     ["Clients", "number optional", resource((used) => whole(used.clients))],
     ["Memory", "number optional", resource((used) => size(used.resident_bytes))],
     ["Disk free", "number optional", resource((used) => size(used.disk_free_bytes))],
-  ], nodes, "This node knows no members yet."));
+  ], nodes, "This node does not know any members yet."));
 }
 
 function showGroups({ groups }) {
@@ -172,20 +172,20 @@ function showGroups({ groups }) {
     ["Slots", "number optional", (group) => whole(group.slots)],
     ["Keys", "number", (group) => whole(group.keys)],
     ["Data", "number", (group) => size(group.data_bytes)],
-  ], groups, "This node knows no group yet."));
+  ], groups, "This node does not know any groups yet."));
 }
 
 function restorable(backups) {
   if (!backups) return [];
   const time = (seconds) => new Date(seconds * 1000).toISOString().replace(".000", "");
   const moments = backups.from === null
-    ? "No log goes on from a backup."
+    ? "No archived log continues from a backup, so point-in-time recovery is not possible."
     : `Any moment after ${time(backups.from)} can be restored, up to ${time(backups.until)}.`;
   const machine = ({ node, address }) => (node === null ? "" : ` at ${address ?? `node ${node}`}`);
   return [
     element("p", {}, moments),
     table([
-      ["Place", "wide", (place) => `${place.place}${machine(place)}`],
+      ["Destination", "wide", (place) => `${place.place}${machine(place)}`],
       ["Backups", "number", (place) => String(place.backups)],
       ["Log of groups", "optional", (place) => place.logged_groups.join(", ") || "–"],
     ], backups.places, ""),
@@ -195,7 +195,7 @@ function restorable(backups) {
 function showUpkeep({ health, gauges, now }) {
   const { backup_last_success_timestamp_seconds: backup, archive_lag_seconds: lag } = gauges;
   const lastBackup = backup > 0 ? `The last backup began ${ago(Math.max(0, now - backup))}.` : "There is no backup yet.";
-  const archive = lag === undefined ? "This node archives no log." : `This node's archive is ${lag.toFixed(1)} s behind.`;
+  const archive = lag === undefined ? "This node does not archive its log." : `This node's archive is ${lag.toFixed(1)} s behind.`;
   const certificate = ({ resources }) => {
     const end = resources?.certificate_expires_at;
     if (end == null) return "–";
@@ -419,7 +419,7 @@ function showSilence(error) {
 
   const node = state ? `Node ${state.health.node}` : "The node";
   const problem = error.status === 401
-    ? `${node} asks for another user or password. Load the page again.`
+    ? `${node} asks for another user or password. Reload the page.`
     : `${node} does not answer. Open the console of another node, or run oarlock health.`;
   const age = state ? ` The page shows the state of ${ago((Date.now() - answeredAt) / 1000)}.` : "";
   show("silence", problem + age);
