@@ -153,7 +153,7 @@ mod tests {
     use oarlock_raft::PeerId;
 
     #[test]
-    fn a_node_that_does_not_answer_keeps_its_line() {
+    fn an_unreachable_node_still_has_a_row_in_the_table() {
         let status = NodeStatus {
             id: PeerId(1),
             role: NodeRole::Leader,

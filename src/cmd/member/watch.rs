@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_voters_end_a_change_only_if_that_lasts() {
+    fn a_change_fails_only_if_too_many_voters_stay_unreachable() {
         let began = Instant::now();
         let later = began + UNREACHABLE_FOR_MAX;
         let mut watch = Watch::new(None, began);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_extends_only_the_default_time() {
+    fn copying_replicas_extends_the_default_timeout_but_not_an_explicit_one() {
         let began = Instant::now();
         let later = began + 10 * DEFAULT_TIMEOUT;
         let mut watch = Watch::new(None, began);

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_note_names_each_node_that_holds_the_level_and_its_cure() {
+    fn the_note_names_each_node_that_holds_back_the_level_and_the_fix() {
         let old = NodeLevels { report: LevelReport::of_first_release(), ..node(None, &[1]) };
         let held = node(Some(Level::ONE), &[1]);
         let expected = "The cluster is at level 1, and rises to 4 when all nodes agree: \

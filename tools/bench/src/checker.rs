@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_answer_may_have_a_write_that_is_forgotten() {
+    fn a_slow_read_may_return_a_write_that_the_checker_no_longer_remembers() {
         let mut checker = checker();
         let start = Instant::now();
         let mut at_first = None;
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_is_read_no_write_is_remembered() {
+    fn writes_are_not_remembered_if_the_workload_has_no_reads() {
         let mut checker = Checker::new(1, BYTES, false);
         let now = Instant::now();
         assert_eq!((checker.begin(0, now), checker.begin(0, now)), (1, 2));

@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_behind_others() {
+    fn a_field_is_found_after_other_fields() {
         let mut message = vec![0x08, 0x96, 0x01];
         field(&mut message, 2, &[7; 300]);
         assert_eq!(find(&message, 2), Ok(Some(&[7; 300][..])));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn no_message_is_there_before_it_is_whole() {
+    fn an_incomplete_message_is_not_returned() {
         let mut out = Vec::new();
         Message::begin(&mut out).int(1).end();
         for end in 0..out.len() {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_beyond_the_limit_are_refused_by_themselves() {
+    fn an_invalid_message_length_is_rejected_before_the_body_arrives() {
         let of = |length: i32| message(&length.to_be_bytes()).map(|found| found.is_some());
         assert_eq!(of(0xf_ffff), Ok(false));
         assert_eq!(of(0x10_0000), Err("a message of 1048576 bytes".to_owned()));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_ends_within_its_message() {
+    fn a_field_that_extends_beyond_its_message_is_rejected() {
         let field = |length: i32| {
             let bytes = [&length.to_be_bytes()[..], b"abc"].concat();
             Fields(&bytes).bytes().map(<[u8]>::to_vec)

@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_a_reminder_is_no_answer() {
+    fn a_reply_to_a_keepalive_ping_does_not_complete_a_request() {
         let mut client = open();
         let mut out = Vec::new();
         asked(&mut client, SET);
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_has_not_come_whole_is_waited_for() {
+    fn decoding_waits_for_the_rest_of_an_incomplete_message() {
         let mut client = open();
         let mut out = Vec::new();
         asked(&mut client, SET);

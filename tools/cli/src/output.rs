@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
+    fn a_closed_pipe_is_ignored_but_a_full_disk_is_an_error() {
         assert!(write_to(&mut Failing(ErrorKind::BrokenPipe), b"words").is_ok());
         assert!(write_to(&mut Failing(ErrorKind::StorageFull), b"words").is_err());
     }

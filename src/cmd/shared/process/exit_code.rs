@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_at_an_unknown_level_is_useless_to_restart() {
+    fn an_unknown_feature_level_gives_the_exit_code_that_prevents_restarts() {
         let unknown = oarlock_kvserver::Level::new(77).check_known(b"9.1.0").unwrap_err();
         let stopped = Stopped(format!("log entry 5@1 cannot be read: {unknown}"));
         assert_eq!(code_of(&anyhow::anyhow!("group 2: {stopped}")), USELESS_TO_RESTART);

@@ -22,7 +22,7 @@ fn added(flags: &str, variables: &[(&str, &str)], file: &[u8]) -> Result<String,
 }
 
 #[test]
-fn flags_come_before_variables_and_variables_before_the_file() {
+fn flags_override_variables_and_variables_override_the_file() {
     let variables =
         [("OARLOCK_DIR", "b"), ("OARLOCK_MEMORY", "1G"), ("OARLOCK_NO_BOOTSTRAP", "no")];
     let file = b"dir = 'c'\nmemory = '2G'\ncluster-id = 3\nno-bootstrap = true";
@@ -32,7 +32,7 @@ fn flags_come_before_variables_and_variables_before_the_file() {
 }
 
 #[test]
-fn variables_of_other_programs_are_no_settings() {
+fn variables_of_other_programs_are_not_read_as_settings() {
     let names = ["PORT", "SERVICE_HOST", "PEER_PORT", "SEED", "ADDR", "USER", "STOP_WITH_STDIN"];
     let names = names.map(|name| format!("OARLOCK_{name}"));
     let mut variables: Vec<_> = names.iter().map(|name| (name.as_str(), "1")).collect();
@@ -60,7 +60,7 @@ fn a_file_is_read_as_editors_save_it() {
 }
 
 #[test]
-fn a_wrong_setting_is_named_with_its_line_and_its_cure() {
+fn an_invalid_setting_is_reported_with_its_line_and_a_fix() {
     for (file, expected) in [
         ("\nmembrs = 'a'", "node.toml:2: there is no setting membrs; the nearest is members"),
         ("requirepass = 'a'", "node.toml:1: requirepass is a Redis setting; put the password"),

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_is_taken_apart_and_its_name_has_no_password() {
+    fn a_url_is_parsed_and_its_display_name_omits_the_password() {
         let parse = |text| Url::parse(text).unwrap().unwrap();
         let url = parse("rediss://ann:p%40s/s@w@cache.example:6380/3");
         assert_eq!(url.name(), "rediss://cache.example:6380/3");

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repeated_trouble_is_written_once_a_period_and_the_last_one_is_never_lost() {
+    fn a_repeated_warning_is_logged_once_per_period_and_the_last_one_is_never_lost() {
         let mut repeats = Repeats::default();
         let start = Instant::now();
         let problem = |text: &str| Event::new(Level::Warn, text.to_owned());

@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trim_is_taken_as_a_master_passes_it_on() {
+    fn replicated_stream_trims_lose_the_options_that_the_cluster_does_not_need() {
         for (line, sent) in [
             (
                 "XADD limit MAXLEN = 5 LIMIT 9 1-1 limit acked",
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_are_sorted_by_slot_unless_one_ties_their_slots() {
+    fn sorting_by_slot_keeps_the_order_of_slots_linked_by_a_multi_key_write() {
         // The slots rise from b over c and d to a.
         let lines =
             ["INCR d", "SET a 1", "DEL c", "RENAME a b", "DECR d", "APPEND b 2", "UNLINK a"];

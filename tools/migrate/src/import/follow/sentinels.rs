@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_view_with_another_address_must_outlast_a_demotion() {
+    fn a_first_view_with_another_master_is_trusted_only_after_the_demotion_time() {
         for (view, is_trusted) in [("shop,10.0.0.1,6379,1", true), ("shop,10.0.0.2,6379,1", false)]
         {
             let mut sentinels = Sentinels::default();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silence_prolongs_an_open_doubt_and_revives_no_settled_one() {
+    fn sentinel_silence_delays_ruling_out_a_failover_but_never_reverses_it() {
         let mut sentinels = Sentinels::default();
         hear(&mut sentinels, "shop,10.0.0.2,6379,1");
         let began = Instant::now();
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_view_in_the_backlog_of_the_new_master_makes_no_second_failover() {
+    fn an_old_view_in_the_backlog_of_the_new_master_is_not_a_second_failover() {
         let mut sentinels = Sentinels::default();
         sentinels.turn_to("[::2]:6379");
         assert_eq!(hear(&mut sentinels, "shop,::1,6379,3"), None);
