@@ -345,7 +345,7 @@ impl Cluster {
     }
 
     /// Waits until a node leads, and returns whether a stop request interrupted the wait. A node
-    /// that fails to start is reported; the others go on as long as they are a majority.
+    /// that fails to start is reported; the others continue as long as they are a majority.
     fn wait_for_leader(&mut self, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
         let deadline = Instant::now() + STARTUP_TIMEOUT;
         let mut ended = Vec::new();

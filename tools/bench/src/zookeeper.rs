@@ -153,7 +153,7 @@ impl ZooKeeper {
         self.expect(Outstanding::Create(znode));
     }
 
-    /// Decodes a reply. Returns `None` if the operation needs a further reply.
+    /// Decodes a reply. Returns `None` if the operation needs another reply.
     fn answered(
         &mut self,
         fields: &mut Fields<'_>,

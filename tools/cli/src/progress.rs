@@ -28,7 +28,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The escape sequence that erases a progress line, or nothing if the stream is no terminal.
+    /// The escape sequence that erases a progress line, or nothing if the stream is not a terminal.
     /// A logger puts this before each message.
     pub fn erase_sequence(self) -> &'static str {
         if self.is_terminal() { ERASE_ROW } else { "" }

@@ -35,7 +35,7 @@ const REDIS_SETTINGS: [(&str, &str); 7] = [
     ("save", "remove it, since every write is durable; for backups, give backup-dir"),
 ];
 
-// The flags that say where further settings come from.
+// The flags that say where additional settings come from.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Flags {

@@ -18,7 +18,7 @@ use oarlock_server::admin::writes::{CLOSE_CONNECTIONS, ConnectionNames};
 
 use super::abandoned::Node;
 
-/// A node waits two seconds for its peers before it tells the status.
+/// A node waits two seconds for its peers before it reports its status.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long to wait for a connection to be refused, which takes one round trip.
@@ -108,6 +108,6 @@ pub(super) fn client_addr_of(member: MemberReport) -> Option<String> {
     if !addr.starts_with(':') {
         return Some(addr);
     }
-    // A node that listens on all addresses tells only its port.
+    // A node that listens on all addresses reports only its port.
     Some(format!("{}{addr}", member.peer_addr?.rsplit_once(':')?.0))
 }

@@ -25,7 +25,7 @@ const SAMPLE_BYTES_MAX: u64 = 16 << 10;
 /// One page, and one exchange of pages, have about this many bytes.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// An element of a reply takes about this much memory beside its bytes.
+/// An element of a reply takes about this much memory in addition to its bytes.
 const ELEMENT_OVERHEAD_BYTES: u64 = 64;
 
 /// The cluster refused a read command, for example because its reply would be too long.

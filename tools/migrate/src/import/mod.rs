@@ -4,7 +4,7 @@
 //! 2. `files`: the files are read to their ends, so a damaged one changes nothing. `append_only` refuses one
 //!    that lacks later writes, and `sizes` reads how many keys a file says it has.
 //! 3. `transfer` writes the keys: small ones in `batches`, and `large` ones in `pieces`. A bookmark in
-//!    `state` lets an interrupted import go on. `libraries` loads the functions.
+//!    `state` lets an interrupted import resume. `libraries` loads the functions.
 //! 4. `compare` reads all keys back, and `live` reads them at a running source too.
 //!
 //! With `--follow`, the module `follow` also applies the source's later writes.

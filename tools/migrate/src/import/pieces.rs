@@ -16,7 +16,7 @@ pub(super) type Element = Vec<Vec<u8>>;
 pub(super) enum Piece<'a> {
     /// Some elements, and the number of those before them.
     Elements { before: u64, elements: &'a [Element] },
-    /// A part of a stream that is no entry.
+    /// A part of a stream that is not an entry.
     Other(Part<'a>),
 }
 

@@ -273,7 +273,7 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// How many writes the server has taken since it last saved, if it tells.
+    /// How many writes the server has executed since it last saved, if it reports that.
     pub(super) fn unsaved_writes(&self) -> Option<u64> {
         self.connect().ok()?.1.get("rdb_changes_since_last_save")?.parse().ok()
     }

@@ -19,7 +19,7 @@ const NEW_BOOKMARK: &str = "bookmark.new";
 /// An import that has begun to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Bookmark {
-    /// The file's whole path, or the URL without its credentials.
+    /// The file's full path, or the URL without its credentials.
     pub(super) source: String,
     pub(super) cluster_id: u64,
     /// When the import began, for the user.
@@ -35,11 +35,11 @@ pub(super) struct Bookmark {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Following {
-    /// `None` until a copy is whole.
+    /// `None` until a copy is complete.
     pub(super) position: Option<Position>,
     /// When the source was last known to be in use.
     pub(super) active_at: SystemTime,
-    /// `None` until the comparison has begun, or if the nodes do not tell their counts.
+    /// `None` until the comparison has begun, or if the nodes do not report their counts.
     #[serde(default)]
     pub(super) baseline: Option<Baseline>,
 }
@@ -116,7 +116,7 @@ impl StateDir {
         save().with_context(|| format!("cannot write {}", new.display()))
     }
 
-    /// Ends the import: the next one begins anew.
+    /// Finishes the import, so that the next one starts from scratch.
     pub(super) fn finish(self) -> io::Result<()> {
         fs::remove_file(self.path.join(BOOKMARK))
     }

@@ -18,7 +18,7 @@ pub(super) const FILE_NAME: &str = "sent-writes";
 pub(super) struct Tally(Mutex<Option<(File, u64)>>);
 
 impl Tally {
-    /// Goes on with the count in the state directory `dir`.
+    /// Continues from the count stored in the state directory `dir`.
     pub(super) fn keep_in(&self, dir: &Path) -> io::Result<()> {
         let file = File::options()
             .read(true)

@@ -18,7 +18,7 @@ pub(super) struct Url {
 }
 
 impl Url {
-    /// `None` if `text` is no URL, and so names a file. No error repeats the password.
+    /// `None` if `text` is not a URL, and so names a file. No error repeats the password.
     pub(super) fn parse(text: &str) -> anyhow::Result<Option<Self>> {
         let Some((scheme, rest)) = text.split_once("://") else { return Ok(None) };
         let uses_tls = match scheme.to_ascii_lowercase().as_str() {

@@ -183,7 +183,7 @@ struct Queue {
     sender: Sender<Queued>,
     /// How many events were dropped since the last one that was queued.
     lost: u64,
-    /// How much longer threads may wait for room.
+    /// How much longer threads may wait for space in the queue.
     allowance: Duration,
 }
 
