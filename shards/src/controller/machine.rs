@@ -186,8 +186,9 @@ impl StateMachine for Controller {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        let restored: Self = codec::of_state(|| codec::decode(snapshot))
-            .map_err(|error| RestoreError(format!("it is not of a controller: {error}")))?;
+        let restored: Self = codec::of_state(|| codec::decode(snapshot)).map_err(|error| {
+            RestoreError(format!("it is not a snapshot of a controller: {error}"))
+        })?;
         if restored.settled >= restored.configs.len() {
             return Err(RestoreError(format!("it lacks configuration {}", restored.settled)));
         }

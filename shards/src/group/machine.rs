@@ -117,7 +117,9 @@ impl Group {
     /// extension of that snapshot.
     fn replace_by(&mut self, store: KvMachine) -> Result<(), RestoreError> {
         let mut extension: SnapshotExtension = codec::of_state(|| codec::decode(store.extension()))
-            .map_err(|error| RestoreError(format!("it is not of a sharded group: {error}")))?;
+            .map_err(|error| {
+                RestoreError(format!("it is not a snapshot of a sharded group: {error}"))
+            })?;
 
         if mistake!(ForgetsChangedKeys) {
             for slot in 0..SLOTS {

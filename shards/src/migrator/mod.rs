@@ -142,7 +142,7 @@ impl Migrator<'_> {
             if retries.elapsed() >= warn_after {
                 warn_after *= 2;
                 let reason = refusal.as_deref().unwrap_or("no leader answers");
-                log::warn!(target: "MOVE", "a move of slots waits for {group}: {reason}");
+                log::warn!(target: "MOVE", "a slot migration is waiting for {group}: {reason}");
             }
             if (self.is_outdated)() {
                 return Err(Error::Superseded);

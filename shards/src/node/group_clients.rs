@@ -113,9 +113,9 @@ impl GroupClients {
                 soundness: Soundness::Doubtful,
             }),
             Err(error) => {
-                log::warn!(target: "MOVE", "no client of {group}: {error}");
+                log::warn!(target: "MOVE", "cannot start the client for {group}: {error}");
                 if view.is_open(group) {
-                    self.on_missed_news("this node cannot start its client of a group");
+                    self.on_missed_news("this node cannot start its client for one of the groups");
                 }
                 None
             }
@@ -242,7 +242,9 @@ impl GroupClients {
         self.view.take_departures(|Departure { group, first_generation }| {
             match self.client_of_founding(group, first_generation) {
                 Some(client) => client.count_subscribers(),
-                None => self.on_missed_news("a group has come and gone while this node was behind"),
+                None => self.on_missed_news(
+                    "a group was added and removed again while this node was lagging",
+                ),
             }
         });
     }

@@ -102,7 +102,7 @@ impl NodeGroupState {
         let (controller_state, state) = rest
             .split_first_chunk()
             .and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize))
-            .ok_or("the controller's state is cut short")?;
+            .ok_or("the controller's state is truncated")?;
         let mut state = Self::from_extension(state)?;
         state.controller.oversight =
             codec::decode(controller_state).map_err(|it| it.to_string())?;
@@ -459,7 +459,7 @@ impl ShardState for GroupShardState {
         let group = self.state.group.ownership.group;
         let state = NodeGroupState::from_extension(extension)?;
         if state.group.ownership.group != group {
-            return Err(format!("it is of {}, not of {group}", state.group.ownership.group));
+            return Err(format!("it belongs to {}, not to {group}", state.group.ownership.group));
         }
 
         self.state = state;

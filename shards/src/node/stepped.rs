@@ -96,7 +96,7 @@ impl ShardRequest {
             Command::Step(slot_move, step) => ShardCommand::Step(slot_move, step),
             Command::Request(Request::Read(ops)) => routed(ops, None),
             Command::Request(Request::Write(id, ops)) => routed(ops, Some(id)),
-            other => panic!("a node's group takes no {other:?}"),
+            other => panic!("a node's group does not accept {other:?}"),
         })
     }
 
@@ -166,7 +166,9 @@ impl ShardRequest {
 
     /// Decodes the store's `answers` to a request. A change that the controller accepts is reported as done.
     pub fn output_of(answers: &[Answer]) -> Output {
-        let [Answer::Bytes(encoded)] = answers else { panic!("{answers:?} are of no shard state") };
+        let [Answer::Bytes(encoded)] = answers else {
+            panic!("{answers:?} is not an answer from a shard state")
+        };
         let response = match codec::decode(encoded) {
             Ok(ShardOutput::Progress(progress)) => return Output::Progress(progress),
             Ok(ShardOutput::Placement(_)) => return Output::Progress(MoveProgress::Done),
@@ -177,7 +179,7 @@ impl ShardRequest {
             }
             Ok(ShardOutput::Answers(answers)) => Response::Answers(answers),
             Ok(ShardOutput::Failed(error)) => Response::Failed(error),
-            other => panic!("no request here is answered with {other:?}"),
+            other => panic!("unexpected answer from a shard state: {other:?}"),
         };
         Output::Response(response)
     }
@@ -186,6 +188,6 @@ impl ShardRequest {
 fn slot_of(op: &Op) -> u16 {
     match scope_of(op) {
         Ok(Scope::Slot(slot)) => slot,
-        scope => panic!("{op:?} is not of one slot, but of {scope:?}"),
+        scope => panic!("{op:?} must use exactly one slot, but its scope is {scope:?}"),
     }
 }

@@ -189,7 +189,9 @@ impl Service for RelayService {
         }
         match codec::decode::<StepCall>(args) {
             Ok(call) => call.submit(&self.groups, reply),
-            Err(error) => log::warn!(target: "MOVE", "ignored a step that cannot be read: {error}"),
+            Err(error) => {
+                log::warn!(target: "MOVE", "ignored a migration step that cannot be decoded: {error}")
+            }
         }
         Ok(())
     }

@@ -150,7 +150,7 @@ fn confirm(link: &mut dyn Link, answer: &Answer) {
     if let Answer::Delivered(delivered) = answer {
         let op = Op::Settle { receipt: delivered.receipt, settlement: Settlement::Confirm };
         if let Err(error) = link.execute(op, None) {
-            log::warn!(target: "CLNT", "a pop is unconfirmed, so its elements may return: {error}");
+            log::warn!(target: "CLNT", "cannot acknowledge a pop, so its elements may be delivered again: {error}");
         }
     }
 }

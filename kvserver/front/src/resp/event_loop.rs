@@ -103,7 +103,8 @@ impl EventLoop {
 
         for socket in self.sockets.values() {
             if socket.has_replies() || socket.processor().is_some_and(|it| !it.is_idle()) {
-                let why = "the node stops, and cannot wait until it has all its replies";
+                let why =
+                    "the node is shutting down before the client has received all its replies";
                 self.driver.port.front.stats.drops.record(DropReason::Shutdown, &socket.addr, why);
             }
         }
@@ -360,7 +361,7 @@ impl EventLoop {
             if socket.unconfirmed.is_reset() {
                 self.driver.on_lost(socket, &io::ErrorKind::ConnectionReset.into());
             } else {
-                let why = "it has not received a popped element in time, which returns to its key";
+                let why = "it has not received a popped element in time, so the element is returned to its key";
                 self.driver.port.front.stats.drops.record(DropReason::Timeout, &socket.addr, why);
             }
             return self.remove(token, Disposition::Close);

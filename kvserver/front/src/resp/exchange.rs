@@ -311,8 +311,8 @@ fn warn_of_omission() {
     ONCE.call_once(|| {
         log::warn!(
             target: "CLNT",
-            "a reply to CLIENT or PUBSUB leaves out a node, because it needs too much memory or time; \
-             ask for less, by a pattern, TYPE or ID, or give the nodes more memory"
+            "a CLIENT or PUBSUB reply omits a node whose results need too much memory or time; \
+             narrow the query with a pattern, TYPE or ID, or give the nodes more memory"
         );
     });
 }

@@ -53,7 +53,9 @@ impl FirstUsers {
                     ));
                 }
                 ["user", name, ..] if users.iter().any(|it| it.1 == name) => {
-                    return Err(format!("line {number} repeats a user; join its rules"));
+                    return Err(format!(
+                        "line {number} repeats a user; put all its rules on one line"
+                    ));
                 }
                 ["user", name, ref rules @ ..] => {
                     users.push((format!("line {number}"), name, [&["reset"], rules].concat()));
@@ -93,7 +95,7 @@ impl FirstUsers {
                 return Err("it has no user that can change users; add the line `user admin on >PASSWORD ~* &* +@all`".to_owned());
             }
             let hint = if error.contains("password hash") {
-                ". If that is a comment, put a blank after its #"
+                ". If that is a comment, put a space after its #"
             } else {
                 ""
             };
@@ -164,7 +166,7 @@ fn change(front: &FrontEnd, ops: Vec<Op>) -> bool {
     let Some(error) = answers.iter().find_map(error_in) else { return true };
     let Some(rest) = error.strip_prefix(MADE_IN_FIRST_GROUP) else { return false };
     let reservation = rest.split(';').next().unwrap_or_default();
-    log::warn!(target: "CLNT", "a step of --users-file is made{reservation}; see `oarlock health`");
+    log::warn!(target: "CLNT", "a change from --users-file was applied{reservation}; see `oarlock health`");
     true
 }
 

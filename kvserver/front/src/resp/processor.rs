@@ -529,7 +529,7 @@ impl CommandProcessor {
             && let Err(why) =
                 monitor::write_lines(&self.front, &mut self.state, slice.now, slice.out)
         {
-            let why = format_args!("it is a monitor, and {why}");
+            let why = format_args!("it runs MONITOR, and {why}");
             self.front.stats.drops.record(DropReason::Gap, &self.state.client.addr, why);
             self.close();
         }

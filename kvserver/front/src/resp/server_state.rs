@@ -353,7 +353,8 @@ impl FrontEnd {
 
     /// Records that the unauthenticated client at `addr` is disconnected to admit a new one.
     pub(super) fn record_displaced(&self, addr: &str) {
-        let why = "it has not authenticated, and a new client needs its place";
+        let why =
+            "it has not authenticated, and a client limit was reached when a new client connected";
         self.stats.drops.record(DropReason::Unauthenticated, addr, why);
     }
 

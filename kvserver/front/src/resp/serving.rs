@@ -253,7 +253,9 @@ impl Driver {
         );
         let drops = &self.port.front.stats.drops;
         if socket.has_unfinished_work() {
-            let why = format_args!("a command or a reply was under way: {error}");
+            let why = format_args!(
+                "the connection failed while a command or a reply was under way: {error}"
+            );
             drops.record(DropReason::Lost, &socket.addr, why);
         } else if !is_reset {
             drops.record(DropReason::Lost, &socket.addr, error);

@@ -297,7 +297,7 @@ impl Section for Keeper {
             self.nodes.tend(Round { heartbeat: beat.heartbeat, args: &args, is_regular, asks_all });
         self.waits.is_worried.fetch_or(findings.is_any_late, Ordering::AcqRel);
         if findings.is_killed {
-            self.kill_clients("a client of a node gave CLIENT KILL for this gateway");
+            self.kill_clients("a client of a node sent CLIENT KILL for this gateway");
         }
         self.mind_refusal();
 

@@ -287,7 +287,7 @@ impl Search {
 
         let is_silent = member.contact.as_ref().is_some_and(Contact::is_silent);
         if is_silent {
-            log::warn!(target: "NETW", "node {node} has not answered for a second; this gateway goes on without it");
+            log::warn!(target: "NETW", "node {node} has not answered for a second; this gateway continues without it");
         }
         member.contact.take_if(|it| is_silent || (report.is_none() && it.addresses != addresses));
         if member.contact.is_none() && !addresses.is_empty() {
@@ -345,7 +345,7 @@ impl Search {
 fn dial(addresses: Vec<String>, wanted: Option<Identity>, access: &NodeAccess) -> Option<Contact> {
     let first = addresses[0].clone();
     let contact = Contact::dial(addresses, wanted, access);
-    contact.map_err(|error| log::warn!(target: "NETW", "no connection to {first}: {error}")).ok()
+    contact.map_err(|error| log::warn!(target: "NETW", "cannot connect to {first}: {error}")).ok()
 }
 
 /// The client address of `member`. A member that listens on all interfaces advertises only a port, so the host is taken

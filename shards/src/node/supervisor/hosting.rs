@@ -124,8 +124,8 @@ impl Hosting {
             self.alarm.is_lasting.fetch_or(error.is_lasting(), Ordering::SeqCst);
 
             let cure = format!(
-                "\nOnly this replica is affected. While most others of {group} run, move {} away and \
-                 start the node again: the replica is then made anew",
+                "\nOnly this replica is affected. If a majority of {group} is running, move {} away and \
+                 start the node again: the replica is then recreated",
                 dir.display()
             );
             let is_damaged = matches!(error, StartError::Storage(StorageError::Damaged { .. }));
@@ -176,7 +176,7 @@ impl Hosting {
                 HostDuty::Start { id, initial, may_found } => {
                     self.start(group, id, initial, may_found);
                 }
-                HostDuty::Delete => self.delete(group, "has let this node go"),
+                HostDuty::Delete => self.delete(group, "no longer has a replica on this node"),
             });
         }
         self.delete_departed_groups();
@@ -289,7 +289,7 @@ impl Hosting {
                 self.failed_at.insert(group, Instant::now());
             }
             _ => {
-                log::info!(target: "MOVE", "{group} {why}; its folder is removed");
+                log::info!(target: "MOVE", "{group} {why}; its directory was deleted");
                 self.dormant.remove(&group);
             }
         }

@@ -44,7 +44,7 @@ pub(super) fn carry_out(
     };
 
     let report = if direction.withdraws() {
-        log::info!(target: "MOVE", "withdrawing the move of {}", describe(placement));
+        log::info!(target: "MOVE", "cancelling the move of {}", describe(placement));
         migrator.withdraw().map(|kept| ShardCommand::SettleWithdrawn { num, kept })
     } else {
         log::info!(target: "MOVE", "moving {}", describe(placement));
@@ -52,7 +52,9 @@ pub(super) fn carry_out(
     };
     // If this call fails, the supervisor starts another migrator, which repeats it.
     match report.map(|report| groups.clients.ask_controller(&report)) {
-        Some(Ok(_)) if direction.withdraws() => log::info!(target: "MOVE", "the move has halted"),
+        Some(Ok(_)) if direction.withdraws() => {
+            log::info!(target: "MOVE", "the cancelled move has stopped")
+        }
         Some(Ok(_)) => log::info!(target: "MOVE", "all slots have arrived at their new groups"),
         _ => {}
     }

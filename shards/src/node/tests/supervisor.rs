@@ -82,7 +82,7 @@ fn a_damaged_replica_stops_the_node_for_good_and_names_the_cure() {
 
     node.hosting.start_stored_replicas();
     let reason = node.failures.try_recv().unwrap();
-    assert!(reason.starts_with("group 2: ") && reason.contains("made anew"), "{reason}");
+    assert!(reason.starts_with("group 2: ") && reason.contains("recreated"), "{reason}");
     assert!(node.alarm.is_lasting.load(Ordering::SeqCst));
 }
 

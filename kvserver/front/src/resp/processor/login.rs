@@ -35,7 +35,7 @@ pub(super) fn review(
     let Some(login) = state.login.as_mut().filter(|_| !may_be_named) else {
         let login = front.users.log_in_without_password(state.client.certificate_name());
         if state.has_lost_login && login.is_some() {
-            return dismiss(front, state, format_args!("its login has lapsed"));
+            return dismiss(front, state, format_args!("its login is no longer valid"));
         }
         state.set_login(login);
         return LoginVerdict::Stays;
@@ -61,7 +61,7 @@ pub(super) fn review(
         }
         // The client has authenticated as this user, and must not silently continue as the default user.
         Review::Lapsed if was_named && !front.needs_password() => {
-            "is gone, or no longer takes its password or certificate"
+            "no longer exists, or no longer accepts its password or certificate"
         }
         Review::Lapsed if !is_waiting => {
             if let Some(transaction) = &mut state.transaction {
@@ -72,7 +72,7 @@ pub(super) fn review(
             return LoginVerdict::Stays;
         }
         Review::Deleted => "has been deleted",
-        _ => "has lost the right to what it waits for",
+        _ => "has lost a permission that the client's subscription or waiting command needs",
     };
 
     dismiss(front, state, format_args!("its user {} {why}", user.name()))

@@ -88,11 +88,11 @@ pub(super) fn write_lines(
         return Err("it leaves too many lines unread");
     }
     if !front.store.is_current() {
-        return Err("this node may lack a change of its rights");
+        return Err("this node's copy of the ACL may be stale");
     }
 
     let surveys = (front.other_node_count() > 0).then_some(&front.surveys);
-    for line in monitor.fetch(surveys, now).ok_or("commands come faster than it can fetch them")? {
+    for line in monitor.fetch(surveys, now).ok_or("commands arrive faster than it can read them")? {
         out.extend_from_slice(&line);
     }
     Ok(())

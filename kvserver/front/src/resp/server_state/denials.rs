@@ -119,7 +119,7 @@ impl Denials {
             client.split(' ').find_map(|field| field.strip_prefix("addr=")).unwrap_or_default();
         log::warn!(
             target: "CLNT",
-            "{address} has given a wrong user or password; failed logins so far: {count}. ACL LOG names the users"
+            "{address} sent a wrong user or password; failed logins so far: {count}. ACL LOG names the users"
         );
     }
 

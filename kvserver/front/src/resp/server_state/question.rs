@@ -205,7 +205,7 @@ impl Action {
             Self::Count => {}
             Self::Describe => lines.push(client.line().as_bytes().into()),
             Self::Kill { by } => {
-                let why = format_args!("the client {by} gave CLIENT KILL");
+                let why = format_args!("the client {by} sent CLIENT KILL");
                 drops.record(DropReason::Killed, &client.addr, why);
                 client.kill(kills.begin());
             }

@@ -93,7 +93,7 @@ impl Saving {
             })?;
             let sent = outlet
                 .send_file(&file)
-                .inspect_err(|error| log::warn!(target: "CLNT", "an RDB file has not reached its client: {error}"));
+                .inspect_err(|error| log::warn!(target: "CLNT", "cannot send an RDB file to its client: {error}"));
             Ok(sent.ok().map(|()| Reply::Encoded(Vec::new())))
         })
     }
@@ -118,7 +118,7 @@ impl Saving {
             running.has_failed = result.is_err();
             drop(running);
             let reply = result.unwrap_or_else(|error| {
-                log::warn!(target: "CLNT", "a save that a client has asked for has failed: {error}");
+                log::warn!(target: "CLNT", "a save requested by a client failed: {error}");
                 Some(CommandError::new(error.to_string()).into())
             });
             if let Some(reply) = reply {

@@ -186,7 +186,8 @@ impl Driver {
             processor.state.socket.is_abandoned = true;
         }
         if !mem::replace(&mut socket.lateness.is_gone, true) {
-            let why = "it has left while its commands waited, so its writes are not executed";
+            let why =
+                "it disconnected while its commands were waiting, so its writes are not executed";
             self.port.front.stats.drops.record(DropReason::Lost, &socket.addr, why);
         }
     }

@@ -48,7 +48,7 @@ impl Driver {
         socket: &mut ClientSocket,
     ) -> io::Result<Disposition> {
         if socket.owes_handshake() {
-            let why = "it has not completed the handshake of TLS in time";
+            let why = "it has not completed the TLS handshake in time";
             self.port.front.stats.drops.record(DropReason::Tls, &socket.addr, why);
             return Ok(Disposition::Close);
         }
@@ -166,7 +166,7 @@ impl Driver {
 
         let received = socket.tls.as_ref().map_or(0, |tls| tls.received_bytes());
         if socket.owes_handshake() && received > HANDSHAKE_BYTES_MAX {
-            return self.turn_away(socket, "", "its handshake of TLS is longer than 64 KiB");
+            return self.turn_away(socket, "", "its TLS handshake is longer than 64 KiB");
         }
         if was_handshaking && !socket.owes_handshake() {
             self.set_opening_deadline(socket);

@@ -100,7 +100,7 @@ impl Driver {
         if !socket.is_evicted() {
             let why = format_args!(
                 "the clients' {} bytes of memory are used up, and it holds the most, {} bytes; \
-                 its further commands get errors",
+                 its remaining commands get errors",
                 memory.bytes_max(),
                 socket.registered.memory.bytes(),
             );
