@@ -43,11 +43,11 @@ use std::time::Duration;
 use oarlock_kvserver::NodeMistake;
 use oarlock_rpc::SILENT_AFTER;
 
-use super::report::{Answers, DirectoryId, Place, Report, peer_of};
+use super::report::{DirectoryId, NodeIdentity, Replies, Report, peer_of};
 
 /// A member of the committed configuration, as the leader sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Seat {
+pub(super) struct MemberState {
     pub(super) address: String,
     pub(super) is_voter: bool,
     /// The time since its last reply to Raft, or since the election.
@@ -59,12 +59,12 @@ pub(super) struct Seat {
 #[derive(Debug)]
 pub(super) struct Situation<'a> {
     pub(super) cluster: u64,
-    pub(super) seats: &'a BTreeMap<u64, Seat>,
+    pub(super) member_states: &'a BTreeMap<u64, MemberState>,
     pub(super) retired: &'a BTreeSet<u64>,
     /// The node ids of the learners that this leader has added in this term, by directory id.
-    pub(super) numbers: &'a BTreeMap<DirectoryId, u64>,
+    pub(super) assigned_ids: &'a BTreeMap<DirectoryId, u64>,
     /// The reports received in this round, including the leader's own.
-    pub(super) answers: &'a Answers,
+    pub(super) replies: &'a Replies,
     pub(super) level: u32,
     pub(super) have_all_groups_leaders: bool,
     pub(super) remove_after: Duration,
@@ -91,47 +91,52 @@ impl Situation<'_> {
     }
 
     fn moved(&self) -> Option<Decision> {
-        self.seats.iter().find_map(|(&node, seat)| {
+        self.member_states.iter().find_map(|(&node, member_state)| {
             let address = self.reports_of(node).next()?.address.clone();
-            let has_stayed = self.reports_of(node).any(|report| report.address == seat.address);
+            let has_stayed =
+                self.reports_of(node).any(|report| report.address == member_state.address);
             (!has_stayed).then_some(Decision::Move { node, address })
         })
     }
 
     fn abandoned_learner(&self) -> Option<Decision> {
-        let is_abandoned = |&(&node, seat): &(&u64, &Seat)| {
-            let is_overdue = seat.silence >= self.remove_after;
+        let is_abandoned = |&(&node, member_state): &(&u64, &MemberState)| {
+            let is_overdue = member_state.silence >= self.remove_after;
             let is_found = self.reports_of(node).next().is_some();
             // Only a directory that already has an id displaces the learner. An empty one at the learner's address may
             // be about to take the learner's id.
-            let is_displaced = self.occupant_of(node).is_some_and(|it| it.standing.place.is_some());
-            !seat.is_voter && !is_found && (is_displaced || is_overdue)
+            let is_displaced = self.occupant_of(node).is_some_and(|it| it.state.identity.is_some());
+            !member_state.is_voter && !is_found && (is_displaced || is_overdue)
         };
-        self.seats.iter().find(is_abandoned).map(|(&learner, _)| Decision::Retire { learner })
+        self.member_states
+            .iter()
+            .find(is_abandoned)
+            .map(|(&learner, _)| Decision::Retire { learner })
     }
 
     fn newcomer(&self) -> Option<Decision> {
-        let taken = self.members().filter_map(|report| report.standing.place);
-        let used = self.seats.keys().chain(self.retired).copied().chain(taken.map(|it| it.node));
+        let taken = self.members().filter_map(|report| report.state.identity);
+        let used =
+            self.member_states.keys().chain(self.retired).copied().chain(taken.map(|it| it.node));
         let unused = used.max().unwrap_or(0) + 1;
 
-        self.answers.values().find_map(|report| {
-            let directory = report.standing.directory;
-            let node = match report.standing.place {
-                None if self.numbers.contains_key(&directory) => return None,
+        self.replies.values().find_map(|report| {
+            let directory = report.state.directory;
+            let node = match report.state.identity {
+                None if self.assigned_ids.contains_key(&directory) => return None,
                 None => unused,
                 // The directory already has an id: an operator created it with `--join`, or removed it while it was a
                 // learner.
-                Some(Place { node, .. }) => node,
+                Some(NodeIdentity { node, .. }) => node,
             };
-            let is_new = !self.seats.contains_key(&node) && !self.retired.contains(&node);
-            let is_fit =
-                report.standing.cluster() == Some(self.cluster) && report.level >= self.level;
+            let is_new = !self.member_states.contains_key(&node) && !self.retired.contains(&node);
+            let is_fit = report.state.cluster() == Some(self.cluster) && report.level >= self.level;
             let address = report.address.clone();
             // A directory that got its id through discovery was a learner. If it is not a member now, an operator
             // removed it.
-            let was_removed = report.standing.place.is_some() && report.standing.wants.is_some();
-            let stays_out = report.stays_out || (was_removed && !self.is_listed_by_seat(directory));
+            let was_removed = report.state.identity.is_some() && report.state.joining.is_some();
+            let stays_out =
+                report.stays_out || (was_removed && !self.is_listed_by_member(directory));
             let is_admitted = is_new && is_fit && !stays_out;
             is_admitted.then_some(Decision::Admit { node, directory, address })
         })
@@ -139,14 +144,16 @@ impl Situation<'_> {
 
     /// Promotes the most up-to-date learner first, so that a slow learner does not delay the others.
     fn promotion(&self) -> Option<Decision> {
-        let is_ready = |&(&node, seat): &(&u64, &Seat)| {
-            !seat.is_voter && self.reports_of(node).any(|report| report.level >= self.level)
+        let is_ready = |&(&node, member_state): &(&u64, &MemberState)| {
+            !member_state.is_voter && self.reports_of(node).any(|report| report.level >= self.level)
         };
-        let ready = self.seats.iter().filter(is_ready);
-        let (&node, seat) = ready.max_by_key(|(_, seat)| seat.match_index)?;
+        let ready = self.member_states.iter().filter(is_ready);
+        let (&node, member_state) =
+            ready.max_by_key(|(_, member_state)| member_state.match_index)?;
 
-        let is_former_self =
-            |voter: &u64| peer_of(&self.seats[voter].address) == peer_of(&seat.address);
+        let is_former_self = |voter: &u64| {
+            peer_of(&self.member_states[voter].address) == peer_of(&member_state.address)
+        };
         let mut absent = self.voters().filter(|&voter| self.reports_of(voter).next().is_none());
         let former = absent.clone().find(is_former_self);
         let replaces = former.or_else(|| absent.find(|&voter| self.is_gone(voter)));
@@ -169,30 +176,34 @@ impl Situation<'_> {
             return None;
         }
 
-        let is_overdue = |voter: u64| self.seats[&voter].silence >= self.remove_after;
+        let is_overdue = |voter: u64| self.member_states[&voter].silence >= self.remove_after;
         let voter =
             self.voters().find(|&it| self.is_silent(it) && is_overdue(it) && self.is_gone(it))?;
         Some(Decision::Remove { voter })
     }
 
     fn voters(&self) -> impl Iterator<Item = u64> + Clone {
-        self.seats.iter().filter(|(_, seat)| seat.is_voter).map(|(&node, _)| node)
+        self.member_states
+            .iter()
+            .filter(|(_, member_state)| member_state.is_voter)
+            .map(|(&node, _)| node)
     }
 
     /// The reports of the nodes whose directory belongs to this cluster, except those that were removed.
     fn members(&self) -> impl Iterator<Item = &Report> {
-        let is_ours =
-            |place: Place| place.cluster == self.cluster && !self.retired.contains(&place.node);
-        self.answers.values().filter(move |report| report.standing.place.is_some_and(is_ours))
+        let is_ours = |identity: NodeIdentity| {
+            identity.cluster == self.cluster && !self.retired.contains(&identity.node)
+        };
+        self.replies.values().filter(move |report| report.state.identity.is_some_and(is_ours))
     }
 
     fn reports_of(&self, node: u64) -> impl Iterator<Item = &Report> {
-        let place = Some(Place { cluster: self.cluster, node });
-        self.answers.values().filter(move |report| report.standing.place == place)
+        let identity = Some(NodeIdentity { cluster: self.cluster, node });
+        self.replies.values().filter(move |report| report.state.identity == identity)
     }
 
     fn is_silent(&self, node: u64) -> bool {
-        self.seats[&node].silence >= SILENT_AFTER && self.reports_of(node).next().is_none()
+        self.member_states[&node].silence >= SILENT_AFTER && self.reports_of(node).next().is_none()
     }
 
     /// Whether `node` is not expected to return if it is unreachable: another directory has its address, or no member
@@ -204,25 +215,25 @@ impl Situation<'_> {
 
     /// Whether another directory answers at the address of `voter`.
     fn is_displaced(&self, voter: u64) -> bool {
-        let place = Some(Place { cluster: self.cluster, node: voter });
-        self.occupant_of(voter).is_some_and(|report| report.standing.place != place)
+        let identity = Some(NodeIdentity { cluster: self.cluster, node: voter });
+        self.occupant_of(voter).is_some_and(|report| report.state.identity != identity)
     }
 
     /// The report of the directory that answers at the address of `node`.
     fn occupant_of(&self, node: u64) -> Option<&Report> {
-        self.answers.get(peer_of(&self.seats[&node].address))
+        self.replies.get(peer_of(&self.member_states[&node].address))
     }
 
     /// Whether some current member lists an address at which `directory` responds.
-    fn is_listed_by_seat(&self, directory: DirectoryId) -> bool {
-        let seated = self.seats.keys().flat_map(|&node| self.reports_of(node));
-        let listed = seated.filter_map(|report| report.listed.as_ref()).flatten();
-        let mut at_listed = listed.filter_map(|address| self.answers.get(address));
-        at_listed.any(|report| report.standing.directory == directory)
+    fn is_listed_by_member(&self, directory: DirectoryId) -> bool {
+        let member_reports = self.member_states.keys().flat_map(|&node| self.reports_of(node));
+        let listed = member_reports.filter_map(|report| report.listed.as_ref()).flatten();
+        let mut at_listed = listed.filter_map(|address| self.replies.get(address));
+        at_listed.any(|report| report.state.directory == directory)
     }
 
     fn is_unlisted(&self, node: u64) -> bool {
-        let address = peer_of(&self.seats[&node].address);
+        let address = peer_of(&self.member_states[&node].address);
         self.members().all(|it| it.listed.as_ref().is_some_and(|listed| !listed.contains(address)))
     }
 }

@@ -142,7 +142,7 @@ fn allows_foreign_binds(target: SocketAddr) -> bool {
 ///
 /// Fails if `peer_addr` itself looks like a client address, because the node would then start, but no client would find
 /// it.
-pub(super) fn client_addr_beside(peer_addr: &str) -> Result<String, Error> {
+pub(super) fn default_client_addr(peer_addr: &str) -> Result<String, Error> {
     let peer_port =
         peer_addr.parse::<Address>().map_err(|why| Error::Config(why.to_string()))?.port();
     if CLIENT_PORTS.iter().any(|ports| ports.contains(&peer_port)) {
@@ -180,13 +180,13 @@ mod tests {
         for wrong in ["", "1=a:7101", "a:7101/a:7001", "0.0.0.0", "http://a"] {
             assert!(parse_list_entry(wrong, drop).is_err(), "{wrong}");
         }
-        assert_eq!(client_addr_beside("[::1]:7102").unwrap(), "[::1]:7002");
+        assert_eq!(default_client_addr("[::1]:7102").unwrap(), "[::1]:7002");
     }
 
     #[test]
     fn a_usual_port_for_clients_is_not_taken_for_a_peer_port() {
         for listed in ["a:7001", "a:7003", "[::1]:6379"] {
-            let error = client_addr_beside(listed).unwrap_err().to_string();
+            let error = default_client_addr(listed).unwrap_err().to_string();
             assert!(error.contains(&format!("{listed} has a port for clients")), "{error}");
         }
     }

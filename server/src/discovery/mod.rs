@@ -2,8 +2,8 @@
 //! node id from a list of peer addresses.
 //!
 //! A node with an empty data directory asks the listed addresses for their *reports* before it opens
-//! a store. If all of them are empty, they agree on a *plan* that names their directories, write that
-//! agreement to disk, and then bootstrap Raft. If a cluster exists, its leader commits a new node id
+//! a store. If all of them are empty, they all accept a *proposal* that names their directories, record that
+//! on disk, and then bootstrap Raft. If a cluster exists, its leader commits a new node id
 //! as a learner, tells that id to this one directory, and promotes the node once it has caught up. A
 //! node that has lost its directory joins in the same way, and replaces its former id.
 //!
@@ -20,13 +20,14 @@
 //! | `report` | the reports that nodes exchange |
 //! | `list` | the listed addresses, and which of them belongs to this machine |
 //! | `record` | stores a directory's promises and identity on disk |
-//! | `survey` | the calls between nodes |
+//! | `exchange` | the calls between nodes |
 //! | `start` | discovery's part in the start of a node |
 //! | `newcomer` | the rounds of an empty node, until it has a node id |
 //! | `reconciler` | the rounds of a running node |
 //! | `redirect` | Raft's connections to members whose address has changed |
 //! | `notice` | limits how often a lasting condition is logged |
 
+mod exchange;
 mod leader;
 mod list;
 mod newcomer;
@@ -37,8 +38,7 @@ mod redirect;
 mod report;
 mod rules;
 mod start;
-mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use start::{Discovery, Dismissals};
+pub(crate) use start::{Discovery, DiscoveryHandle};

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use super::exchange::{ReportClient, ReportService};
 use super::notice::Notice;
 use super::record::Record;
-use super::report::{Place, Report, peer_of};
-use super::rules::{Circumstances, Obstacle, Step, stays_out, step_of_empty};
-use super::survey::{ReportService, Survey};
+use super::report::{NodeIdentity, Report, peer_of};
+use super::rules::{Circumstances, Obstacle, Step, next_step, stays_out};
 use crate::backup::schedule::objection_to_bootstrap;
 use crate::config::{Config, ListedMembers};
 use crate::error::Error;
@@ -26,13 +26,13 @@ pub(super) struct Newcomer<'a> {
     pub(super) handle: &'a Handle,
     pub(super) record: &'a mut Record,
     pub(super) reports: &'a ReportService,
-    pub(super) survey: Survey,
+    pub(super) report_client: ReportClient,
     pub(super) startup: &'a Startup,
 }
 
 impl Newcomer<'_> {
     /// Returns the node's cluster id and node id once they are on disk, or `None` if the node was asked to stop.
-    pub(super) fn find_place(mut self) -> Result<Option<Place>, Error> {
+    pub(super) fn find_identity(mut self) -> Result<Option<NodeIdentity>, Error> {
         let mut notice = Notice::default();
         let mut stepped_at = Instant::now();
         let objection = objection_to_bootstrap(self.config);
@@ -41,28 +41,31 @@ impl Newcomer<'_> {
         loop {
             let look_up_error = self.reports.refresh_list(self.members);
             let own = self.reports.report();
-            let answers = self.survey.round(&own, &self.addresses(&own) | &leaders);
-            let fellows = answers.values().filter(|it| it.standing.cluster() == own.standing.wants);
-            leaders = fellows.filter_map(|report| report.leader.clone()).collect();
-            self.reports.update(|report| report.stays_out = stays_out(&own, &answers));
+            let replies = self.report_client.round(&own, &self.addresses(&own) | &leaders);
+            let same_cluster =
+                replies.values().filter(|it| it.state.cluster() == own.state.joining);
+            leaders = same_cluster.filter_map(|report| report.leader.clone()).collect();
+            self.reports.update(|report| report.stays_out = stays_out(&own, &replies));
 
-            let is_plan_overdue = stepped_at.elapsed() >= self.members.remove_after;
-            let circumstances = Circumstances { may_bootstrap, is_plan_overdue };
-            let step = step_of_empty(&own, &answers, circumstances);
+            let is_proposal_overdue = stepped_at.elapsed() >= self.members.remove_after;
+            let circumstances = Circumstances { may_bootstrap, is_proposal_overdue };
+            let step = next_step(&own, &replies, circumstances);
             if !matches!(step, Step::Wait(_)) {
                 self.startup.set_advancing();
                 notice.due(None);
             }
             match step {
-                Step::Agree(plan) => self.record.change(|standing| standing.agreed.push(plan))?,
-                Step::Want(cluster) => {
-                    log::info!("this node is empty, and asks to join cluster {cluster}");
-                    self.record.change(|standing| standing.wants = Some(cluster))?;
+                Step::Accept(proposal) => {
+                    self.record.change(|state| state.accepted.push(proposal))?
                 }
-                Step::Take(place) => {
-                    self.record.change(|standing| standing.place = Some(place))?;
-                    self.reports.update(|report| report.standing = self.record.standing().clone());
-                    return Ok(Some(place));
+                Step::Join(cluster) => {
+                    log::info!("this node is empty, and asks to join cluster {cluster}");
+                    self.record.change(|state| state.joining = Some(cluster))?;
+                }
+                Step::Adopt(identity) => {
+                    self.record.change(|state| state.identity = Some(identity))?;
+                    self.reports.update(|report| report.state = self.record.state().clone());
+                    return Ok(Some(identity));
                 }
                 Step::Wait(obstacle) => {
                     if let Some((obstacle, error)) = notice.due(Some((obstacle, look_up_error))) {
@@ -82,15 +85,16 @@ impl Newcomer<'_> {
                     continue;
                 }
             }
-            self.reports.update(|report| report.standing = self.record.standing().clone());
+            self.reports.update(|report| report.state = self.record.state().clone());
             stepped_at = Instant::now();
         }
     }
 
-    /// The addresses to poll: the listed nodes, the founders in the latest plan, and the members that recently
+    /// The addresses to poll: the listed nodes, the founders in the latest proposal, and the members that recently
     /// contacted this node.
     fn addresses(&self, own: &Report) -> BTreeSet<String> {
-        let founders = own.standing.agreed.last().into_iter().flat_map(|plan| &plan.founders);
+        let founders =
+            own.state.accepted.last().into_iter().flat_map(|proposal| &proposal.founders);
         let founders = founders.map(|(address, _)| peer_of(address).to_owned());
         own.listed.iter().flatten().cloned().chain(founders).chain(self.reports.callers()).collect()
     }
@@ -154,14 +158,14 @@ impl Newcomer<'_> {
             Obstacle::NoLeader(cluster) => format!(
                 "cluster {cluster} exists, but no leader that runs with --members answers. {}Start a \
                  majority of its nodes with their directories. {recover}",
-                self.failures(&self.survey.silent)
+                self.failures(&self.report_client.silent)
             ),
             Obstacle::Level(level) => format!(
                 "the cluster is at feature level {level}, but this node offers only level {}. Upgrade it, or start \
                  it without --hold-level",
                 own.level
             ),
-            Obstacle::Number => {
+            Obstacle::NodeId => {
                 "the leader has not assigned it a node id yet. Check that the leader can reach it".to_owned()
             }
         }
@@ -169,7 +173,8 @@ impl Newcomer<'_> {
 
     /// A sentence for each of `addresses` on why it has not answered.
     fn failures<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> String {
-        let sentence = |at: &String| format!("No answer from {at}: {}. ", self.survey.diagnose(at));
+        let sentence =
+            |at: &String| format!("No answer from {at}: {}. ", self.report_client.diagnose(at));
         addresses.into_iter().map(sentence).collect()
     }
 }

@@ -18,12 +18,12 @@ use oarlock_rpc::SILENT_AFTER;
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
 
-use super::leader::{Decision, Seat, Situation};
+use super::exchange::{ReportClient, ReportService};
+use super::leader::{Decision, MemberState, Situation};
 use super::notice::Notice;
 use super::redirect::Redirects;
-use super::report::{Answers, DirectoryId, Place, Report, Rulings, peer_of};
+use super::report::{DirectoryId, LeaderDecisions, NodeIdentity, Replies, Report, peer_of};
 use super::rules::{Verdict, stays_out, verdict_on};
-use super::survey::{ReportService, Survey};
 use crate::config::ListedMembers;
 
 /// The pause between two rounds, and the shorter pause after a step of a membership change.
@@ -35,7 +35,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the node must end.
 #[derive(Debug)]
-pub(crate) enum Dismissal {
+pub(crate) enum ExitReason {
     /// The directory is to be set aside, for this reason.
     SetAside(&'static str),
     /// The node was removed, by an operator or by the leader. Its directory is to be set aside.
@@ -46,20 +46,20 @@ pub(crate) enum Dismissal {
 
 pub(super) struct Reconciler {
     pub(super) members: ListedMembers,
-    pub(super) place: Place,
+    pub(super) identity: NodeIdentity,
     pub(super) groups: Arc<ShardedNode>,
     pub(super) reports: Arc<ReportService>,
     pub(super) redirects: Arc<Redirects>,
-    pub(super) survey: Survey,
-    pub(super) memory: Memory,
+    pub(super) report_client: ReportClient,
+    pub(super) state: ReconcilerState,
 }
 
 /// The state that the thread keeps between rounds.
 #[derive(Default)]
-pub(super) struct Memory {
-    /// The term in which this node has chosen `numbers`.
+pub(super) struct ReconcilerState {
+    /// The term in which this node has chosen `assigned_ids`.
     term: Term,
-    numbers: BTreeMap<DirectoryId, u64>,
+    assigned_ids: BTreeMap<DirectoryId, u64>,
     released: BTreeSet<u64>,
     last_decision: Option<Decision>,
     /// When this node was last found in touch with a leader.
@@ -68,17 +68,17 @@ pub(super) struct Memory {
     is_removed_by_hand: Option<bool>,
     /// The leaders that members named in the last round.
     leaders: BTreeSet<String>,
-    of_list: Notice,
-    of_client_addrs: Notice,
-    of_strangers: Notice,
-    of_change: Notice,
+    list_warning: Notice,
+    client_addr_warning: Notice,
+    foreign_node_warning: Notice,
+    change_warning: Notice,
 }
 
-impl Memory {
-    /// The state before the first round. `placed_at` is when the node got its identity, if that happened since it
+impl ReconcilerState {
+    /// The state before the first round. `identified_at` is when the node got its identity, if that happened since it
     /// started.
-    pub(super) fn new(placed_at: Option<Instant>) -> Self {
-        Self { led_at: placed_at, ..Self::default() }
+    pub(super) fn new(identified_at: Option<Instant>) -> Self {
+        Self { led_at: identified_at, ..Self::default() }
     }
 
     /// Records that this node was removed, and returns whether an operator removed it.
@@ -94,20 +94,20 @@ impl Memory {
 impl Reconciler {
     /// Runs until the node must stop, or until `stopped` is closed. The thread is not joined, because resolving the
     /// member list may hang.
-    pub(super) fn run(mut self, stopped: &Receiver<()>) -> Option<Dismissal> {
+    pub(super) fn run(mut self, stopped: &Receiver<()>) -> Option<ExitReason> {
         let mut look_up_at = Instant::now();
         loop {
             Thread::checkpoint();
             if Instant::now() >= look_up_at {
                 let error = self.reports.refresh_list(&self.members);
                 let warning = error.map(|error| format!("{error}; meanwhile no member is removed"));
-                self.memory.of_list.set(warning);
+                self.state.list_warning.set(warning);
                 look_up_at = Instant::now() + LOOK_UP_INTERVAL;
             }
             match self.round() {
                 Ok(pause) if stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) => {}
                 Ok(_) => return None,
-                Err(dismissal) => return Some(dismissal),
+                Err(exit_reason) => return Some(exit_reason),
             }
         }
     }
@@ -117,7 +117,7 @@ impl Reconciler {
     ///
     /// A restored node is in that situation, and would otherwise accept writes before the background thread could stop
     /// it.
-    pub(super) fn check_if_alone(&mut self) -> Result<(), Dismissal> {
+    pub(super) fn check_if_alone(&mut self) -> Result<(), ExitReason> {
         if self.raft().configuration().voters().len() != 1 || self.members.expected() == 1 {
             return Ok(());
         }
@@ -130,47 +130,47 @@ impl Reconciler {
     }
 
     /// Queries the other nodes if necessary, and acts on their reports. Returns the pause until the next round.
-    fn round(&mut self) -> Result<Duration, Dismissal> {
+    fn round(&mut self) -> Result<Duration, ExitReason> {
         let status = self.raft().status();
         let is_led = self.raft().stopped().is_none() && self.raft().hears_leader();
         if is_led && status.trouble == Some(HealthIssue::LostMemory) {
-            return Err(Dismissal::SetAside(
+            return Err(ExitReason::SetAside(
                 "its directory has lost data that it had acknowledged",
             ));
         }
 
         if is_led {
-            self.memory.led_at = Some(Instant::now());
+            self.state.led_at = Some(Instant::now());
         } else if self.raft().stopped() == Some(Stopped::removed()) {
-            self.memory.note_removal(self.members.remove_after);
+            self.state.note_removal(self.members.remove_after);
         }
 
         let leader = status.leader.and_then(|leader| status.configuration.address(leader));
         self.reports.update(|report| report.leader = leader.map(|it| peer_of(it).to_owned()));
-        self.publish_rulings();
+        self.publish_decisions();
 
         let own = self.reports.report();
-        self.memory.of_client_addrs.set(listed_client_addr(&own, &status.configuration));
+        self.state.client_addr_warning.set(listed_client_addr(&own, &status.configuration));
         let addresses = self.addresses_to_ask(&own, &status, is_led);
-        let answers = self.survey.round(&own, addresses);
-        self.reports.update(|report| report.stays_out = stays_out(&own, &answers));
-        match verdict_on(&own, &answers) {
+        let replies = self.report_client.round(&own, addresses);
+        self.reports.update(|report| report.stays_out = stays_out(&own, &replies));
+        match verdict_on(&own, &replies) {
             Some(Verdict::Released) => {
-                let is_by_hand = self.memory.note_removal(self.members.remove_after);
-                return Err(Dismissal::Removed { is_by_hand });
+                let is_by_hand = self.state.note_removal(self.members.remove_after);
+                return Err(ExitReason::Removed { is_by_hand });
             }
             Some(Verdict::Void) => {
-                return Err(Dismissal::SetAside(
+                return Err(ExitReason::SetAside(
                     "the other nodes have bootstrapped a cluster without it",
                 ));
             }
             Some(Verdict::Foreign { cluster, address }) => {
-                return Err(Dismissal::Foreign { cluster, address });
+                return Err(ExitReason::Foreign { cluster, address });
             }
-            None => self.learn_from(&own, &answers),
+            None => self.learn_from(&own, &replies),
         }
 
-        let has_acted = own.rulings.is_some() && self.lead(&answers);
+        let has_acted = own.decisions.is_some() && self.lead(&replies);
         Ok(if has_acted { PAUSE_IN_CHANGE } else { PAUSE })
     }
 
@@ -184,40 +184,40 @@ impl Reconciler {
         let callers = self.reports.callers();
 
         let is_recorded = configuration.address(status.id) == Some(&own.address);
-        let is_well = if status.leader == Some(status.id) {
+        let is_healthy = if status.leader == Some(status.id) {
             let all_answer = status.peers.iter().all(|peer| peer.last_contact < SILENT_AFTER);
-            let has_guests = !callers.is_empty() || !listed.is_subset(&recorded);
-            all_answer && !has_guests && configuration.learners().is_empty()
+            let has_non_members = !callers.is_empty() || !listed.is_subset(&recorded);
+            all_answer && !has_non_members && configuration.learners().is_empty()
         } else {
             is_led && configuration.is_voter(status.id)
         };
-        if is_well && is_recorded {
+        if is_healthy && is_recorded {
             return BTreeSet::new();
         }
-        [recorded, listed, callers, self.memory.leaders.clone()].into_iter().flatten().collect()
+        [recorded, listed, callers, self.state.leaders.clone()].into_iter().flatten().collect()
     }
 
     /// Redirects connections to members whose address has changed, and warns about listed nodes of other clusters.
-    fn learn_from(&mut self, own: &Report, answers: &Answers) {
+    fn learn_from(&mut self, own: &Report, replies: &Replies) {
         let mut strangers = Vec::new();
-        let mut of_strangers = BTreeSet::new();
-        self.memory.leaders.clear();
-        for (address, report) in answers {
-            let Some(Place { cluster, node }) = report.standing.place else { continue };
-            if cluster == self.place.cluster {
+        let mut foreign_addresses = BTreeSet::new();
+        self.state.leaders.clear();
+        for (address, report) in replies {
+            let Some(NodeIdentity { cluster, node }) = report.state.identity else { continue };
+            if cluster == self.identity.cluster {
                 self.redirects.point(PeerId(node), peer_of(&report.address));
-                self.memory.leaders.extend(report.leader.clone());
+                self.state.leaders.extend(report.leader.clone());
             } else if own.listed.as_ref().is_some_and(|listed| listed.contains(address)) {
-                of_strangers.insert(address.clone());
+                foreign_addresses.insert(address.clone());
                 strangers.push(format!(
                     "the listed node at {address} belongs to cluster {cluster}, not to {}, and is ignored: remove it \
                      from the member list, or start it with an empty directory",
-                    self.place.cluster
+                    self.identity.cluster
                 ));
             }
         }
-        self.reports.set_strangers(of_strangers);
-        self.memory.of_strangers.set((!strangers.is_empty()).then(|| strangers.join("; ")));
+        self.reports.set_strangers(foreign_addresses);
+        self.state.foreign_node_warning.set((!strangers.is_empty()).then(|| strangers.join("; ")));
     }
 
     /// Returns the committed configuration, if this node is the leader and no membership change is in progress.
@@ -226,44 +226,44 @@ impl Reconciler {
     fn settled_configuration(&mut self) -> Option<Configuration> {
         let (term, _) = self.raft().get_state();
         let state = self.raft().pursue_change(&Change::default());
-        if std::mem::replace(&mut self.memory.term, term) != term {
-            self.memory.numbers.clear();
+        if std::mem::replace(&mut self.state.term, term) != term {
+            self.state.assigned_ids.clear();
         }
 
         let Ok(ChangeState::Done(configuration)) = state else { return None };
         if self.raft().get_state() != (term, true) {
             return None;
         }
-        self.memory.numbers.retain(|_, node| configuration.is_learner(PeerId(*node)));
+        self.state.assigned_ids.retain(|_, node| configuration.is_learner(PeerId(*node)));
         Some(configuration)
     }
 
-    /// Updates the leader's decisions (`Rulings`) in this node's report. They are left unchanged while a membership
-    /// change is in progress.
-    fn publish_rulings(&mut self) {
+    /// Updates the leader's decisions (`LeaderDecisions`) in this node's report. They are left unchanged while a
+    /// membership change is in progress.
+    fn publish_decisions(&mut self) {
         let Some(configuration) = self.settled_configuration() else {
             if !self.raft().get_state().1 {
-                self.reports.update(|report| report.rulings = None);
+                self.reports.update(|report| report.decisions = None);
             }
             return;
         };
 
         let retired = configuration.retired();
-        if retired.len() > self.memory.released.len()
+        if retired.len() > self.state.released.len()
             && let Some(groups) = self.groups.members_of_led_groups()
         {
             let released =
-                retired.iter().filter(|&&it| self.is_spared(it, &configuration, &groups));
+                retired.iter().filter(|&&it| self.is_dispensable(it, &configuration, &groups));
             let released: Vec<u64> = released.map(|node| node.0).collect();
-            self.memory.released.extend(released);
+            self.state.released.extend(released);
         }
 
-        let rulings = Rulings {
-            numbers: self.memory.numbers.clone(),
-            released: self.memory.released.clone(),
+        let decisions = LeaderDecisions {
+            assigned_ids: self.state.assigned_ids.clone(),
+            released: self.state.released.clone(),
             level: self.groups.first().required_level().number(),
         };
-        self.reports.update(|report| report.rulings = Some(rulings));
+        self.reports.update(|report| report.decisions = Some(decisions));
     }
 
     /// Whether the other `groups` can do without the retired `node`.
@@ -271,13 +271,19 @@ impl Reconciler {
     /// Each group must either have removed it from its voters, or have a majority on nodes that are reachable voters of
     /// the `first` group. Requiring the removal would be too strict, because a group may be unable to remove the node
     /// until it has joined again.
-    fn is_spared(&self, node: PeerId, first: &Configuration, groups: &[Configuration]) -> bool {
+    fn is_dispensable(
+        &self,
+        node: PeerId,
+        first: &Configuration,
+        groups: &[Configuration],
+    ) -> bool {
         let status = self.raft().status();
         let is_present = |replica: PeerId| {
             let voter = replica.node();
             let mut peers = status.peers.iter();
-            let answers = peers.any(|peer| peer.id == voter && peer.last_contact < SILENT_AFTER);
-            first.is_voter(voter) && (voter == status.id || answers)
+            let is_reachable =
+                peers.any(|peer| peer.id == voter && peer.last_contact < SILENT_AFTER);
+            first.is_voter(voter) && (voter == status.id || is_reachable)
         };
         groups.iter().all(|members| {
             let has_vote =
@@ -288,29 +294,29 @@ impl Reconciler {
 
     /// Performs the next step of a membership change, if one is due. Returns whether a step succeeded, or the
     /// configuration is not settled yet.
-    fn lead(&mut self, answers: &Answers) -> bool {
+    fn lead(&mut self, replies: &Replies) -> bool {
         let Some(configuration) = self.settled_configuration() else { return true };
         let status = self.raft().status();
-        let seat_of = |member: PeerId| {
+        let state_of = |member: PeerId| {
             let progress = status.peers.iter().find(|peer| peer.id == member);
-            let seat = Seat {
+            let member_state = MemberState {
                 address: configuration.address(member).unwrap_or_default().to_owned(),
                 is_voter: configuration.is_voter(member),
                 silence: progress.map_or(Duration::ZERO, |peer| peer.last_contact),
                 match_index: progress.map_or(0, |peer| peer.match_index),
             };
-            (member.0, seat)
+            (member.0, member_state)
         };
-        let seats = configuration.members().into_iter().map(seat_of).collect();
+        let member_states = configuration.members().into_iter().map(state_of).collect();
         // Only a silent voter can leave, so the groups are not asked while all members answer.
         let are_led = status.peers.iter().any(|peer| peer.last_contact >= SILENT_AFTER)
             && self.groups.members_of_led_groups().is_some();
         let situation = Situation {
-            cluster: self.place.cluster,
-            seats: &seats,
+            cluster: self.identity.cluster,
+            member_states: &member_states,
             retired: &configuration.retired().iter().map(|node| node.0).collect(),
-            numbers: &self.memory.numbers,
-            answers,
+            assigned_ids: &self.state.assigned_ids,
+            replies,
             level: self.groups.first().required_level().number(),
             have_all_groups_leaders: are_led,
             remove_after: self.members.remove_after,
@@ -319,23 +325,23 @@ impl Reconciler {
         let decision = situation.decide();
         let mut error = None;
         if let Some(decision) = &decision {
-            if self.memory.last_decision.as_ref() != Some(decision) {
+            if self.state.last_decision.as_ref() != Some(decision) {
                 log::info!("{}", describe(decision));
             }
-            error = self.carry_out(decision, &seats).err();
+            error = self.carry_out(decision, &member_states).err();
         }
         let has_acted = decision.is_some() && error.is_none();
-        self.memory
-            .of_change
+        self.state
+            .change_warning
             .set(error.map(|error| format!("the membership change has failed: {error}")));
-        self.memory.last_decision = decision;
+        self.state.last_decision = decision;
         has_acted
     }
 
     fn carry_out(
         &mut self,
         decision: &Decision,
-        seats: &BTreeMap<u64, Seat>,
+        member_states: &BTreeMap<u64, MemberState>,
     ) -> Result<(), ChangeError> {
         let mut change = Change::default();
         match *decision {
@@ -347,7 +353,7 @@ impl Reconciler {
                 // The first step of this change only adds the learner.
                 let state = self.raft().pursue_change(&change.adding(PeerId(node), address))?;
                 if matches!(state, ChangeState::CatchingUp(_)) {
-                    self.memory.numbers.insert(directory, node);
+                    self.state.assigned_ids.insert(directory, node);
                 }
                 return Ok(());
             }
@@ -355,7 +361,7 @@ impl Reconciler {
                 change = change.relocating(PeerId(node), address);
             }
             Decision::Promote { node, replaces } => {
-                change = change.adding(PeerId(node), &seats[&node].address);
+                change = change.adding(PeerId(node), &member_states[&node].address);
                 change.remove.extend(replaces.map(PeerId));
             }
             Decision::Remove { voter } => change = change.removing(PeerId(voter)),
@@ -406,8 +412,11 @@ mod tests {
 
     #[test]
     fn a_node_that_is_removed_right_after_it_has_joined_was_removed_by_hand() {
-        assert!(Memory::new(Some(Instant::now())).note_removal(Duration::MAX));
-        assert!(!Memory::new(Some(Instant::now())).note_removal(Duration::ZERO), "it was cut off");
-        assert!(!Memory::new(None).note_removal(Duration::MAX), "it was stopped");
+        assert!(ReconcilerState::new(Some(Instant::now())).note_removal(Duration::MAX));
+        assert!(
+            !ReconcilerState::new(Some(Instant::now())).note_removal(Duration::ZERO),
+            "it was cut off"
+        );
+        assert!(!ReconcilerState::new(None).note_removal(Duration::MAX), "it was stopped");
     }
 }

@@ -1,4 +1,4 @@
-//! Stores a directory's discovery state ([`Standing`]) in a file, and sets a directory's data aside.
+//! Stores a directory's discovery state ([`DurableState`]) in a file, and sets a directory's data aside.
 //!
 //! The directory may be a mount point, so it is never renamed. To set it aside, its files are moved into a
 //! subdirectory.
@@ -12,7 +12,7 @@ use oarlock_node::StartError;
 use oarlock_storage::{DISCOVERY_FILE, DiskPersister, SET_ASIDE_PREFIX};
 use serde::{Deserialize, Serialize};
 
-use super::report::{Place, Standing};
+use super::report::{DurableState, NodeIdentity};
 use crate::error::Error;
 
 /// The lifecycle state of the store in the directory.
@@ -29,7 +29,8 @@ pub(super) enum Store {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Content {
-    standing: Standing,
+    #[serde(rename = "standing")]
+    state: DurableState,
     store: Store,
 }
 
@@ -56,22 +57,22 @@ impl Record {
         }
 
         let mut found = read(&dir.join(DISCOVERY_FILE))?;
-        let wants = found.as_ref().and_then(|found| found.standing.cluster());
+        let joining = found.as_ref().and_then(|found| found.state.cluster());
         let leaving = found.take_if(|found| found.store == Store::Leaving);
         if let Some(leaving) = &leaving {
-            set_aside(dir, &leaving.standing).map_err(|reason| {
+            set_aside(dir, &leaving.state).map_err(|reason| {
                 Error::io(format!("cannot set the files in {} aside", dir.display()), reason)
             })?;
         }
 
-        let identity = DiskPersister::read_identity(dir).map_err(StartError::from)?;
-        let place = identity.map(|it| Place { cluster: it.cluster_id, node: it.node_id });
-        if place.is_none() {
+        let stored = DiskPersister::read_identity(dir).map_err(StartError::from)?;
+        let identity = stored.map(|it| NodeIdentity { cluster: it.cluster_id, node: it.node_id });
+        if identity.is_none() {
             DiskPersister::check_is_empty(dir).map_err(StartError::from)?;
         }
 
-        let describes_store = |found: &Content| match place {
-            Some(_) => found.standing.place == place,
+        let describes_store = |found: &Content| match identity {
+            Some(_) => found.state.identity == identity,
             None => found.store == Store::Unused,
         };
         let record = |content| Self { dir: dir.to_owned(), content, handle };
@@ -79,32 +80,32 @@ impl Record {
             return Ok(record(found));
         }
 
-        let was_removed_by_hand = leaving.is_some_and(|it| it.standing.was_removed_by_hand);
-        let standing = Standing {
+        let was_removed_by_hand = leaving.is_some_and(|it| it.state.was_removed_by_hand);
+        let state = DurableState {
             directory: random_id()?,
-            agreed: Vec::new(),
-            wants,
-            place,
+            accepted: Vec::new(),
+            joining,
+            identity,
             was_removed_by_hand,
         };
-        let record = record(Content { standing, store: Store::Unused });
+        let record = record(Content { state, store: Store::Unused });
         record.save()?;
         Ok(record)
     }
 
-    pub(super) fn standing(&self) -> &Standing {
-        &self.content.standing
+    pub(super) fn state(&self) -> &DurableState {
+        &self.content.state
     }
 
     /// Applies `change` to the discovery state, and writes it to disk.
-    pub(super) fn change(&mut self, change: impl FnOnce(&mut Standing)) -> Result<(), Error> {
-        change(&mut self.content.standing);
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut DurableState)) -> Result<(), Error> {
+        change(&mut self.content.state);
         self.save()
     }
 
     /// Notes durably that the next [`open`](Self::open) must set the store aside.
     pub(super) fn mark_leaving(&mut self, was_removed_by_hand: bool) -> Result<(), Error> {
-        self.content.standing.was_removed_by_hand = was_removed_by_hand;
+        self.content.state.was_removed_by_hand = was_removed_by_hand;
         self.mark(Store::Leaving)
     }
 
@@ -177,9 +178,9 @@ fn random_id() -> Result<u64, Error> {
 }
 
 /// Moves the store in `dir` into a subdirectory. After a crash, the next call moves the rest.
-fn set_aside(dir: &Path, standing: &Standing) -> io::Result<()> {
-    let node = standing.place.map_or(0, |place| place.node);
-    let aside = dir.join(format!("{SET_ASIDE_PREFIX}node-{node}-{:08x}", standing.directory >> 32));
+fn set_aside(dir: &Path, state: &DurableState) -> io::Result<()> {
+    let node = state.identity.map_or(0, |identity| identity.node);
+    let aside = dir.join(format!("{SET_ASIDE_PREFIX}node-{node}-{:08x}", state.directory >> 32));
     DirBuilder::new().recursive(true).mode(0o700).create(&aside)?;
 
     let entries: Vec<_> = fs::read_dir(dir)?.collect::<Result<_, _>>()?;
@@ -208,7 +209,7 @@ mod tests {
     fn a_dropped_record_is_unlocked_although_a_child_process_shares_its_descriptor() {
         let dir = tempfile::tempdir().unwrap();
         let record = Record::open(dir.path()).unwrap();
-        let _of_child = record.handle.try_clone().unwrap();
+        let _child_descriptor = record.handle.try_clone().unwrap();
         assert!(Record::open(dir.path()).is_err());
 
         drop(record);

@@ -1,6 +1,7 @@
 //! The reports that nodes exchange to find their cluster, and the result of one round of requests.
 //!
-//! Reports travel as JSON, so that a later version may add fields.
+//! Reports travel as JSON, so that a later version may add fields. The `serde(rename)` attributes give the
+//! released names of fields, which other versions send and which are stored on disk. They must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,21 +12,21 @@ pub(super) type DirectoryId = u64;
 
 /// A node's identity: its cluster id and its node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct NodeIdentity {
     pub(super) cluster: u64,
     pub(super) node: u64,
 }
 
-/// A proposal that lists the directories which bootstrap a cluster. Plans are ordered by ballot number first.
+/// A proposal that lists the directories which bootstrap a cluster. Proposals are ordered by ballot number first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Plan {
+pub(super) struct Proposal {
     pub(super) ballot: u64,
     /// The address and directory id of each initial member. The first gets node id 1, the second node id 2, and so on.
     pub(super) founders: Vec<(String, DirectoryId)>,
 }
 
-impl Plan {
-    /// The id of the planned cluster. It is as random as the directories' ids, and below 2^53.
+impl Proposal {
+    /// The id of the proposed cluster. It is as random as the directories' ids, and below 2^53.
     pub(super) fn cluster(&self) -> u64 {
         const ODD_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -33,10 +34,10 @@ impl Plan {
         1 << 52 | self.founders.iter().fold(self.ballot, mix) >> 12
     }
 
-    /// The cluster id and node id that this plan assigns to `directory`.
-    pub(super) fn place_of(&self, directory: DirectoryId) -> Option<Place> {
+    /// The cluster id and node id that this proposal assigns to `directory`.
+    pub(super) fn identity_of(&self, directory: DirectoryId) -> Option<NodeIdentity> {
         let (node, _) = (1..).zip(&self.founders).find(|(_, (_, id))| *id == directory)?;
-        Some(Place { cluster: self.cluster(), node })
+        Some(NodeIdentity { cluster: self.cluster(), node })
     }
 
     pub(super) fn has(&self, directory: DirectoryId) -> bool {
@@ -47,39 +48,43 @@ impl Plan {
 /// A directory's durable discovery state: its promises and its identity. It is written to disk before any other node
 /// learns of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Standing {
+pub(super) struct DurableState {
     pub(super) directory: DirectoryId,
-    /// The plans that the directory has agreed to, in ascending order.
-    pub(super) agreed: Vec<Plan>,
+    /// The proposals that the directory has accepted, in ascending order.
+    #[serde(rename = "agreed")]
+    pub(super) accepted: Vec<Proposal>,
     /// The cluster that the directory has seen in its list, and wants to join.
-    pub(super) wants: Option<u64>,
+    #[serde(rename = "wants")]
+    pub(super) joining: Option<u64>,
     /// `None` while the directory is empty. Once set, it never changes.
-    pub(super) place: Option<Place>,
+    #[serde(rename = "place")]
+    pub(super) identity: Option<NodeIdentity>,
     /// Whether an operator removed the node that last ran here. If so, the node's own member list may be stale, and is
     /// not sufficient for it to rejoin.
     #[serde(default)]
     pub(super) was_removed_by_hand: bool,
 }
 
-impl Standing {
-    /// The plan from which this directory got its identity. `None` if it has no identity yet, or joined an existing
+impl DurableState {
+    /// The proposal from which this directory got its identity. `None` if it has no identity yet, or joined an existing
     /// cluster.
-    pub(super) fn founded(&self) -> Option<&Plan> {
-        let place = self.place?;
-        self.agreed.iter().find(|plan| plan.place_of(self.directory) == Some(place))
+    pub(super) fn founded(&self) -> Option<&Proposal> {
+        let identity = self.identity?;
+        self.accepted.iter().find(|proposal| proposal.identity_of(self.directory) == Some(identity))
     }
 
     /// The cluster that this directory belongs to, or wants to join.
     pub(super) fn cluster(&self) -> Option<u64> {
-        self.place.map(|place| place.cluster).or(self.wants)
+        self.identity.map(|identity| identity.cluster).or(self.joining)
     }
 }
 
 /// The membership decisions that only a leader reports. All of them are committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Rulings {
+pub(super) struct LeaderDecisions {
     /// The node ids of the learners that this leader has added for empty directories.
-    pub(super) numbers: BTreeMap<DirectoryId, u64>,
+    #[serde(rename = "numbers")]
+    pub(super) assigned_ids: BTreeMap<DirectoryId, u64>,
     /// The removed nodes that no group needs any more.
     pub(super) released: BTreeSet<u64>,
     /// The feature level that a new node must support.
@@ -89,7 +94,8 @@ pub(super) struct Rulings {
 /// The state that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Report {
-    pub(super) standing: Standing,
+    #[serde(rename = "standing")]
+    pub(super) state: DurableState,
     /// The node's addresses as a configuration stores them: `peer` or `peer/client`.
     pub(super) address: String,
     /// The peer addresses in the node's list. `None` if its last look-up has failed.
@@ -100,7 +106,8 @@ pub(super) struct Report {
     pub(super) level: u32,
     /// The peer address of its leader.
     pub(super) leader: Option<String>,
-    pub(super) rulings: Option<Rulings>,
+    #[serde(rename = "rulings")]
+    pub(super) decisions: Option<LeaderDecisions>,
     /// Whether the node has not found itself listed, so that no leader may add it.
     #[serde(default)]
     pub(super) stays_out: bool,
@@ -109,8 +116,8 @@ pub(super) struct Report {
     pub(super) is_starting: bool,
 }
 
-/// The answers of one round, by the peer address that was asked.
-pub(super) type Answers = BTreeMap<String, Report>;
+/// The reports received in one round, by the peer address that was asked.
+pub(super) type Replies = BTreeMap<String, Report>;
 
 /// The peer address in `peer` or `peer/client`.
 pub(super) fn peer_of(address: &str) -> &str {

@@ -4,52 +4,53 @@
 //!
 //! # Bootstrap
 //!
-//! Bootstrap is an agreement by ballots. A proposal (`Plan`) has a ballot number, and lists the initial members, or
+//! Bootstrap is an agreement by ballots, similar to Paxos, except that a proposal must be accepted by all of its
+//! members and not just by a majority. A [`Proposal`] has a ballot number, and lists the initial members, or
 //! *founders*, by the random ids of their data directories. Each directory takes two steps:
 //!
-//! - It *agrees* to a plan. It does so only if every listed address replies, at least the expected number of
+//! - It *accepts* a proposal. It does so only if every listed address replies, at least the expected number of
 //!   directories reply, and none of them knows of an existing cluster.
-//! - Once it has seen that all founders have agreed, it *founds* the cluster: it takes the node id that the plan
-//!   assigns to it. Raft's own bootstrap follows, and needs a majority of the founders.
+//! - Once it has seen that all founders have accepted it, it *founds* the cluster: it adopts the node id that the
+//!   proposal assigns to it. Raft's own bootstrap follows, and needs a majority of the founders.
 //!
 //! Each step is on disk before another node learns of it, so a crash only causes a step to be repeated. A wiped
-//! directory gets a new id, so an agreement from before the wipe does not count for it.
+//! directory gets a new id, so a proposal that it accepted before the wipe does not count as accepted by it.
 //!
-//! A plan must be replaced if a founder is wiped, changes its address, or was missing from a list. However, another
-//! founder may already have seen all agreements to the old plan, and have founded it. Three rules prevent a split
-//! brain:
+//! A proposal must be replaced if a founder is wiped, changes its address, or was missing from a list. However, another
+//! founder may already have seen that all founders accepted the old proposal, and have founded it. Three rules prevent
+//! a split brain:
 //!
-//! 1. A directory agrees to plans in ascending order, and agrees to no plan after it has founded one.
-//! 2. It agrees to a plan only if that plan includes a majority of the founders of every plan that it agreed to
-//!    earlier.
-//! 3. It normally founds only its latest plan. It may found an earlier plan P only if there is a *witness*: another
-//!    directory that has founded P as its own latest plan, and is included in every later plan that this directory has
-//!    agreed to.
+//! 1. A directory accepts proposals in ascending order, and accepts no proposal after it has founded one.
+//! 2. It accepts a proposal only if that proposal includes a majority of the founders of every proposal that it
+//!    accepted earlier.
+//! 3. It normally founds only its latest proposal. It may found an earlier proposal P only if there is a *witness*:
+//!    another directory that has founded P as its own latest proposal, and is included in every later proposal that
+//!    this directory has accepted.
 //!
-//! To see why this is safe, note that a plan is founded only after all its founders have agreed to it. Now let P < Q be
-//! two plans that share a directory, and suppose that each has the agreement of all its founders. By rule 2, Q includes
-//! a majority of P's founders. Each directory in that majority has agreed to Q, so by rule 3 it can found P only with a
-//! witness that is in Q. No such witness exists, because all of Q's founders have agreed to Q, whereas a witness has
-//! not: its latest plan was P when it founded P, and by rule 1 it agrees to nothing afterwards. So P is never founded
-//! by a majority, and never elects a leader: P is *void*. A founder of P therefore holds no write. When it meets a
-//! founder of Q, it sets its directory aside and joins Q's cluster.
+//! To see why this is safe, note that a proposal is founded only after all its founders have accepted it. Now let P < Q
+//! be two proposals that share a directory, and suppose that each has been accepted by all its founders. By rule 2, Q
+//! includes a majority of P's founders. Each directory in that majority has accepted Q, so by rule 3 it can found P
+//! only with a witness that is in Q. No such witness exists, because all of Q's founders have accepted Q, whereas a
+//! witness has not: its latest proposal was P when it founded P, and by rule 1 it accepts nothing afterwards. So P is
+//! never founded by a majority, and never elects a leader: P is *void*. A founder of P therefore holds no write. When
+//! it meets a founder of Q, it sets its directory aside and joins Q's cluster.
 //!
-//! These rules do not constrain plans that share no directory. The expected number of nodes must therefore be more than
-//! half of the nodes that start empty at the same time; with a fixed list, it is all of them. If all directories of a
-//! cluster are missing at once, even if their disks are only unmounted, these rules cannot tell that from a first
+//! These rules do not constrain proposals that share no directory. The expected number of nodes must therefore be more
+//! than half of the nodes that start empty at the same time; with a fixed list, it is all of them. If all directories
+//! of a cluster are missing at once, even if their disks are only unmounted, these rules cannot tell that from a first
 //! start.
 //!
-//! Crashes alone cannot block the bootstrap forever. A later plan keeps every founder that is merely unreachable, so
-//! the first directory that founds a plan is a witness for all the others. A founder counts as gone only if it is also
-//! no longer listed, and the latest plan is overdue (`is_plan_overdue`).
+//! Crashes alone cannot block the bootstrap forever. A later proposal keeps every founder that is merely unreachable,
+//! so the first directory that founds a proposal is a witness for all the others. A founder counts as gone only if it
+//! is also no longer listed, and the latest proposal is overdue (`is_proposal_overdue`).
 //!
 //! # Joining
 //!
-//! Once a directory has seen an existing cluster at a listed address, it never agrees to a plan again. It accepts only
+//! Once a directory has seen an existing cluster at a listed address, it never accepts a proposal again. It adopts only
 //! a node id that a leader has committed for this particular directory, and starts as a learner. So two directories
 //! never share a node id, and an empty directory never votes or acknowledges entries in the name of an earlier one.
 //!
-//! A node requests and accepts a node id only while it appears in its own list. Its own list is sufficient, so that a
+//! A node requests and adopts a node id only while it appears in its own list. Its own list is sufficient, so that a
 //! node whose fixed list is longer than the members' can join. A node that an operator has removed must also appear in
 //! a member's list. Both conditions can only delay a step, so the safety arguments above do not depend on them.
 //!
@@ -63,16 +64,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oarlock_kvserver::NodeMistake;
 
-use super::report::{Answers, DirectoryId, Place, Plan, Report, Standing, peer_of};
+use super::report::{DirectoryId, DurableState, NodeIdentity, Proposal, Replies, Report, peer_of};
 
 /// The next step of an empty directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    Agree(Plan),
+    Accept(Proposal),
     /// Ask to join this cluster, and never bootstrap from now on.
-    Want(u64),
+    Join(u64),
     /// Create a store with this cluster id and node id, as a founder or as a learner.
-    Take(Place),
+    Adopt(NodeIdentity),
     Wait(Obstacle),
 }
 
@@ -87,10 +88,10 @@ pub(super) enum Obstacle {
     Silent(Vec<String>),
     /// Only this many distinct nodes were found, which is not enough to bootstrap.
     TooFew(usize),
-    /// The other founders have not all agreed yet.
+    /// The other founders have not all accepted the proposal yet.
     Agreement,
-    /// A new plan would not include a majority of the founders of an earlier plan. The missing founders may have
-    /// bootstrapped a cluster.
+    /// A new proposal would not include a majority of the founders of an earlier proposal. The missing founders may
+    /// have bootstrapped a cluster.
     FoundersGone,
     /// The node may not bootstrap, and no cluster answers.
     NoCluster,
@@ -103,7 +104,7 @@ pub(super) enum Obstacle {
     /// The cluster is at this feature level, which the node does not support.
     Level(u32),
     /// The leader has not committed a node id for this directory yet.
-    Number,
+    NodeId,
 }
 
 impl Obstacle {
@@ -119,7 +120,7 @@ impl Obstacle {
             Self::Clusters(_) => "several_clusters",
             Self::NoLeader(_) => "no_leader",
             Self::Level(_) => "level",
-            Self::Number => "no_number",
+            Self::NodeId => "no_number",
         }
     }
 }
@@ -128,61 +129,64 @@ impl Obstacle {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Circumstances {
     pub(super) may_bootstrap: bool,
-    /// Whether the latest plan is old enough to stop waiting for a founder that is no longer listed and does not reply.
-    pub(super) is_plan_overdue: bool,
+    /// Whether the latest proposal is old enough to stop waiting for a founder that is no longer listed and does not
+    /// reply.
+    pub(super) is_proposal_overdue: bool,
 }
 
-/// Returns the next step of an empty node. `own` is its report, and `answers` are the reports that it received
+/// Returns the next step of an empty node. `own` is its report, and `replies` are the reports that it received
 /// afterwards.
-pub(super) fn step_of_empty(own: &Report, answers: &Answers, circumstances: Circumstances) -> Step {
-    let me = &own.standing;
-    if let Some(place) = place_as_founder(me, answers) {
-        return Step::Take(place);
+pub(super) fn next_step(own: &Report, replies: &Replies, circumstances: Circumstances) -> Step {
+    let me = &own.state;
+    if let Some(identity) = identity_as_founder(me, replies) {
+        return Step::Adopt(identity);
     }
 
-    let listed = match list_with_self(own, answers) {
+    let listed = match list_with_self(own, replies) {
         Ok(listed) => listed,
         Err(obstacle) => return Step::Wait(obstacle),
     };
-    if let Some(place) = place_as_learner(me, answers) {
-        return Step::Take(place);
+    if let Some(identity) = identity_as_learner(me, replies) {
+        return Step::Adopt(identity);
     }
 
-    let at_listed = || answers.iter().filter(|(address, _)| listed.contains(*address));
+    let at_listed = || replies.iter().filter(|(address, _)| listed.contains(*address));
     let cluster_at = |(address, report): (&String, &Report)| {
-        Some((report.standing.place?.cluster, address.clone()))
+        Some((report.state.identity?.cluster, address.clone()))
     };
     let clusters: BTreeMap<u64, String> = at_listed().filter_map(cluster_at).collect();
-    match (clusters.keys().next().copied(), me.wants) {
+    match (clusters.keys().next().copied(), me.joining) {
         _ if clusters.len() > 1 => Step::Wait(Obstacle::Clusters(clusters)),
-        (Some(cluster), wanted) if wanted != Some(cluster) => Step::Want(cluster),
-        (_, Some(cluster)) => Step::Wait(obstacle_to_joining(own, cluster, answers)),
+        (Some(cluster), wanted) if wanted != Some(cluster) => Step::Join(cluster),
+        (_, Some(cluster)) => Step::Wait(obstacle_to_joining(own, cluster, replies)),
         _ if !circumstances.may_bootstrap => Step::Wait(Obstacle::NoCluster),
-        _ => agreement(own, listed, answers, circumstances).map_or_else(Step::Wait, Step::Agree),
+        _ => {
+            next_proposal(own, listed, replies, circumstances).map_or_else(Step::Wait, Step::Accept)
+        }
     }
 }
 
 /// Whether the node with the report `own` does not count as listed, in which case no leader may add it.
-pub(super) fn stays_out(own: &Report, answers: &Answers) -> bool {
-    list_with_self(own, answers).is_err()
+pub(super) fn stays_out(own: &Report, replies: &Replies) -> bool {
+    list_with_self(own, replies).is_err()
 }
 
 /// Returns the member list from the report `own`, if that node counts as listed.
 fn list_with_self<'a>(
     own: &'a Report,
-    answers: &Answers,
+    replies: &Replies,
 ) -> Result<&'a BTreeSet<String>, Obstacle> {
-    let me = &own.standing;
+    let me = &own.state;
     let is_mine = |address: &String| {
-        answers.get(address).is_some_and(|report| report.standing.directory == me.directory)
+        replies.get(address).is_some_and(|report| report.state.directory == me.directory)
     };
     let listed = own.listed.as_ref().filter(|listed| listed.iter().any(is_mine));
     let listed = listed.ok_or(Obstacle::NotListed)?;
 
     let is_member = |report: &&Report| {
-        report.standing.place.is_some() && report.standing.directory != me.directory
+        report.state.identity.is_some() && report.state.directory != me.directory
     };
-    let lists_of_members = answers.values().filter(is_member).filter_map(|it| it.listed.as_ref());
+    let lists_of_members = replies.values().filter(is_member).filter_map(|it| it.listed.as_ref());
     let needs_members_list = me.was_removed_by_hand && !NodeMistake::RejoinsAfterRemoval.is_made();
     if needs_members_list && !lists_of_members.flatten().any(is_mine) {
         return Err(Obstacle::Removed);
@@ -190,94 +194,98 @@ fn list_with_self<'a>(
     Ok(listed)
 }
 
-/// Returns the cluster id and node id of `me` in a plan that all founders have agreed to, if rule 3 allows `me` to
-/// found that plan.
-fn place_as_founder(me: &Standing, answers: &Answers) -> Option<Place> {
-    let others = || answers.values().map(|report| &report.standing);
-    let latest = me.agreed.last()?;
-    let has_agreed = |&(_, id): &(String, DirectoryId)| {
-        others().any(|other| other.directory == id && other.agreed.last() == Some(latest))
+/// Returns the cluster id and node id of `me` in a proposal that all founders have accepted, if rule 3 allows `me` to
+/// found that proposal.
+fn identity_as_founder(me: &DurableState, replies: &Replies) -> Option<NodeIdentity> {
+    let others = || replies.values().map(|report| &report.state);
+    let latest = me.accepted.last()?;
+    let has_accepted = |&(_, id): &(String, DirectoryId)| {
+        others().any(|other| other.directory == id && other.accepted.last() == Some(latest))
     };
-    let is_planned = |cluster| me.agreed.iter().any(|plan| plan.cluster() == cluster);
-    let knows_no_other = others().filter_map(Standing::cluster).all(is_planned);
-    let is_first = knows_no_other && latest.founders.iter().all(has_agreed);
+    let is_proposed = |cluster| me.accepted.iter().any(|proposal| proposal.cluster() == cluster);
+    let knows_no_other = others().filter_map(DurableState::cluster).all(is_proposed);
+    let is_first = knows_no_other && latest.founders.iter().all(has_accepted);
     if is_first || others().any(|it| it.founded() == Some(latest)) {
-        return latest.place_of(me.directory);
+        return latest.identity_of(me.directory);
     }
 
     others().find_map(|witness| {
-        let plan = witness.founded().filter(|&plan| witness.agreed.last() == Some(plan))?;
-        let mut later = me.agreed.iter().filter(|&other| other > plan);
-        later.all(|other| other.has(witness.directory)).then(|| plan.place_of(me.directory))?
+        let proposal =
+            witness.founded().filter(|&proposal| witness.accepted.last() == Some(proposal))?;
+        let mut later = me.accepted.iter().filter(|&other| other > proposal);
+        later
+            .all(|other| other.has(witness.directory))
+            .then(|| proposal.identity_of(me.directory))?
     })
 }
 
-fn place_as_learner(me: &Standing, answers: &Answers) -> Option<Place> {
-    answers.values().find_map(|leader| {
-        let cluster = leader.standing.place?.cluster;
-        let node = *leader.rulings.as_ref()?.numbers.get(&me.directory)?;
-        (me.wants == Some(cluster)).then_some(Place { cluster, node })
+fn identity_as_learner(me: &DurableState, replies: &Replies) -> Option<NodeIdentity> {
+    replies.values().find_map(|leader| {
+        let cluster = leader.state.identity?.cluster;
+        let node = *leader.decisions.as_ref()?.assigned_ids.get(&me.directory)?;
+        (me.joining == Some(cluster)).then_some(NodeIdentity { cluster, node })
     })
 }
 
-fn obstacle_to_joining(own: &Report, cluster: u64, answers: &Answers) -> Obstacle {
-    let mut members = answers.values().filter(|it| it.standing.cluster() == Some(cluster));
-    match members.find_map(|member| member.rulings.as_ref()) {
+fn obstacle_to_joining(own: &Report, cluster: u64, replies: &Replies) -> Obstacle {
+    let mut members = replies.values().filter(|it| it.state.cluster() == Some(cluster));
+    match members.find_map(|member| member.decisions.as_ref()) {
         None => Obstacle::NoLeader(cluster),
-        Some(rulings) if rulings.level > own.level => Obstacle::Level(rulings.level),
-        Some(_) => Obstacle::Number,
+        Some(decisions) if decisions.level > own.level => Obstacle::Level(decisions.level),
+        Some(_) => Obstacle::NodeId,
     }
 }
 
-/// Returns the next plan that the node should agree to, or the reason why it must wait.
-fn agreement(
+/// Returns the next proposal that the node should accept, or the reason why it must wait.
+fn next_proposal(
     own: &Report,
     listed: &BTreeSet<String>,
-    answers: &Answers,
+    replies: &Replies,
     circumstances: Circumstances,
-) -> Result<Plan, Obstacle> {
-    if let Some((address, _)) = answers.iter().find(|(_, it)| it.standing.cluster().is_some()) {
+) -> Result<Proposal, Obstacle> {
+    if let Some((address, _)) = replies.iter().find(|(_, it)| it.state.cluster().is_some()) {
         return Err(Obstacle::KnowsCluster(address.clone()));
     }
 
     // A node may answer at several addresses, and counts once.
-    let founder = |report: &Report| (report.address.clone(), report.standing.directory);
-    let founders: BTreeSet<_> = answers.values().map(founder).collect();
-    let mut plan = Plan { ballot: 0, founders: founders.into_iter().collect() };
+    let founder = |report: &Report| (report.address.clone(), report.state.directory);
+    let founders: BTreeSet<_> = replies.values().map(founder).collect();
+    let mut proposal = Proposal { ballot: 0, founders: founders.into_iter().collect() };
 
-    let agreed = &own.standing.agreed;
-    let earlier = agreed.last().into_iter().flat_map(|latest| &latest.founders);
-    let awaited = earlier.filter(|(_, id)| !plan.has(*id) && !circumstances.is_plan_overdue);
+    let accepted = &own.state.accepted;
+    let earlier = accepted.last().into_iter().flat_map(|latest| &latest.founders);
+    let awaited =
+        earlier.filter(|(_, id)| !proposal.has(*id) && !circumstances.is_proposal_overdue);
     let needed = listed.iter().map(String::as_str).chain(awaited.map(|(at, _)| peer_of(at)));
-    let silent: BTreeSet<_> = needed.filter(|address| !answers.contains_key(*address)).collect();
+    let silent: BTreeSet<_> = needed.filter(|address| !replies.contains_key(*address)).collect();
     if !silent.is_empty() {
         return Err(Obstacle::Silent(silent.into_iter().map(str::to_owned).collect()));
     }
 
-    let directories: BTreeSet<_> = plan.founders.iter().map(|(_, id)| id).collect();
-    let addresses: BTreeSet<_> = plan.founders.iter().map(|(at, _)| peer_of(at)).collect();
+    let directories: BTreeSet<_> = proposal.founders.iter().map(|(_, id)| id).collect();
+    let addresses: BTreeSet<_> = proposal.founders.iter().map(|(at, _)| peer_of(at)).collect();
     let count = directories.len().min(addresses.len());
-    if count < own.expect || count < plan.founders.len() {
+    if count < own.expect || count < proposal.founders.len() {
         return Err(Obstacle::TooFew(count));
     }
 
-    let is_mostly_kept = |earlier: &Plan| {
-        let kept = earlier.founders.iter().filter(|(_, id)| plan.has(*id));
+    let is_mostly_kept = |earlier: &Proposal| {
+        let kept = earlier.founders.iter().filter(|(_, id)| proposal.has(*id));
         2 * kept.count() > earlier.founders.len()
     };
-    if !agreed.iter().all(is_mostly_kept) {
+    if !accepted.iter().all(is_mostly_kept) {
         return Err(Obstacle::FoundersGone);
     }
 
-    // Only a node whose own plan is outdated raises the ballot. The others then adopt its plan.
-    let latest = answers.values().filter_map(|report| report.standing.agreed.last());
-    let same = latest.clone().filter(|other| other.founders == plan.founders).max();
-    match same.filter(|&same| Some(same) >= agreed.last()) {
-        Some(same) if Some(same) == agreed.last() => return Err(Obstacle::Agreement),
-        Some(same) => plan.ballot = same.ballot,
-        None => plan.ballot = latest.chain(agreed).map(|it| it.ballot).max().unwrap_or(0) + 1,
+    // Only a node whose own proposal is outdated raises the ballot. The others then adopt its proposal.
+    let latest = replies.values().filter_map(|report| report.state.accepted.last());
+    let same = latest.clone().filter(|other| other.founders == proposal.founders).max();
+    match same.filter(|&same| Some(same) >= accepted.last()) {
+        Some(same) if Some(same) == accepted.last() => return Err(Obstacle::Agreement),
+        Some(same) => proposal.ballot = same.ballot,
+        None => proposal.ballot = latest.chain(accepted).map(|it| it.ballot).max().unwrap_or(0) + 1,
     }
-    Ok(plan)
+    Ok(proposal)
 }
 
 /// Why a node cannot continue with its current cluster id and node id.
@@ -285,49 +293,53 @@ fn agreement(
 pub(super) enum Verdict {
     /// The node was removed. It sets its directory aside.
     Released,
-    /// The node has founded a void plan. It sets its directory aside.
+    /// The node has founded a void proposal. It sets its directory aside.
     Void,
     /// Most listed nodes belong to other clusters, and the node either reaches no other node of its own cluster, or too
     /// few to form a majority of the expected nodes. The node stops. The fields identify one of the other clusters.
     Foreign { cluster: u64, address: String },
 }
 
-/// Decides whether a node must give up its identity or stop. `own` is its report, and `answers` are the reports that it
+/// Decides whether a node must give up its identity or stop. `own` is its report, and `replies` are the reports that it
 /// received afterwards.
-pub(super) fn verdict_on(own: &Report, answers: &Answers) -> Option<Verdict> {
-    let me = &own.standing;
-    let place = me.place?;
-    let cluster_of = |report: &Report| report.standing.place.map(|place| place.cluster);
-    let others = || answers.values().filter(|other| other.standing.directory != me.directory);
+pub(super) fn verdict_on(own: &Report, replies: &Replies) -> Option<Verdict> {
+    let me = &own.state;
+    let identity = me.identity?;
+    let cluster_of = |report: &Report| report.state.identity.map(|identity| identity.cluster);
+    let others = || replies.values().filter(|other| other.state.directory != me.directory);
 
-    let fellows = || others().filter(|other| cluster_of(other) == Some(place.cluster));
-    if fellows().filter_map(|it| it.rulings.as_ref()).any(|it| it.released.contains(&place.node)) {
+    let same_cluster = || others().filter(|other| cluster_of(other) == Some(identity.cluster));
+    if same_cluster()
+        .filter_map(|it| it.decisions.as_ref())
+        .any(|it| it.released.contains(&identity.node))
+    {
         return Some(Verdict::Released);
     }
 
-    let supersedes = |other: &Standing, plan: &Plan| {
-        other.agreed.contains(plan) && other.founded().is_some_and(|later| later > plan)
+    let supersedes = |other: &DurableState, proposal: &Proposal| {
+        other.accepted.contains(proposal) && other.founded().is_some_and(|later| later > proposal)
     };
-    if me.founded().is_some_and(|plan| others().any(|other| supersedes(&other.standing, plan))) {
+    if me.founded().is_some_and(|proposal| others().any(|other| supersedes(&other.state, proposal)))
+    {
         return Some(Verdict::Void);
     }
 
     // A wrong list must not stop a cluster that works.
-    let fellows: BTreeSet<_> = fellows().map(|fellow| fellow.standing.directory).collect();
-    if !fellows.is_empty() && 2 * (fellows.len() + 1) > own.expect {
+    let same_cluster: BTreeSet<_> = same_cluster().map(|other| other.state.directory).collect();
+    if !same_cluster.is_empty() && 2 * (same_cluster.len() + 1) > own.expect {
         return None;
     }
 
-    // A founder of a void plan does not count as another cluster, because it will set its own directory aside.
-    let is_void = |other: &Standing| other.founded().is_some_and(|plan| supersedes(me, plan));
+    // A founder of a void proposal does not count as another cluster, because it will set its own directory aside.
+    let is_void =
+        |other: &DurableState| other.founded().is_some_and(|proposal| supersedes(me, proposal));
     // A serving node ignores nodes that are still starting. If it stopped because of them, they would no longer see a
     // conflicting cluster, and would begin to serve in its place.
     let counts = |other: &&Report| own.is_starting || !other.is_starting;
     let listed = own.listed.as_ref()?;
     let foreign = |address: &String| {
-        let other =
-            answers.get(address).filter(counts).filter(|other| !is_void(&other.standing))?;
-        let cluster = cluster_of(other).filter(|&cluster| cluster != place.cluster)?;
+        let other = replies.get(address).filter(counts).filter(|other| !is_void(&other.state))?;
+        let cluster = cluster_of(other).filter(|&cluster| cluster != identity.cluster)?;
         Some(Verdict::Foreign { cluster, address: address.clone() })
     };
     let is_majority = 2 * listed.iter().filter_map(foreign).count() > listed.len().max(own.expect);

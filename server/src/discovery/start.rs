@@ -14,15 +14,15 @@ use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
 
-use super::list::{client_addr_beside, own_among};
+use super::exchange::{ReportClient, ReportService};
+use super::list::{default_client_addr, own_among};
 use super::newcomer::Newcomer;
 use super::notice::Notice;
-use super::reconciler::{Dismissal, Memory, Reconciler};
+use super::reconciler::{ExitReason, Reconciler, ReconcilerState};
 use super::record::{Record, Store};
 use super::redirect::Redirects;
-use super::report::{Place, Report};
+use super::report::{NodeIdentity, Report};
 use super::rules::Obstacle;
-use super::survey::{ReportService, Survey};
 use crate::config::{Config, ListedMembers, Member, address_for_others};
 use crate::error::Error;
 use crate::handle::Handle;
@@ -45,15 +45,15 @@ pub(crate) struct Discovery {
     reports: Arc<ReportService>,
     redirects: Option<Arc<Redirects>>,
     /// When the node got its id, or `None` if its directory already had one at startup.
-    placed_at: Option<Instant>,
+    identified_at: Option<Instant>,
 }
 
 /// A handle to the `discovery` thread, through which that thread tells the node to exit. Dropping this value stops the
 /// thread, and unlocks the directory.
-pub(crate) struct Dismissals {
+pub(crate) struct DiscoveryHandle {
     /// Receives a message if the node must exit.
-    pub(crate) received: Receiver<Dismissal>,
-    place: Place,
+    pub(crate) received: Receiver<ExitReason>,
+    identity: NodeIdentity,
     dir: PathBuf,
     record: Record,
     _stop: Sender<()>,
@@ -82,7 +82,7 @@ impl Discovery {
         let Some(peer_addr) = peer_addr else { return Ok(None) };
         let client_addr = match &members.client_addr {
             Some(address) => address.clone(),
-            None => client_addr_beside(&peer_addr)?,
+            None => default_client_addr(&peer_addr)?,
         };
 
         // Bind first: if an address is in use, the node fails before it touches the disk, and before other nodes rely
@@ -97,7 +97,7 @@ impl Discovery {
         let advertised = address_for_others(&client_addr).ok();
         let own = Member::new(0, &peer_addr, advertised);
         let reports = ReportService::new(Report {
-            standing: record.standing().clone(),
+            state: record.state().clone(),
             address: own.address(),
             expect: members.expected(),
             level: config.hold_level.unwrap_or(Level::HIGHEST).number(),
@@ -106,9 +106,9 @@ impl Discovery {
             ..Report::default()
         });
 
-        let was_empty = record.standing().place.is_none();
-        let place = if let Some(place) = record.standing().place {
-            place
+        let was_empty = record.state().identity.is_none();
+        let identity = if let Some(identity) = record.state().identity {
+            identity
         } else {
             log::info!("{} is empty: looking for the other nodes, as {peer_addr}", dir.display());
             let no_node = Identity { cluster_id: 0, node_id: 0 };
@@ -117,17 +117,24 @@ impl Discovery {
             let _server = TcpServer::listen(listener, options)
                 .map_err(|reason| Error::io("cannot start a thread", reason))?;
 
-            let survey = Survey::new(secret.clone());
+            let report_client = ReportClient::new(secret.clone());
             let record = &mut record;
-            let newcomer =
-                Newcomer { members, config, handle, record, reports: &reports, survey, startup };
-            let Some(place) = newcomer.find_place()? else { return Ok(None) };
-            place
+            let newcomer = Newcomer {
+                members,
+                config,
+                handle,
+                record,
+                reports: &reports,
+                report_client,
+                startup,
+            };
+            let Some(identity) = newcomer.find_identity()? else { return Ok(None) };
+            identity
         };
 
         Ok(Some(Self {
-            id: place.node,
-            cluster_id: place.cluster,
+            id: identity.node,
+            cluster_id: identity.cluster,
             peer_addr,
             client_addr,
             members: members.clone(),
@@ -136,7 +143,7 @@ impl Discovery {
             record,
             reports,
             redirects: None,
-            placed_at: was_empty.then(Instant::now),
+            identified_at: was_empty.then(Instant::now),
         }))
     }
 
@@ -145,7 +152,8 @@ impl Discovery {
     pub(crate) fn complete(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         self.record.mark(Store::Used)?;
 
-        let founders = self.record.standing().founded().into_iter().flat_map(|plan| &plan.founders);
+        let founders =
+            self.record.state().founded().into_iter().flat_map(|proposal| &proposal.founders);
         let addresses = (1..).map(PeerId).zip(founders.map(|(address, _)| address.clone()));
         cluster.initial = Configuration::of_voters_at(addresses.collect());
 
@@ -162,61 +170,63 @@ impl Discovery {
         monitor: &Monitor,
         listener: SiteListener,
         to_peers: Arc<dyn Service>,
-    ) -> Result<(TcpServer, Dismissals), Error> {
+    ) -> Result<(TcpServer, DiscoveryHandle), Error> {
         let server = listener.serve_with_clients(to_peers, self.reports.clone())?;
         let Self { id, cluster_id, dir, record, .. } = self;
         let reports = Arc::clone(&self.reports);
         monitor.add_source(move |notes| notes.listing = Some(reports.listing()));
 
-        let place = Place { cluster: cluster_id, node: id };
+        let identity = NodeIdentity { cluster: cluster_id, node: id };
         let mut reconciler = Reconciler {
             members: self.members,
-            place,
+            identity,
             groups: Arc::clone(groups),
             reports: self.reports,
             redirects: self.redirects.expect("the cluster was completed"),
-            survey: Survey::new(self.secret),
-            memory: Memory::new(self.placed_at),
+            report_client: ReportClient::new(self.secret),
+            state: ReconcilerState::new(self.identified_at),
         };
 
         let (sender, received) = bounded(1);
         let (stop, stopped) = bounded(0);
-        let mut dismissals = Dismissals { received, place, dir, record, _stop: stop };
-        reconciler.check_if_alone().map_err(|dismissal| dismissals.accept(dismissal))?;
+        let mut discovery_handle = DiscoveryHandle { received, identity, dir, record, _stop: stop };
+        reconciler
+            .check_if_alone()
+            .map_err(|exit_reason| discovery_handle.prepare_exit(exit_reason))?;
         reconciler.reports.update(|report| report.is_starting = false);
 
         let body = move || {
-            if let Some(dismissal) = reconciler.run(&stopped) {
+            if let Some(exit_reason) = reconciler.run(&stopped) {
                 // Sending fails only if the node is already stopping.
-                _ = sender.send(dismissal);
+                _ = sender.send(exit_reason);
             }
         };
         // The thread may hang in a DNS lookup, so it is never joined.
         let thread = Thread::needed("discovery").spawn_detached(body);
         thread.map_err(|reason| Error::io("cannot start the thread for discovery", reason))?;
-        Ok((server, dismissals))
+        Ok((server, discovery_handle))
     }
 }
 
-impl Dismissals {
+impl DiscoveryHandle {
     /// Prepares the directory for the node's next start, and returns the error with which the node exits.
-    pub(crate) fn accept(&mut self, dismissal: Dismissal) -> Error {
-        let Place { cluster: own_cluster, node } = self.place;
-        match dismissal {
-            Dismissal::SetAside(why) => {
+    pub(crate) fn prepare_exit(&mut self, exit_reason: ExitReason) -> Error {
+        let NodeIdentity { cluster: own_cluster, node } = self.identity;
+        match exit_reason {
+            ExitReason::SetAside(why) => {
                 log::warn!(
                     "node {node} sets its directory aside, and rejoins as a new node: {why}"
                 );
                 self.record.mark_leaving(false).err().unwrap_or(Error::MustRejoin)
             }
-            Dismissal::Removed { is_by_hand } => {
+            ExitReason::Removed { is_by_hand } => {
                 log::warn!(
                     "node {node} sets its directory aside, because it was removed; it rejoins as a new node if it is \
                      listed"
                 );
                 self.record.mark_leaving(is_by_hand).err().unwrap_or(Error::MustRejoin)
             }
-            Dismissal::Foreign { cluster, address } => Error::Unusable(format!(
+            ExitReason::Foreign { cluster, address } => Error::Unusable(format!(
                 "{} holds node {node} of cluster {own_cluster}, but most listed nodes belong to other clusters, such \
                  as {address} of cluster {cluster}. Correct the list; or, to join that cluster as a new node, use an \
                  empty --dir; or, if this directory was restored and is the one to keep, stop the others and empty \

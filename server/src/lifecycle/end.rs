@@ -12,7 +12,7 @@ use oarlock_sync::threads::Thread;
 
 use super::saved_users::SavedUsers;
 use crate::config::Config;
-use crate::discovery::Dismissals;
+use crate::discovery::DiscoveryHandle;
 use crate::error::Error;
 use crate::handle::Stop;
 use crate::health::monitor::Monitor;
@@ -36,18 +36,18 @@ const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// Blocks until the node is told to stop, or stops by itself. An error says why it cannot continue.
 ///
 /// A node with `--members` keeps running after it is removed from the cluster, until the `discovery` thread sends it
-/// one of the `dismissals`.
+/// a reason to exit through `discovery_handle`.
 pub(super) fn wait_for_end(
     groups: &ShardedNode,
     naming: &MasterNaming,
     monitor: &Monitor,
     config: &Config,
     stop_requests: &Receiver<Stop>,
-    mut dismissals: Option<&mut Dismissals>,
+    mut discovery_handle: Option<&mut DiscoveryHandle>,
 ) -> Result<(), Error> {
     let kv = groups.first();
     let dir = config.dir.display();
-    let mut dismissed = dismissals.as_ref().map_or_else(never, |it| it.received.clone());
+    let mut exit_reasons = discovery_handle.as_ref().map_or_else(never, |it| it.received.clone());
     let mut failed = kv.replicated().raft().stop_signal();
     let directory_check = tick(DIRECTORY_CHECK_INTERVAL);
     let memory_check = tick(MEMORY_CHECK_INTERVAL);
@@ -68,12 +68,12 @@ pub(super) fn wait_for_end(
                 }
                 failed = never();
             }
-            recv(dismissed) -> dismissal => {
-                if let Some((dismissals, dismissal)) = dismissals.take().zip(dismissal.ok()) {
-                    return Err(dismissals.accept(dismissal));
+            recv(exit_reasons) -> exit_reason => {
+                if let Some((discovery_handle, exit_reason)) = discovery_handle.take().zip(exit_reason.ok()) {
+                    return Err(discovery_handle.prepare_exit(exit_reason));
                 }
                 // The `discovery` thread has died. Its supervisor will ask the node to stop.
-                dismissed = never();
+                exit_reasons = never();
             }
             recv(groups.failed()) -> why => {
                 let why = why.unwrap_or_else(|_| "the groups have stopped".to_owned());

@@ -143,9 +143,10 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
     let to_peers = to_peers.with("Master", Arc::clone(&naming) as _);
     let to_peers = to_peers.with("Tls", Arc::clone(&reporter) as _);
     let to_peers = Arc::new(to_peers.with("Backups", Arc::clone(&reporter) as _));
-    let (peer_server, mut dismissals) = if let Some(discovery) = discovery {
-        let (server, dismissals) = discovery.run(&groups, &monitor, peer_listener, to_peers)?;
-        (server, Some(dismissals))
+    let (peer_server, mut discovery_handle) = if let Some(discovery) = discovery {
+        let (server, discovery_handle) =
+            discovery.run(&groups, &monitor, peer_listener, to_peers)?;
+        (server, Some(discovery_handle))
     } else {
         let server = peer_listener.serve(to_peers)?;
         let raft = groups.first().replicated().raft().clone();
@@ -186,7 +187,7 @@ pub(crate) fn run(config: &Config, handle: &Handle) -> Result<(), Error> {
         &monitor,
         config,
         handle.stop_requests(),
-        dismissals.as_mut(),
+        discovery_handle.as_mut(),
     );
     handle.enter(Stage::Stopping);
     monitor.set_stopping();

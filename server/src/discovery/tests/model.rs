@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::discovery::leader::{Decision, Seat, Situation};
-use crate::discovery::report::{Answers, DirectoryId, Report, Rulings, Standing};
-use crate::discovery::rules::{Circumstances, Step, Verdict, stays_out, step_of_empty, verdict_on};
+use crate::discovery::leader::{Decision, MemberState, Situation};
+use crate::discovery::report::{DirectoryId, DurableState, LeaderDecisions, Replies, Report};
+use crate::discovery::rules::{Circumstances, Step, Verdict, next_step, stays_out, verdict_on};
 
 const SEEDS: u64 = 400;
 const EXPECT: usize = 3;
@@ -19,23 +19,23 @@ pub(super) const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct Machine {
-    disk: Standing,
+    disk: DurableState,
     /// The directory that is hidden or unmounted at the moment.
-    other_disk: Option<Standing>,
+    other_disk: Option<DurableState>,
     is_up: bool,
     listed: Option<BTreeSet<String>>,
     stays_out: bool,
     /// The answers of the round under way, and the machines that it has yet to ask.
-    round: Option<(Answers, Vec<usize>)>,
+    round: Option<(Replies, Vec<usize>)>,
 }
 
 /// A cluster that has had a majority of its founders.
 struct Cluster {
     id: u64,
-    seats: BTreeMap<u64, Seat>,
+    member_states: BTreeMap<u64, MemberState>,
     retired: BTreeSet<u64>,
     leader: Option<usize>,
-    numbers: BTreeMap<DirectoryId, u64>,
+    assigned_ids: BTreeMap<DirectoryId, u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -53,7 +53,7 @@ struct World {
     /// The machine that runs although the name does not stand for it.
     outsider: Option<Outsider>,
     remove_after: Duration,
-    is_stormy: bool,
+    injects_faults: bool,
     cluster: Option<Cluster>,
     owners: BTreeMap<(u64, u64), DirectoryId>,
 }
@@ -65,7 +65,7 @@ pub(super) fn address(machine: usize) -> String {
 impl World {
     fn new(seed: u64, size: usize) -> Self {
         let mut random = Rng::with_seed(seed);
-        let empty = |_| Standing { directory: random.u64(..), ..Standing::default() };
+        let empty = |_| DurableState { directory: random.u64(..), ..DurableState::default() };
         let machines = (0..MACHINES).map(empty).map(|disk| Machine { disk, ..Machine::default() });
         let machines = machines.collect();
         Self {
@@ -74,29 +74,29 @@ impl World {
             size,
             outsider: None,
             remove_after: REMOVE_AFTER,
-            is_stormy: true,
+            injects_faults: true,
             cluster: None,
             owners: BTreeMap::new(),
         }
     }
 
-    fn empty_disk(&mut self) -> Standing {
-        Standing { directory: self.random.u64(..), ..Standing::default() }
+    fn empty_disk(&mut self) -> DurableState {
+        DurableState { directory: self.random.u64(..), ..DurableState::default() }
     }
 
     fn report(&self, at: usize) -> Report {
         let led = self.cluster.as_ref().filter(|cluster| cluster.leader == Some(at));
-        let rulings = |cluster: &Cluster| Rulings {
-            numbers: cluster.numbers.clone(),
+        let decisions = |cluster: &Cluster| LeaderDecisions {
+            assigned_ids: cluster.assigned_ids.clone(),
             released: cluster.retired.clone(),
             level: 0,
         };
         Report {
-            standing: self.machines[at].disk.clone(),
+            state: self.machines[at].disk.clone(),
             address: address(at),
             listed: self.machines[at].listed.clone(),
             expect: EXPECT,
-            rulings: led.map(rulings),
+            decisions: led.map(decisions),
             stays_out: self.machines[at].stays_out,
             ..Report::default()
         }
@@ -104,8 +104,9 @@ impl World {
 
     fn running(&self, cluster: u64) -> BTreeMap<u64, usize> {
         let node_of = |(at, machine): (usize, &Machine)| {
-            let place = machine.disk.place.filter(|it| machine.is_up && it.cluster == cluster)?;
-            Some((place.node, at))
+            let identity =
+                machine.disk.identity.filter(|it| machine.is_up && it.cluster == cluster)?;
+            Some((identity.node, at))
         };
         self.machines.iter().enumerate().filter_map(node_of).collect()
     }
@@ -135,7 +136,7 @@ impl World {
         for _ in 0..steps {
             let at = self.random.usize(..MACHINES);
             let is_started = at < self.size || self.outsider.is_some_and(|it| it.at == at);
-            if !is_started || (self.is_stormy && self.random.u8(..20) == 0) {
+            if !is_started || (self.injects_faults && self.random.u8(..20) == 0) {
                 self.crash(at);
             } else {
                 self.machines[at].is_up = true;
@@ -148,57 +149,58 @@ impl World {
 
     /// Begins a round of the machine, asks one other machine, or ends the round.
     fn advance(&mut self, at: usize) {
-        let Some((mut answers, mut unasked)) = self.machines[at].round.take() else {
-            let is_seen = |_: &usize| !self.is_stormy || self.random.u8(..4) > 0;
+        let Some((mut replies, mut unasked)) = self.machines[at].round.take() else {
+            let is_seen = |_: &usize| !self.injects_faults || self.random.u8(..4) > 0;
             let mut seen: BTreeSet<usize> = (0..self.size).filter(is_seen).collect();
             seen.extend(self.outsider.filter(|it| it.at == at && it.lists_itself).map(|it| it.at));
-            let has_failed = self.is_stormy && self.random.u8(..10) == 0;
+            let has_failed = self.injects_faults && self.random.u8(..10) == 0;
             self.machines[at].listed =
                 (!has_failed).then(|| seen.iter().copied().map(address).collect());
 
             let disk = &self.machines[at].disk;
-            let founders = || disk.agreed.last().into_iter().flat_map(|plan| &plan.founders);
+            let founders =
+                || disk.accepted.last().into_iter().flat_map(|proposal| &proposal.founders);
             let is_asked = |other: &usize| {
                 let is_founder = founders().any(|(known, _)| *known == address(*other));
-                *other != at && (seen.contains(other) || is_founder || disk.place.is_some())
+                *other != at && (seen.contains(other) || is_founder || disk.identity.is_some())
             };
             let mut unasked: Vec<usize> = (0..MACHINES).filter(is_asked).collect();
             self.random.shuffle(&mut unasked);
-            self.machines[at].round = Some((Answers::new(), unasked));
+            self.machines[at].round = Some((Replies::new(), unasked));
             return;
         };
 
-        let Some(other) = unasked.pop() else { return self.conclude(at, answers) };
-        if self.machines[other].is_up && !(self.is_stormy && self.random.u8(..8) == 0) {
-            answers.insert(address(other), self.report(other));
+        let Some(other) = unasked.pop() else { return self.conclude(at, replies) };
+        if self.machines[other].is_up && !(self.injects_faults && self.random.u8(..8) == 0) {
+            replies.insert(address(other), self.report(other));
         }
-        self.machines[at].round = Some((answers, unasked));
+        self.machines[at].round = Some((replies, unasked));
     }
 
-    fn conclude(&mut self, at: usize, mut answers: Answers) {
+    fn conclude(&mut self, at: usize, mut replies: Replies) {
         let own = self.report(at);
-        answers.insert(address(at), own.clone());
-        self.machines[at].stays_out = stays_out(&own, &answers);
-        if own.standing.place.is_some() {
-            match verdict_on(&own, &answers) {
+        replies.insert(address(at), own.clone());
+        self.machines[at].stays_out = stays_out(&own, &replies);
+        if own.state.identity.is_some() {
+            match verdict_on(&own, &replies) {
                 Some(Verdict::Released | Verdict::Void) => self.set_aside(at),
                 Some(Verdict::Foreign { .. }) => self.stop_as_foreign(at),
-                _ if own.rulings.is_some() => self.lead(&answers),
+                _ if own.decisions.is_some() => self.lead(&replies),
                 _ => {}
             }
             return;
         }
 
-        let is_plan_overdue = self.size == EXPECT || self.is_hasty();
-        let circumstances = Circumstances { may_bootstrap: true, is_plan_overdue };
+        let is_proposal_overdue = self.size == EXPECT || self.is_hasty();
+        let circumstances = Circumstances { may_bootstrap: true, is_proposal_overdue };
         let disk = &mut self.machines[at].disk;
-        match step_of_empty(&own, &answers, circumstances) {
-            Step::Agree(plan) => disk.agreed.push(plan),
-            Step::Want(cluster) => disk.wants = Some(cluster),
-            Step::Take(place) => {
-                disk.place = Some(place);
-                let earlier = self.owners.insert((place.cluster, place.node), disk.directory);
-                assert_eq!(earlier, None, "two directories have had {place:?}");
+        match next_step(&own, &replies, circumstances) {
+            Step::Accept(proposal) => disk.accepted.push(proposal),
+            Step::Join(cluster) => disk.joining = Some(cluster),
+            Step::Adopt(identity) => {
+                disk.identity = Some(identity);
+                let earlier = self.owners.insert((identity.cluster, identity.node), disk.directory);
+                assert_eq!(earlier, None, "two directories have had {identity:?}");
             }
             Step::Wait(_) => {}
         }
@@ -210,40 +212,43 @@ impl World {
     }
 
     fn set_aside(&mut self, at: usize) {
-        let place = self.machines[at].disk.place.unwrap();
-        let is_needed = |it: &Cluster| it.id == place.cluster && !it.retired.contains(&place.node);
-        assert!(!self.cluster.as_ref().is_some_and(is_needed), "{place:?} is set aside");
+        let identity = self.machines[at].disk.identity.unwrap();
+        let is_needed =
+            |it: &Cluster| it.id == identity.cluster && !it.retired.contains(&identity.node);
+        assert!(!self.cluster.as_ref().is_some_and(is_needed), "{identity:?} is set aside");
         self.swap_disk(at, true);
-        self.machines[at].disk.wants = Some(place.cluster);
+        self.machines[at].disk.joining = Some(identity.cluster);
         self.machines[at].disk.was_removed_by_hand =
             self.outsider.is_some_and(|it| it.at == at && it.lists_itself);
     }
 
-    /// All directories here are of one bootstrap, so only the founder of a void plan is foreign.
+    /// All directories here are of one bootstrap, so only the founder of a void proposal is foreign.
     fn stop_as_foreign(&mut self, at: usize) {
-        let place = self.machines[at].disk.place.unwrap();
-        let is_of_cluster = self.cluster.as_ref().is_some_and(|it| it.id == place.cluster);
-        assert!(!is_of_cluster, "{place:?} is taken for a stranger");
+        let identity = self.machines[at].disk.identity.unwrap();
+        let is_of_cluster = self.cluster.as_ref().is_some_and(|it| it.id == identity.cluster);
+        assert!(!is_of_cluster, "{identity:?} is taken for a stranger");
         self.crash(at);
     }
 
-    /// Lets time pass, bootstraps a plan that a majority has founded, and elects a leader.
+    /// Lets time pass, bootstraps a proposal that a majority has founded, and elects a leader.
     fn run_raft(&mut self) {
-        for plan in self.machines.iter().filter_map(|machine| machine.disk.founded()) {
-            let id = plan.cluster();
-            let numbers = 1..=plan.founders.len() as u64;
-            let founded = numbers.filter(|&node| self.owners.contains_key(&(id, node)));
-            if 2 * founded.count() > plan.founders.len() {
-                let seats = (1..).zip(&plan.founders).map(|(node, (at, _))| (node, seat(at, true)));
-                let seats = seats.collect();
+        for proposal in self.machines.iter().filter_map(|machine| machine.disk.founded()) {
+            let id = proposal.cluster();
+            let node_ids = 1..=proposal.founders.len() as u64;
+            let founded = node_ids.filter(|&node| self.owners.contains_key(&(id, node)));
+            if 2 * founded.count() > proposal.founders.len() {
+                let member_states = (1..)
+                    .zip(&proposal.founders)
+                    .map(|(node, (at, _))| (node, member_state(at, true)));
+                let member_states = member_states.collect();
                 let retired = BTreeSet::new();
-                let numbers = BTreeMap::new();
+                let assigned_ids = BTreeMap::new();
                 let cluster = self.cluster.get_or_insert(Cluster {
                     id,
-                    seats,
+                    member_states,
                     retired,
                     leader: None,
-                    numbers,
+                    assigned_ids,
                 });
                 assert_eq!(cluster.id, id, "there are two clusters");
             }
@@ -251,47 +256,52 @@ impl World {
 
         let Some(running) = self.cluster.as_ref().map(|it| self.running(it.id)) else { return };
         let cluster = self.cluster.as_mut().unwrap();
-        for (node, seat) in &mut cluster.seats {
-            seat.silence =
-                if running.contains_key(node) { Duration::ZERO } else { seat.silence + STEP };
+        for (node, member_state) in &mut cluster.member_states {
+            member_state.silence = if running.contains_key(node) {
+                Duration::ZERO
+            } else {
+                member_state.silence + STEP
+            };
         }
-        if !has_majority(&cluster.seats, &running) {
+        if !has_majority(&cluster.member_states, &running) {
             cluster.leader = None;
         } else if cluster.leader.is_none() {
-            let is_voter = |node: &u64| cluster.seats.get(node).is_some_and(|seat| seat.is_voter);
+            let is_voter = |node: &u64| {
+                cluster.member_states.get(node).is_some_and(|member_state| member_state.is_voter)
+            };
             let voters: Vec<_> = running.iter().filter(|(node, _)| is_voter(node)).collect();
             cluster.leader = self.random.choice(voters).map(|(_, &at)| at);
-            cluster.numbers.clear();
+            cluster.assigned_ids.clear();
         }
     }
 
-    fn lead(&mut self, answers: &Answers) {
+    fn lead(&mut self, replies: &Replies) {
         let running = self.running(self.cluster.as_ref().unwrap().id);
         let cluster = self.cluster.as_mut().unwrap();
         let situation = Situation {
             cluster: cluster.id,
-            seats: &cluster.seats,
+            member_states: &cluster.member_states,
             retired: &cluster.retired,
-            numbers: &cluster.numbers,
-            answers,
+            assigned_ids: &cluster.assigned_ids,
+            replies,
             level: 0,
             have_all_groups_leaders: true,
             remove_after: self.remove_after,
         };
 
-        let mut seats = cluster.seats.clone();
+        let mut member_states = cluster.member_states.clone();
         let leaves = match situation.decide() {
             Some(Decision::Move { node, address }) => {
-                seats.get_mut(&node).unwrap().address = address;
+                member_states.get_mut(&node).unwrap().address = address;
                 None
             }
             Some(Decision::Admit { node, directory, address }) => {
-                seats.insert(node, seat(&address, false));
-                cluster.numbers.insert(directory, node);
+                member_states.insert(node, member_state(&address, false));
+                cluster.assigned_ids.insert(directory, node);
                 None
             }
             Some(Decision::Promote { node, replaces }) if running.contains_key(&node) => {
-                seats.get_mut(&node).unwrap().is_voter = true;
+                member_states.get_mut(&node).unwrap().is_voter = true;
                 replaces
             }
             Some(Decision::Retire { learner: node } | Decision::Remove { voter: node }) => {
@@ -300,16 +310,22 @@ impl World {
             _ => None,
         };
 
-        if let Some(node) = leaves.filter(|node| seats.remove(node).unwrap().is_voter) {
-            assert!(!cluster.seats[&node].silence.is_zero(), "node {node} answers, and is removed");
-            assert!(seats.values().filter(|it| it.is_voter).count() >= EXPECT, "too few are left");
+        if let Some(node) = leaves.filter(|node| member_states.remove(node).unwrap().is_voter) {
+            assert!(
+                !cluster.member_states[&node].silence.is_zero(),
+                "node {node} answers, and is removed"
+            );
+            assert!(
+                member_states.values().filter(|it| it.is_voter).count() >= EXPECT,
+                "too few are left"
+            );
         }
-        if has_majority(&seats, &running) {
-            cluster.seats = seats;
+        if has_majority(&member_states, &running) {
+            cluster.member_states = member_states;
             cluster.retired.extend(leaves);
             cluster
-                .numbers
-                .retain(|_, node| cluster.seats.get(node).is_some_and(|it| !it.is_voter));
+                .assigned_ids
+                .retain(|_, node| cluster.member_states.get(node).is_some_and(|it| !it.is_voter));
         }
     }
 
@@ -317,38 +333,47 @@ impl World {
     fn rotate_disks(&mut self) {
         (0..self.size).for_each(|at| self.crash(at));
         self.machines[..self.size].rotate_right(1);
-        for seat in self.cluster.as_mut().unwrap().seats.values_mut() {
-            seat.silence = STEP;
+        for member_state in self.cluster.as_mut().unwrap().member_states.values_mut() {
+            member_state.silence = STEP;
         }
     }
 
-    /// Ends the storm, and checks that the members then become the listed machines.
+    /// Stops injecting faults, and checks that the members then become the listed machines.
     fn check_settles(&mut self) {
-        self.is_stormy = false;
+        self.injects_faults = false;
         let is_settled = |world: &Self| {
             let Some(cluster) = &world.cluster else { return false };
             let running = world.running(cluster.id);
-            let are_voters = cluster.seats.values().all(|seat| seat.is_voter);
-            are_voters && running.len() == world.size && running.keys().eq(cluster.seats.keys())
+            let are_voters =
+                cluster.member_states.values().all(|member_state| member_state.is_voter);
+            are_voters
+                && running.len() == world.size
+                && running.keys().eq(cluster.member_states.keys())
         };
         for _ in 0..100 {
             if is_settled(self) {
-                self.is_stormy = true;
+                self.injects_faults = true;
                 return;
             }
             self.run(10);
         }
         let disks: Vec<_> = self.machines.iter().map(|machine| &machine.disk).collect();
-        panic!("stuck: {:?} {disks:#?}", self.cluster.as_ref().map(|cluster| &cluster.seats));
+        panic!(
+            "stuck: {:?} {disks:#?}",
+            self.cluster.as_ref().map(|cluster| &cluster.member_states)
+        );
     }
 }
 
-pub(super) fn seat(address: &str, is_voter: bool) -> Seat {
-    Seat { address: address.to_owned(), is_voter, silence: Duration::ZERO, match_index: 0 }
+pub(super) fn member_state(address: &str, is_voter: bool) -> MemberState {
+    MemberState { address: address.to_owned(), is_voter, silence: Duration::ZERO, match_index: 0 }
 }
 
-fn has_majority(seats: &BTreeMap<u64, Seat>, running: &BTreeMap<u64, usize>) -> bool {
-    let voters = || seats.iter().filter(|(_, seat)| seat.is_voter);
+fn has_majority(
+    member_states: &BTreeMap<u64, MemberState>,
+    running: &BTreeMap<u64, usize>,
+) -> bool {
+    let voters = || member_states.iter().filter(|(_, member_state)| member_state.is_voter);
     2 * voters().filter(|(node, _)| running.contains_key(node)).count() > voters().count()
 }
 
@@ -396,7 +421,9 @@ fn members_follow_the_list_and_no_number_is_used_twice() {
             world.size = size;
             // One machine loses its directory several times, also while it joins.
             let at = world.random.usize(..size);
-            for _ in 0..if size == world.cluster.as_ref().unwrap().seats.len() { 4 } else { 0 } {
+            for _ in
+                0..if size == world.cluster.as_ref().unwrap().member_states.len() { 4 } else { 0 }
+            {
                 let is_wipe = world.random.bool();
                 let steps = world.random.usize(..40);
                 world.swap_disk(at, is_wipe);
@@ -417,21 +444,25 @@ fn a_node_that_was_unlisted_and_removed_stays_out_until_it_is_listed() {
 
         world.size = EXPECT;
         world.outsider = Some(Outsider { at: EXPECT, lists_itself: seed % 2 == 0 });
-        world.is_stormy = false;
+        world.injects_faults = false;
         world.run(100);
-        let removed = world.machines[EXPECT].disk.place.unwrap().node;
+        let removed = world.machines[EXPECT].disk.identity.unwrap().node;
         let cluster = world.cluster.as_mut().unwrap();
-        cluster.seats.remove(&removed).unwrap();
+        cluster.member_states.remove(&removed).unwrap();
         cluster.retired.insert(removed);
         cluster.leader = None;
 
-        for is_stormy in [true, false] {
-            world.is_stormy = is_stormy;
+        for injects_faults in [true, false] {
+            world.injects_faults = injects_faults;
             world.run(150);
         }
         let cluster = world.cluster.as_ref().unwrap();
-        assert_eq!((cluster.seats.len(), cluster.retired.len()), (EXPECT, 1), "it was added");
-        assert_eq!(world.machines[EXPECT].disk.place, None, "it has set its directory aside");
+        assert_eq!(
+            (cluster.member_states.len(), cluster.retired.len()),
+            (EXPECT, 1),
+            "it was added"
+        );
+        assert_eq!(world.machines[EXPECT].disk.identity, None, "it has set its directory aside");
 
         world.size = EXPECT + 1;
         world.check_settles();

@@ -11,7 +11,7 @@ use oarlock_rpc::tcp::{DialError, EndOptions, Secret, TcpEnd, try_connect};
 use oarlock_rpc::{Call, End as _, Method, ReplySlot, Service, UnknownMethod};
 use parking_lot::Mutex;
 
-use super::report::{Answers, Report, peer_of};
+use super::report::{Replies, Report, peer_of};
 use crate::admin::messages::serves_clients;
 use crate::config::ListedMembers;
 use crate::health::picture::Listing;
@@ -82,9 +82,9 @@ impl ReportService {
     /// Remembers `caller`, so that it is polled in return. An empty node remembers every caller that has a cluster. A
     /// member remembers only callers of its own cluster.
     fn note(&self, own: &Report, caller: &Report) {
-        let matters = match own.standing.place {
-            None => caller.standing.place.is_some(),
-            Some(place) => caller.standing.cluster() == Some(place.cluster),
+        let matters = match own.state.identity {
+            None => caller.state.identity.is_some(),
+            Some(identity) => caller.state.cluster() == Some(identity.cluster),
         };
         let mut callers = self.callers.lock();
         if matters && callers.len() < CALLERS_MAX {
@@ -113,20 +113,20 @@ fn decode(bytes: &[u8]) -> Option<Report> {
 }
 
 /// The client side of the exchange. It keeps a connection to each address of the last round.
-pub(super) struct Survey {
+pub(super) struct ReportClient {
     secret: Option<Secret>,
     ends: BTreeMap<String, TcpEnd>,
     /// The addresses that did not answer in the last round.
     pub(super) silent: BTreeSet<String>,
 }
 
-impl Survey {
+impl ReportClient {
     pub(super) fn new(secret: Option<Secret>) -> Self {
         Self { secret, ends: BTreeMap::new(), silent: BTreeSet::new() }
     }
 
     /// Sends `own` to all `addresses` in parallel, and returns their reports together with `own`.
-    pub(super) fn round(&mut self, own: &Report, mut addresses: BTreeSet<String>) -> Answers {
+    pub(super) fn round(&mut self, own: &Report, mut addresses: BTreeSet<String>) -> Replies {
         let own_address = peer_of(&own.address);
         addresses.remove(own_address);
         self.ends.retain(|address, _| addresses.contains(address));
@@ -145,12 +145,12 @@ impl Survey {
         };
         let calls: Vec<_> = self.ends.iter().map(call).collect();
         let answer = |(address, call): (String, Call)| Some((address, decode(&call.wait()?)?));
-        let mut answers: Answers = calls.into_iter().filter_map(answer).collect();
+        let mut replies: Replies = calls.into_iter().filter_map(answer).collect();
 
-        addresses.retain(|address| !answers.contains_key(address));
+        addresses.retain(|address| !replies.contains_key(address));
         self.silent = addresses;
-        answers.insert(own_address.to_owned(), own.clone());
-        answers
+        replies.insert(own_address.to_owned(), own.clone());
+        replies
     }
 
     /// Explains why `address` does not respond. An `End` does not report the reason, so this makes another connection
