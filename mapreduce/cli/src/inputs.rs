@@ -70,7 +70,7 @@ pub(super) fn check_timeline(path: &Path) -> anyhow::Result<()> {
     if metadata.len() > 0 {
         ensure!(
             is_timeline(path).with_context(cannot_write)?,
-            "{shown} is there already and is no timeline page; \
+            "{shown} already exists and is not a timeline page; \
              --timeline takes the name of the page to write, as in `--timeline page.html`"
         );
     }
@@ -134,9 +134,11 @@ fn report_skipped(skipped: &[Skipped]) {
 
     for (reason, paths) in by_reason {
         let why = match reason {
-            SkipReason::Hidden => "a name that begins with a dot is read only if you give it",
+            SkipReason::Hidden => {
+                "a name that begins with a dot is read only if you name it explicitly"
+            }
             SkipReason::SuccessMarker => "this name marks the output of a finished job",
-            SkipReason::Output => "this command writes there",
+            SkipReason::Output => "this command writes its output there",
             SkipReason::RepeatedFolder => "the link leads to a folder of the input, or above one",
             _ => "a pipe, socket or device is read only if you give its name",
         };

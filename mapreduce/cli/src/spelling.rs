@@ -4,14 +4,14 @@ use oarlock_mapreduce::engine::spelling::Difference;
 
 #[derive(clap::Args)]
 pub(super) struct SpellingArgs {
-    /// Turn keys into lower case
+    /// Convert keys to lower case
     #[arg(long, short)]
     ignore_case: bool,
     /// Give keys one Unicode form: composed accents, plain letters, quotes and blanks, and no
     /// invisible characters
     #[arg(long)]
     normalize: bool,
-    /// The keys are meant as they are: keep the blanks in a table such as `1, Oslo`, and do not warn
+    /// Count keys exactly as written: keep the blanks in a table such as `1, Oslo`, and do not warn
     /// of similar spellings, blank lines or headers
     #[arg(long)]
     pub(super) exact: bool,

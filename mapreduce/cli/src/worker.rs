@@ -20,7 +20,7 @@ use oarlock_sync::threads::Thread;
 use super::job::OPEN_FILES;
 use super::temporary::TemporaryFolder;
 
-/// Help with a job that runs on another machine, until the job has ended.
+/// Run tasks for a job that was started on another machine, until that job ends.
 ///
 /// The job sends its commands and scripts, and the parts of the input that this machine lacks.
 #[derive(clap::Args)]
@@ -40,7 +40,7 @@ pub(crate) struct Args {
     /// [default: the address by which this machine reaches the job, any port].
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     listen: Option<String>,
-    /// A folder with room for the job's files [default: the system's folder for temporary files].
+    /// The folder for the job's files [default: the system's folder for temporary files].
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
     /// A file whose first line is the job's secret.
@@ -52,10 +52,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
+    let stop_requests = signals::stop_requests().context("cannot install the signal handlers")?;
     open_files::make_room_for(OPEN_FILES);
     let folder = TemporaryFolder::new(args.folder.as_deref());
-    let folder = folder.context("there is no room for the files of the job")?;
+    let folder = folder.context("cannot create a folder for the job's files")?;
 
     let files = Files::Served { folder: folder.path().to_owned(), listen: args.listen.clone() };
     let mut options = WorkerOptions::new(String::new(), files);
@@ -71,7 +71,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     Thread::optional("job-workers").spawn_detached(move || {
         let end = work(&options, |job| {
             let program = program_for(&job.recipe, allows_commands, &commands_folder)?;
-            output::remark(format!("helps with {} tasks at a time", options.workers));
+            output::remark(format!(
+                "joined the job; running up to {} tasks at a time",
+                options.workers
+            ));
             Ok(program)
         });
         // Fails if the program is stopping already.
@@ -79,8 +82,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     })?;
 
     let end = select! {
-        recv(result) -> end => end.context("the workers panicked, as it says above")?,
-        recv(stop_requests) -> _ => bail!("stopped; other workers do the rest"),
+        recv(result) -> end => end.context("the workers panicked; see the message above")?,
+        recv(stop_requests) -> _ => bail!("stopped; other workers will run the remaining tasks"),
     };
     match end {
         Ok(End::Done { .. }) => {
@@ -125,7 +128,7 @@ fn program_for(
         }
         Recipe::Index => Ok(Index::program(Encoding::default(), Vec::new(), true)),
         _ => Err(WorkError::Refused(
-            "the job runs a program of its own: start that as a worker".to_owned(),
+            "the job runs a custom program: start that program as the worker instead".to_owned(),
         )),
     }
 }

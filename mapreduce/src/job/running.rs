@@ -81,7 +81,7 @@ pub enum JobError {
         folder: PathBuf,
     },
     /// The coordinator has stopped, for example because its disk has failed.
-    #[error("the job's log has stopped: {reason}; the same job goes on from here")]
+    #[error("the job's log has stopped: {reason}; run the same job again to resume it")]
     Stopped {
         /// Why the coordinator has stopped.
         reason: String,

@@ -36,7 +36,7 @@ impl KeyArgs {
     pub(super) fn keys(&self) -> anyhow::Result<Keys> {
         let delimiter = self.delimiter;
         if delimiter.is_some() && self.field.is_none() && self.csv.is_empty() {
-            bail!("--delimiter goes with --field or --csv");
+            bail!("--delimiter requires --field or --csv");
         }
 
         Ok(if self.lines {
@@ -145,7 +145,7 @@ fn delimiter(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         [byte] if byte.is_ascii() && !b"\n\"".contains(byte) => Ok(*byte),
         b"\\t" => Ok(b'\t'),
-        _ => Err("one ASCII character, such as `;` or `\\t`".to_owned()),
+        _ => Err("expected one ASCII character, such as `;` or `\\t`".to_owned()),
     }
 }
 

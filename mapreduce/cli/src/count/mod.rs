@@ -25,7 +25,7 @@ use self::timeline::Timeline;
 use super::inputs::{self, ENCODING_HELP};
 use super::spelling::SpellingArgs;
 
-/// Count words, lines or fields, as `sort | uniq -c` does, and faster.
+/// Count words, lines or fields, like `sort | uniq -c` but faster.
 ///
 /// Writes a line for each key, in the order of `LC_ALL=C sort`: the key, a tab, and how often the
 /// key occurs. With --top, the most frequent keys come first.
@@ -36,7 +36,7 @@ use super::spelling::SpellingArgs;
 #[derive(clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct Args {
-    /// Files, folders with all that is in them, or `-` for standard input. Without any, standard
+    /// Files, folders (read recursively), or `-` for standard input. Without any, standard
     /// input is read.
     files: Vec<PathBuf>,
     #[command(flatten)]
@@ -67,13 +67,13 @@ pub(crate) struct Args {
     /// ends, and say how many there were
     #[arg(long)]
     skip_bad_records: bool,
-    /// With --json: `{"a.b": 1}` and `{"a": {"b": 1}}` have the same member
+    /// With --json: treat `{"a.b": 1}` and `{"a": {"b": 1}}` as the same member
     #[arg(long, requires = "json")]
     merge_dotted: bool,
     /// Write only the N most frequent keys
     #[arg(long, value_name = "N")]
     top: Option<usize>,
-    /// Write the result to this file once it is whole; a folder gets it as `mr-out-0`
+    /// Write the complete result to this file, or to `mr-out-0` in it if it is a folder
     #[arg(long, short, value_name = "PATH")]
     output: Option<PathBuf>,
     /// Replace the output file if there is one
@@ -82,14 +82,14 @@ pub(crate) struct Args {
     /// How many threads count [default: one for each processor]
     #[arg(long, value_name = "N")]
     threads: Option<NonZeroUsize>,
-    /// How much memory to take, such as `256M` or `4G`; counts that do not fit go through temporary
+    /// How much memory to use, such as `256M` or `4G`; counts that do not fit go through temporary
     /// files [default: half of what is free]
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     memory: Option<usize>,
     /// The folder for those temporary files [default: $TMPDIR, or /tmp]
     #[arg(long, value_name = "FOLDER")]
     temporary: Option<PathBuf>,
-    /// Write a web page that shows which thread did what when
+    /// Write a web page that shows what each thread did, and when
     #[arg(long, value_name = "FILE")]
     timeline: Option<PathBuf>,
 }
@@ -120,7 +120,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     if args.files.is_empty() {
         ensure!(
             !std::io::stdin().is_terminal(),
-            "no files were given, and standard input is a terminal; `-` reads it all the same"
+            "no files were given, and standard input is a terminal; give `-` to read from it anyway"
         );
         args.files.push(STANDARD_INPUT.into());
     }

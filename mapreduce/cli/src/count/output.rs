@@ -30,7 +30,7 @@ impl Output {
         let folder = folder_of(&path);
 
         let is_free = may_replace || path.symlink_metadata().is_err();
-        ensure!(is_free, "{} is there already; --force replaces it", path.display());
+        ensure!(is_free, "{} already exists; use --force to replace it", path.display());
         ensure!(folder.is_dir(), "{}: there is no such folder to write to", folder.display());
         check_writable(folder).with_context(|| format!("{} cannot be written", path.display()))?;
 

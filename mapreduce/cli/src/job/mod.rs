@@ -51,14 +51,14 @@ pub(super) fn run(
 ) -> anyhow::Result<()> {
     ensure!(
         args.has_local_workers() || args.has_helpers(),
-        "without workers here, others must help: add --listen HOST:PORT"
+        "with --workers 0, workers on other machines must run the tasks: add --listen HOST:PORT"
     );
     if let Some(path) = &args.timeline {
         inputs::check_timeline(path)?;
     }
     open_files::make_room_for(OPEN_FILES);
 
-    let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
+    let stop_requests = signals::stop_requests().context("cannot install the signal handlers")?;
     let workspace = Arc::new(Workspace::new(args.output.as_deref(), args.force)?);
     let course = Course { args, workspace, stop_requests };
 
@@ -136,10 +136,10 @@ impl Course<'_> {
             let _ = sender.send(value);
         };
         let thread = Thread::optional("job-step");
-        thread.spawn_detached(body).context("no thread can be started")?;
+        thread.spawn_detached(body).context("cannot start a thread")?;
 
         select! {
-            recv(result) -> value => value.context("the job ended by a panic, as it says above"),
+            recv(result) -> value => value.context("the job panicked; see the message above"),
             recv(self.stop_requests) -> _ => Err(self.stopped()),
         }
     }
@@ -167,7 +167,7 @@ impl Course<'_> {
 
     fn stopped(&self) -> anyhow::Error {
         if self.workspace.is_resumable() {
-            anyhow!("stopped; the same command goes on from here")
+            anyhow!("stopped; run the same command again to resume the job")
         } else {
             anyhow!("stopped")
         }

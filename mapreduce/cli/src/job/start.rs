@@ -117,7 +117,7 @@ fn reusable_tasks(identity: &mut Identity, workspace: &Workspace) -> Option<Reus
 
     if let Some(change) = identity.reduce.change_since(&stopped.reduce) {
         announce_reuse(
-            &format!("resuming the stopped job, but reducing anew: {change}"),
+            &format!("resuming the stopped job, but running the reduce tasks again: {change}"),
             workspace,
         );
         return Some(Reuse::MapTasks);

@@ -43,18 +43,18 @@ impl Workspace {
     pub(super) fn new(target: Option<&Path>, force: bool) -> anyhow::Result<Self> {
         let Some(target) = target else {
             let temporary =
-                TemporaryFolder::new(None).context("no temporary folder can be made")?;
+                TemporaryFolder::new(None).context("cannot create a temporary folder")?;
             let folder = temporary.path().to_owned();
             return Ok(Self { folder, destination: Destination::Stdout { _temporary: temporary } });
         };
 
         let shown = target.display();
         let name =
-            target.file_name().with_context(|| format!("{shown} is no name for a folder"))?;
+            target.file_name().with_context(|| format!("{shown} is not a valid folder name"))?;
         if fs::symlink_metadata(target).is_ok() {
             ensure!(
                 force,
-                "{shown} is there already: choose another folder, or replace it with --force"
+                "{shown} already exists: choose another folder, or replace it with --force"
             );
             check_is_output(target)?;
         }
@@ -185,7 +185,7 @@ fn print(files: &[&Path]) -> anyhow::Result<()> {
         match io::copy(&mut File::open(file)?, &mut stdout) {
             // The reader has stopped reading, as `head` does.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
-            copied => copied.context("standard output takes nothing more")?,
+            copied => copied.context("cannot write to standard output")?,
         };
     }
     Ok(())
@@ -194,7 +194,7 @@ fn print(files: &[&Path]) -> anyhow::Result<()> {
 /// Refuses to replace a folder that holds anything but the output of a job.
 fn check_is_output(folder: &Path) -> anyhow::Result<()> {
     let shown = folder.display();
-    for entry in fs::read_dir(folder).with_context(|| format!("{shown} is no folder"))? {
+    for entry in fs::read_dir(folder).with_context(|| format!("{shown} is not a folder"))? {
         let name = entry?.file_name();
         if !name.to_string_lossy().starts_with("part-") {
             bail!("{shown} is not replaced: {} in it is not the output of a job", name.display());

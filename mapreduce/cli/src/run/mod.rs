@@ -52,8 +52,8 @@ pub(crate) struct Args {
     /// same process. Without this option, those lines are the output.
     #[arg(long, value_name = "CMD")]
     reduce: Option<String>,
-    /// A command that reads the sorted lines of one map task, and writes fewer. The reduce command
-    /// can often do that.
+    /// A command that reads the sorted lines of one map task and pre-aggregates them (a
+    /// combiner). The reduce command can often be used for this.
     #[arg(long, value_name = "CMD")]
     combine: Option<String>,
     /// The number of reduce processes, and of output files. With 0 nothing is sorted: the lines of
@@ -76,7 +76,7 @@ pub(crate) struct Args {
     /// is the second field, numeric and reversed. May be given several times.
     #[arg(long, value_name = "FIELDS", allow_hyphen_values = true)]
     sort_key: Vec<FieldRange>,
-    /// The lines that one process of the map command reads.
+    /// How the input is divided among the processes of the map command.
     #[arg(long, value_name = "HOW", value_enum, default_value_t = SplitMode::Auto)]
     split: SplitMode,
     /// Give the map command compressed files as they are stored, as `xz -dc` or `md5sum` needs them.
@@ -86,8 +86,8 @@ pub(crate) struct Args {
     /// resume once it has changed. Files that a command names need no --file.
     #[arg(long = "file", value_name = "FILE")]
     extra_files: Vec<PathBuf>,
-    /// An environment variable that the commands get, also on other machines. Without a value, it
-    /// has the one that it has here. May be given several times.
+    /// An environment variable that the commands get, also on other machines. Without a value, its
+    /// value on this machine is used. May be given several times.
     #[arg(long = "env", value_name = "NAME[=VALUE]", value_parser = parse_variable)]
     environment: Vec<(String, String)>,
     #[command(flatten)]
@@ -112,7 +112,7 @@ fn parse_separator(text: &str) -> Result<u8, &'static str> {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let here = std::env::current_dir().context("the current directory is gone")?;
+    let here = std::env::current_dir().context("cannot determine the current directory")?;
     args.check(&here)?;
     if args.reduce.is_some() && !args.keys().sorts_groups_together() {
         output::remark(format!(

@@ -111,7 +111,7 @@ impl BlockReader {
             if filled > record_bytes_max {
                 let why = format!(
                     "a record of more than {} MB begins here; \
-                     fewer --threads or more memory (--memory, `ulimit -v`) let it through, \
+                     fewer --threads or more memory (--memory, `ulimit -v`) raise the limit, \
                      up to 1 GB",
                     record_bytes_max >> 20
                 );

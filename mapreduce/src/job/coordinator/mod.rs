@@ -186,7 +186,7 @@ fn stop_when_leaderless(replicated: &Replicated<JobState>, state: &JobState) {
         let (term, leader) = replicated.wait_for_leader((0, None), deadline());
         // Before the job has begun, the other coordinators may just not have been started yet.
         if is_running() && leader.is_none() && state.has_begun() {
-            let reason = "the other coordinators are gone, perhaps since the job has ended there";
+            let reason = "the other coordinators are unreachable; the job may have finished there";
             return state.stop(reason.to_owned());
         }
         replicated.wait_for_leader((term, leader), deadline());

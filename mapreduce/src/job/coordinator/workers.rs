@@ -85,7 +85,7 @@ impl Workers {
         }
         match codec::encode(reply) {
             Ok(bytes) => request.reply.reply(bytes),
-            Err(error) => log::error!(target: "JOB", "a worker gets no reply: {error}"),
+            Err(error) => log::error!(target: "JOB", "cannot reply to a worker: {error}"),
         }
     }
 

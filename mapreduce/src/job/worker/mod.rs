@@ -151,7 +151,7 @@ impl WorkerPool {
     pub(super) fn run(self, count: usize) -> Result<End, WorkError> {
         let (fitting, budget) = TaskBudget::for_workers(count);
         if fitting < count {
-            log::warn!(target: "JOB", "only {fitting} of {count} workers run: memory is short");
+            log::warn!(target: "JOB", "only {fitting} of {count} workers run: there is not enough memory for more");
         }
 
         let pool = Arc::new(self);
@@ -169,7 +169,7 @@ impl WorkerPool {
             }
         }
 
-        let panicked = || io::Error::other("a worker ended by a panic, as it says above").into();
+        let panicked = || io::Error::other("a worker panicked; see the message above").into();
         let ends =
             threads.into_iter().map(|thread| thread.join().unwrap_or_else(|_| Err(panicked())));
         ends.reduce(Result::and).expect("there is at least one worker")

@@ -150,7 +150,9 @@ impl Keys {
     pub(super) fn unfinished_record(&self) -> &'static str {
         match self {
             Self::Json { .. } => "the JSON value that begins here never ends",
-            _ => "a quote is opened here and never closed; --no-quotes takes quotes for text",
+            _ => {
+                "a quote is opened here and never closed; --no-quotes treats quotes as ordinary text"
+            }
         }
     }
 

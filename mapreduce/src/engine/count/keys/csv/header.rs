@@ -234,14 +234,14 @@ impl<'a> Samples<'a> {
 
         let (mut table, warning) = if header.looks_like_data(number) {
             let warning = format!(
-                "`{digits}` was taken for the number of a column, although the first row has it, \
-                 too; --header takes it for a name, and --no-header confirms the number"
+                "`{digits}` was read as the number of a column, although the first row has it, \
+                 too; --header treats it as a name, and --no-header confirms the number"
             );
             (self.by_number(number, Some(false))?, warning)
         } else {
             let warning = format!(
-                "`{digits}` was taken for the name of column {}, since the first row has it; \
-                 --header confirms that, and --no-header takes it for a number",
+                "`{digits}` was read as the name of column {}, since the first row has it; \
+                 --header confirms that, and --no-header treats it as a number",
                 header.column + 1
             );
             (self.table_of(&header), warning)

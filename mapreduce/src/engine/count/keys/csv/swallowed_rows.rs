@@ -10,9 +10,9 @@ use crate::engine::simd;
 
 const TEXT_AFTER_QUOTE: &str = "a quoted field begins here, spans lines and has text after its \
                                 closing quote; if a quote is missing, the rows inside it were not \
-                                counted; --no-quotes takes quotes for text";
+                                counted; --no-quotes treats quotes as ordinary text";
 const LINES_LIKE_ROWS: &str = "a quoted field begins here whose lines look like rows, and were not \
-                               counted as rows; --no-quotes takes quotes for text, and --quotes \
+                               counted as rows; --no-quotes treats quotes as ordinary text, and --quotes \
                                confirms that they enclose one value";
 
 /// The offset of the first such field in `text`, and the warning about it. If the user has
