@@ -25,18 +25,18 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 #[track_caller]
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> T {
     let name = type_name::<T>();
-    let cure = "decode the same types, in the same order, as you encoded";
+    let advice = "decode the same types, in the same order, as you encoded";
     match bincode::serde::decode_from_slice(bytes, standard().with_limit::<BYTES_MAX>()) {
         Ok((value, read)) if read == bytes.len() => value,
         Ok((_, read)) => {
-            panic!("a `{name}` has only {read} of these {} bytes: {cure}", bytes.len())
+            panic!("a `{name}` has only {read} of these {} bytes: {advice}", bytes.len())
         }
         Err(error) if bytes.is_empty() => {
             panic!(
                 "no bytes to decode a `{name}` from ({error}): a new server's persister is empty"
             )
         }
-        Err(error) => panic!("these {} bytes are not a `{name}` ({error}): {cure}", bytes.len()),
+        Err(error) => panic!("these {} bytes are not a `{name}` ({error}): {advice}", bytes.len()),
     }
 }
 

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 
 /// A server's stable storage. A save is complete when it returns, and a crash never tears it.
 /// Clones share the storage.
 #[derive(Clone, Default)]
-pub struct Persister(Arc<Plain<Saved>>);
+pub struct Persister(Arc<RawMutex<Saved>>);
 
 #[derive(Clone, Default)]
 struct Saved {
@@ -49,7 +49,7 @@ impl Persister {
 
     /// A persister with the same content, which later saves to this one do not change.
     pub(crate) fn copy(&self) -> Self {
-        Self(Arc::new(Plain::new(self.0.lock().clone())))
+        Self(Arc::new(RawMutex::new(self.0.lock().clone())))
     }
 }
 

@@ -60,7 +60,7 @@ impl Failure {
     }
 
     /// A violation of `rule`. The message says `what` happened, and then names the rule.
-    pub(crate) fn of_rule(rule: &str, what: String, servers: &[usize]) -> Self {
+    pub(crate) fn rule_violation(rule: &str, what: String, servers: &[usize]) -> Self {
         let message = format!("{what}; see {rule}");
         Self { message, rule: Some(rule.to_owned()), servers: servers.to_vec(), ..Self::default() }
     }

@@ -71,7 +71,7 @@ pub(crate) fn build(mistakes: bool) -> anyhow::Result<Suites> {
 pub(crate) enum Built {
     Binary(PathBuf),
     /// The compiler's errors in the student's code.
-    Refused(String),
+    CompileErrors(String),
 }
 
 /// Builds the student's crate in `folder`, with its own `target`. Cargo's progress goes to standard
@@ -80,7 +80,7 @@ pub(crate) enum Built {
 /// # Errors
 ///
 /// If the build fails for a reason other than the student's code, such as a missing network.
-pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
+pub(crate) fn build_isolated(folder: &Path) -> anyhow::Result<Built> {
     let output = cargo_test(TARGET)
         .args(["--message-format=json", "--target-dir", "target"])
         .current_dir(folder)
@@ -99,7 +99,7 @@ pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
     let errors = errors_in(&messages, |target| target == TARGET);
     let others = errors_in(&messages, |_| true);
     ensure!(!errors.is_empty(), "{others}cargo did not build the suites ({})", output.status);
-    Ok(Built::Refused(errors))
+    Ok(Built::CompileErrors(errors))
 }
 
 fn cargo_test(targets: &str) -> Command {

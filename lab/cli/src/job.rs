@@ -172,7 +172,7 @@ impl RunSettings {
             .spawn()
             .with_context(|| format!("{} does not start", self.binary.display()))?;
         if let Some(cpu_limit) = self.graded_cpu_limit {
-            confine(&child, cpu_limit);
+            set_resource_limits(&child, cpu_limit);
         }
         let (waited, status) = wait(&mut child, self.limit, self.graded_cpu_limit.is_some(), stop)?;
         let took = began.elapsed();
@@ -254,7 +254,7 @@ impl RunSettings {
 /// Lets the kernel end `child` when it has computed for `cpu_limit`, or has written too large a
 /// file. The child leaves no core file.
 #[cfg(target_os = "linux")]
-fn confine(child: &Child, cpu_limit: Duration) {
+fn set_resource_limits(child: &Child, cpu_limit: Duration) {
     use rustix::process::{Resource, Rlimit, prlimit};
 
     let seconds = cpu_limit.as_secs();
@@ -273,7 +273,7 @@ fn confine(child: &Child, cpu_limit: Duration) {
 
 /// Only Linux limits another process. Elsewhere the limit of real time ends `child`.
 #[cfg(not(target_os = "linux"))]
-fn confine(_child: &Child, _cpu_limit: Duration) {}
+fn set_resource_limits(_child: &Child, _cpu_limit: Duration) {}
 
 /// The longest time that a thread of the process `pid` has waited for a processor, if Linux tells that.
 fn time_without_processor(pid: Pid) -> Duration {

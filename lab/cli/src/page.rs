@@ -45,8 +45,14 @@ pub(crate) fn page(tally: &Tally, provenance: &Provenance) -> String {
     let ran_out = "Runs that passed with a check for linearizability that ran out of time";
     let undecided = listed(tally, ran_out, |case| case.undecided)
         .unwrap_or_else(|| "\nEvery check for linearizability came to an end.\n".to_owned());
-    [introduction(tally, provenance), totals(tally), failed, undecided, beside_the_course(tally)]
-        .concat()
+    [
+        introduction(tally, provenance),
+        totals(tally),
+        failed,
+        undecided,
+        comparison_with_course(tally),
+    ]
+    .concat()
 }
 
 fn introduction(tally: &Tally, provenance: &Provenance) -> String {
@@ -131,13 +137,13 @@ fn total(part: &PartTally) -> String {
 
 /// Lists under `heading` the cases for which `runs` is above 0. `None` if there are none.
 fn listed(tally: &Tally, heading: &str, runs: fn(&CaseTally) -> u32) -> Option<String> {
-    let cases = tally.cases.iter().zip(&tally.of_case);
+    let cases = tally.cases.iter().zip(&tally.by_case);
     let lines: Vec<String> = cases
-        .filter(|(_, of_case)| runs(of_case) > 0)
-        .map(|(case, of_case)| {
+        .filter(|(_, case_tally)| runs(case_tally) > 0)
+        .map(|(case, case_tally)| {
             let name = case.test.short();
             let persister = case.persister.name();
-            format!("- `{name}` on {persister}: {} of {} runs", runs(of_case), of_case.runs())
+            format!("- `{name}` on {persister}: {} of {} runs", runs(case_tally), case_tally.runs())
         })
         .collect();
     (!lines.is_empty()).then(|| format!("\n{heading}:\n\n{}\n", lines.join("\n")))
@@ -145,11 +151,11 @@ fn listed(tally: &Tally, heading: &str, runs: fn(&CaseTally) -> u32) -> Option<S
 
 /// The table of the tests for which the course has figures, on the first persister. The summary on
 /// standard output has our figures for all tests.
-fn beside_the_course(tally: &Tally) -> String {
+fn comparison_with_course(tally: &Tally) -> String {
     let Some(persister) = tally.cases.first().map(|case| case.persister) else {
         return String::new();
     };
-    let mut cases: Vec<_> = tally.cases.iter().zip(&tally.of_case).collect();
+    let mut cases: Vec<_> = tally.cases.iter().zip(&tally.by_case).collect();
     cases.retain(|(case, _)| case.persister == persister);
     cases.sort_by_key(|(case, _)| case.test.part());
     let rows = cases

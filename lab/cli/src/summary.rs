@@ -85,9 +85,9 @@ fn tests(tally: &Tally) -> String {
     let rows: Vec<_> = tally
         .cases
         .iter()
-        .zip(&tally.of_case)
-        .filter(|(_, of_case)| of_case.runs() > 0)
-        .map(|(case, of_case)| row(case.test.short(), case.persister.name(), of_case))
+        .zip(&tally.by_case)
+        .filter(|(_, case_tally)| case_tally.runs() > 0)
+        .map(|(case, case_tally)| row(case.test.short(), case.persister.name(), case_tally))
         .collect();
     aligned(head, &rows)
 }

@@ -46,7 +46,7 @@ pub(crate) struct Failure {
 pub(crate) struct Tally {
     pub(crate) cases: Vec<Case>,
     /// One tally for each of `cases`, in the same order.
-    pub(crate) of_case: Vec<CaseTally>,
+    pub(crate) by_case: Vec<CaseTally>,
     pub(crate) failures: Vec<Failure>,
     /// Names the first run that its seed did not repeat.
     pub(crate) warning: Option<String>,
@@ -109,13 +109,13 @@ fn count(number: u64) -> f64 {
 
 impl Tally {
     pub(crate) fn new(cases: Vec<Case>) -> Self {
-        let of_case = cases.iter().map(|_| CaseTally::default()).collect();
-        Self { cases, of_case, failures: Vec::new(), warning: None }
+        let by_case = cases.iter().map(|_| CaseTally::default()).collect();
+        Self { cases, by_case, failures: Vec::new(), warning: None }
     }
 
     /// Counts a run.
     pub(crate) fn add(&mut self, ScheduledRun { case, round }: ScheduledRun, run: &Run) {
-        self.of_case[case].add(round, run);
+        self.by_case[case].add(round, run);
         self.warning = self.warning.take().or_else(|| run.output.warning.clone());
         if let Verdict::Failed { why, log } = &run.verdict {
             self.failures.push(Failure {
@@ -134,17 +134,17 @@ impl Tally {
     }
 
     pub(crate) fn passed(&self) -> u32 {
-        self.of_case.iter().map(|case| case.passed).sum()
+        self.by_case.iter().map(|case| case.passed).sum()
     }
 
     pub(crate) fn failed(&self) -> u32 {
-        self.of_case.iter().map(|case| case.failed).sum()
+        self.by_case.iter().map(|case| case.failed).sum()
     }
 
     /// One tally for each part and persister that has selected tests.
     pub(crate) fn parts(&self) -> Vec<PartTally> {
         let mut members: BTreeMap<(Part, Persister), Vec<&CaseTally>> = BTreeMap::new();
-        for (case, tally) in self.cases.iter().zip(&self.of_case) {
+        for (case, tally) in self.cases.iter().zip(&self.by_case) {
             if let Some(part) = case.test.part() {
                 members.entry((part, case.persister)).or_default().push(tally);
             }
@@ -206,7 +206,7 @@ pub(crate) mod tests {
         tally.add(next.next().unwrap(), &passed(3.0, 10, RAFT, 0));
         tally.add(next.next().unwrap(), &failed("why", 77));
         tally.add(next.next().unwrap(), &passed(5.0, 30, RAFT, 2));
-        let case = &tally.of_case[0];
+        let case = &tally.by_case[0];
         assert_eq!((case.runs(), case.passed, case.failed, case.undecided), (3, 2, 1, 1));
         assert_eq!(case.seconds.median(), Some(4.0));
         assert_eq!(case.rpcs.median(), Some(20.0));

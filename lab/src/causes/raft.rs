@@ -38,7 +38,7 @@ pub(super) fn lost_snapshot(events: &[Event], failure: &Failure) -> Option<Cause
              {index}, but its restart finds {found}: save the snapshot together with the shorter \
              log, and keep it in each later save"
         );
-        let mistake = Failure::of_rule("section 7", what, &[server]).at_index(index);
+        let mistake = Failure::rule_violation("section 7", what, &[server]).at_index(index);
         Some(Cause { position, mistake })
     })
 }
@@ -63,7 +63,7 @@ pub(super) fn request_of_a_follower(events: &[Event]) -> Option<Cause> {
             let term = leader_term(method, args)?;
             (terms[&from] == term && !own_terms.contains(&(from, term))).then(|| {
                 let what = sent_without_leading(from, method, term);
-                Cause { position, mistake: Failure::of_rule("section 5.2", what, &[from]) }
+                Cause { position, mistake: Failure::rule_violation("section 5.2", what, &[from]) }
             })
         }
         _ => None,
@@ -120,7 +120,10 @@ fn check_heartbeat(from: usize, to: usize, args: &Value, state: &Inspection) -> 
         "S{to} accepts a heartbeat of S{from}, though it lacks the previous entry {index}@{term}: \
          compare that entry's index and term in every AppendEntries, also in one without entries"
     );
-    Some(Failure::of_rule("Figure 2, AppendEntries, step 2", what, &[to, from]).at_index(index))
+    Some(
+        Failure::rule_violation("Figure 2, AppendEntries, step 2", what, &[to, from])
+            .at_index(index),
+    )
 }
 
 /// The rule that `to` breaks if it keeps `state` in all the events that come `later` than a heartbeat.
@@ -135,7 +138,7 @@ fn check_commit(to: usize, args: &Value, state: &Event, later: &[Event]) -> Opti
         "S{to} accepts a heartbeat that commits index {index}, and does not commit it: an \
          AppendEntries without entries takes the same steps as any other"
     );
-    Some(Failure::of_rule("Figure 2, AppendEntries, step 5", what, &[to]).at_index(index))
+    Some(Failure::rule_violation("Figure 2, AppendEntries, step 5", what, &[to]).at_index(index))
 }
 
 /// The index and the term of the entry that an `AppendEntries` follows.

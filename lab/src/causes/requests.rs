@@ -175,7 +175,7 @@ fn replaced_entry(events: &[Event], call: &Call<'_>) -> Option<Cause> {
     );
     Some(Cause {
         position,
-        mistake: Failure::of_rule("section 8", what, &[server]).at_index(index),
+        mistake: Failure::rule_violation("section 8", what, &[server]).at_index(index),
     })
 }
 

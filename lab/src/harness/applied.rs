@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::command::Command;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::{Failure, Kind};
 use crate::rt::current::{fail_after_inspection, record};
 use crate::trace;
@@ -51,7 +51,7 @@ impl Applier {
 
 /// The records of all servers of a cluster.
 pub(crate) struct Applied {
-    state: Plain<State>,
+    state: RawMutex<State>,
 }
 
 struct State {
@@ -70,7 +70,7 @@ struct Record {
 impl Applied {
     pub(crate) fn new(servers: usize) -> Self {
         let servers = (0..servers).map(|_| Record::default()).collect();
-        Self { state: Plain::new(State { servers, max_index: 0, violation: None }) }
+        Self { state: RawMutex::new(State { servers, max_index: 0, violation: None }) }
     }
 
     /// Records that a server restarts, from the snapshot that it persisted if there is one.
@@ -208,7 +208,7 @@ impl State {
     fn violated(&mut self, server: usize, index: u64, rule: &str, what: String) {
         trace!("TEST", "violation: {what}");
         self.violation.get_or_insert(what.clone());
-        fail_after_inspection(Failure::of_rule(rule, what, &[server]).at_index(index));
+        fail_after_inspection(Failure::rule_violation(rule, what, &[server]).at_index(index));
     }
 }
 

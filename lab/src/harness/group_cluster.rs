@@ -11,11 +11,11 @@ use super::report::{Counters, Report};
 use super::servers::Servers;
 use super::versioned_cluster::VersionedClerk;
 use super::versioned_history::VersionedHistory;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::rt::{Instant, sleep};
 
 /// The time between two looks for a leader.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the servers may be without a leader.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
@@ -40,7 +40,7 @@ pub(crate) struct GroupCluster {
     pub(super) clients_made: AtomicUsize,
     /// The number of calls that clients have made.
     pub(super) operations: AtomicU64,
-    pub(super) history: Plain<VersionedHistory>,
+    pub(super) history: RawMutex<VersionedHistory>,
     report: Report,
     servers: Servers<Arc<dyn KvPeer>>,
     pub(super) group: VersionedGroup,
@@ -56,7 +56,7 @@ impl GroupCluster {
             began: Instant::now(),
             clients_made: AtomicUsize::new(0),
             operations: AtomicU64::new(0),
-            history: Plain::default(),
+            history: RawMutex::default(),
             report: servers.report(setup.name, Counters::default()),
             servers,
             group,
@@ -106,7 +106,7 @@ impl GroupCluster {
                 return leader;
             }
             assert!(began.elapsed() < ELECTION_MAX, "no server has led for {ELECTION_MAX:?}");
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
     }
 

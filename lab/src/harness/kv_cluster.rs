@@ -11,8 +11,8 @@ use super::linearizable;
 use super::platform::{EndId, Origin, Platform};
 use super::report::{Counters, Report};
 use super::servers::{Peer, Servers};
-use crate::plain::Plain;
 use crate::raft::Term;
+use crate::raw_mutex::RawMutex;
 use crate::record::FIRST_CLERK;
 use crate::rt::Instant;
 use crate::rt::current::say;
@@ -65,12 +65,12 @@ pub struct KvCluster {
     began: Instant,
     maxraftstate: Option<u64>,
     operations: AtomicU64,
-    history: Plain<History>,
+    history: RawMutex<History>,
     /// The note about a linearizability check that ran out of time. It is printed when the test has
     /// passed.
-    undecided: Plain<Option<String>>,
+    undecided: RawMutex<Option<String>>,
     stores: Stores,
-    part: Plain<Report>,
+    part: RawMutex<Report>,
     servers: Servers<Arc<dyn KvPeer>>,
 }
 
@@ -84,10 +84,10 @@ impl KvCluster {
             began: Instant::now(),
             maxraftstate: setup.maxraftstate,
             operations: AtomicU64::new(0),
-            history: Plain::new(History::default()),
-            undecided: Plain::new(None),
+            history: RawMutex::new(History::default()),
+            undecided: RawMutex::new(None),
             stores,
-            part: Plain::new(servers.report(setup.name, Counters::default())),
+            part: RawMutex::new(servers.report(setup.name, Counters::default())),
             servers,
         };
         (0..n).for_each(|i| cluster.start_server(i));

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 
 /// The 64 characters of URL-safe base64, which the labs draw their random strings from.
 const TEXT_CHARACTERS: &[u8; 64] =
@@ -10,12 +10,12 @@ const TEXT_CHARACTERS: &[u8; 64] =
 
 /// A generator that threads may share. The numbers that each thread gets then depend on the order
 /// in which the threads draw.
-pub struct Random(Plain<fastrand::Rng>);
+pub struct Random(RawMutex<fastrand::Rng>);
 
 impl Random {
     /// The draws that belong to `seed`.
     pub fn new(seed: u64) -> Self {
-        Self(Plain::new(fastrand::Rng::with_seed(seed)))
+        Self(RawMutex::new(fastrand::Rng::with_seed(seed)))
     }
 
     /// A uniform integer of the range.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::platform::{EndId, Origin, Platform};
 use super::random::Random;
 use super::report::{Counters, Report};
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::Kind;
 use crate::rt::current::record;
 use crate::trace;
@@ -50,15 +50,15 @@ pub struct Servers<P: Peer + Clone> {
     pub random: Random,
     /// The network and the storage.
     pub platform: Arc<dyn Platform>,
-    places: Arc<Plain<Vec<Place<P>>>>,
+    states: Arc<RawMutex<Vec<ServerState<P>>>>,
     /// Only a test's first cluster begins and ends the platform.
     is_first: bool,
     /// The test has caused no fault so far.
-    is_calm: AtomicBool,
+    is_fault_free: AtomicBool,
     ended: AtomicBool,
 }
 
-struct Place<P> {
+struct ServerState<P> {
     running: Option<Running<P>>,
     connected: bool,
     incarnation: u64,
@@ -75,14 +75,14 @@ impl<P: Peer + Clone> Servers<P> {
     pub fn new(platform: Arc<dyn Platform>, name: &str, n: usize, reliable: bool) -> Self {
         let mut servers = Self::on(platform, 0, n);
         servers.is_first = true;
-        let watched = Arc::clone(&servers.places);
+        let watched = Arc::clone(&servers.states);
         let describe = move |i: usize| {
             let peer = watched.lock()[i].running.as_ref().map(|running| running.peer.clone());
             peer.map_or_else(|| "down".to_owned(), |peer| peer.describe())
         };
         servers.platform.begin(name, n, Box::new(describe));
         servers.platform.set_reliable(reliable);
-        servers.is_calm.store(reliable, Ordering::SeqCst);
+        servers.is_fault_free.store(reliable, Ordering::SeqCst);
         servers
     }
 
@@ -93,15 +93,15 @@ impl<P: Peer + Clone> Servers<P> {
     }
 
     fn on(platform: Arc<dyn Platform>, first: usize, n: usize) -> Self {
-        let place = |_| Place { running: None, connected: false, incarnation: 0 };
+        let state = |_| ServerState { running: None, connected: false, incarnation: 0 };
         Self {
             n,
             first,
             random: Random::new(platform.seed().wrapping_add(1)),
             platform,
-            places: Arc::new(Plain::new((0..n).map(place).collect())),
+            states: Arc::new(RawMutex::new((0..n).map(state).collect())),
             is_first: false,
-            is_calm: AtomicBool::new(true),
+            is_fault_free: AtomicBool::new(true),
             ended: AtomicBool::new(false),
         }
     }
@@ -124,14 +124,14 @@ impl<P: Peer + Clone> Servers<P> {
         trace!("TEST", "start1({server})");
         record(Kind::Boot { server }, None);
         let incarnation = {
-            let place = &mut self.places.lock()[i];
-            place.incarnation += 1;
-            place.incarnation
+            let state = &mut self.states.lock()[i];
+            state.incarnation += 1;
+            state.incarnation
         };
         let ends: Vec<EndId> = (0..self.n).map(|j| self.make_end(server, j)).collect();
         let peer = make(&Origin { me: i, server, incarnation, ends: &ends });
         let ends = ends.into_iter().map(|end| (end, false)).collect();
-        self.places.lock()[i].running = Some(Running { peer, ends });
+        self.states.lock()[i].running = Some(Running { peer, ends });
     }
 
     /// Crashes server `i`: no message to it or from it arrives any more, and what it has not
@@ -140,11 +140,11 @@ impl<P: Peer + Clone> Servers<P> {
         self.disconnect(i);
         let server = self.first + i;
         self.platform.cut(server);
-        let running = self.places.lock()[i].running.take();
+        let running = self.states.lock()[i].running.take();
         let Some(Running { peer, ends }) = running else { return };
         trace!("TEST", "crash1({server})");
         record(Kind::Crash { server }, None);
-        self.is_calm.store(false, Ordering::SeqCst);
+        self.is_fault_free.store(false, Ordering::SeqCst);
         peer.kill();
         for (end, _) in ends {
             self.platform.delete_end(end);
@@ -154,8 +154,8 @@ impl<P: Peer + Clone> Servers<P> {
     /// Connects server `i` with itself and with every server that is connected.
     pub fn connect(&self, i: usize) {
         trace!("TEST", "connect({})", self.first + i);
-        self.places.lock()[i].connected = true;
-        let connected: Vec<bool> = self.places.lock().iter().map(|place| place.connected).collect();
+        self.states.lock()[i].connected = true;
+        let connected: Vec<bool> = self.states.lock().iter().map(|state| state.connected).collect();
         self.relink(|from, to| {
             ((from == i || to == i) && connected[from] && connected[to]).then_some(true)
         });
@@ -164,7 +164,7 @@ impl<P: Peer + Clone> Servers<P> {
     /// Cuts server `i` off: no call to it or from it arrives.
     pub fn disconnect(&self, i: usize) {
         trace!("TEST", "disconnect({})", self.first + i);
-        self.places.lock()[i].connected = false;
+        self.states.lock()[i].connected = false;
         self.relink(|from, to| (from == i || to == i).then_some(false));
     }
 
@@ -205,13 +205,13 @@ impl<P: Peer + Clone> Servers<P> {
     pub fn relink(&self, rule: impl Fn(usize, usize) -> Option<bool>) {
         let mut has_changed = false;
         let mut reach = vec![Vec::new(); self.n];
-        for (from, place) in self.places.lock().iter_mut().enumerate() {
-            let Some(running) = &mut place.running else { continue };
+        for (from, state) in self.states.lock().iter_mut().enumerate() {
+            let Some(running) = &mut state.running else { continue };
             for (to, (end, is_enabled)) in running.ends.iter_mut().enumerate() {
                 if rule(from, to) == Some(!*is_enabled) {
                     *is_enabled = !*is_enabled;
                     self.platform.enable(*end, *is_enabled);
-                    self.is_calm.fetch_and(*is_enabled, Ordering::SeqCst);
+                    self.is_fault_free.fetch_and(*is_enabled, Ordering::SeqCst);
                     has_changed = true;
                 }
                 reach[from].extend(is_enabled.then_some(to));
@@ -231,7 +231,7 @@ impl<P: Peer + Clone> Servers<P> {
     pub fn set_reliable(&self, reliable: bool) {
         trace!("TEST", "set_reliable({reliable})");
         self.platform.set_reliable(reliable);
-        self.is_calm.fetch_and(reliable, Ordering::SeqCst);
+        self.is_fault_free.fetch_and(reliable, Ordering::SeqCst);
     }
 
     /// Checks that a put of `key`, which ended with "maybe" after the time `took`, had a reason for
@@ -239,7 +239,7 @@ impl<P: Peer + Clone> Servers<P> {
     #[track_caller]
     pub fn check_doubt(&self, key: &str, took: Duration) {
         assert!(
-            !self.is_calm.load(Ordering::SeqCst) || took >= ATTEMPT_MIN,
+            !self.is_fault_free.load(Ordering::SeqCst) || took >= ATTEMPT_MIN,
             "Put({key:?}) ended with \"maybe\" after {took:?}, though no message was lost: only a \
              put that was retried can have an unknown result"
         );
@@ -253,12 +253,12 @@ impl<P: Peer + Clone> Servers<P> {
 
     /// Whether a peer runs at server `i`.
     pub fn is_up(&self, i: usize) -> bool {
-        self.places.lock()[i].running.is_some()
+        self.states.lock()[i].running.is_some()
     }
 
     /// Whether server `i` is connected.
     pub fn is_connected(&self, i: usize) -> bool {
-        self.places.lock()[i].connected
+        self.states.lock()[i].connected
     }
 
     /// Requests that arrived at server `i` since its start.
@@ -288,7 +288,7 @@ impl<P: Peer + Clone> Servers<P> {
 
     /// The peer at server `i`, if one runs there.
     pub fn peer(&self, i: usize) -> Option<P> {
-        self.places.lock()[i].running.as_ref().map(|running| running.peer.clone())
+        self.states.lock()[i].running.as_ref().map(|running| running.peer.clone())
     }
 
     /// Crashes all servers, at the end of a test that has passed so far.

@@ -14,7 +14,7 @@ use super::report::{Counters, Report};
 use super::servers::{Peer, Servers};
 use super::shard_services::{Overheard, ShardServers};
 use crate::net::Directory;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::FIRST_CLERK;
 use crate::rt::{self, Instant, sleep};
 use crate::shards::{GroupId, Groups};
@@ -40,9 +40,9 @@ pub struct ShardCluster {
     pub(crate) maxraftstate: Option<u64>,
     began: Instant,
     clients: AtomicUsize,
-    calls: Arc<Plain<Calls>>,
+    calls: Arc<RawMutex<Calls>>,
     report: Report,
-    groups: Plain<BTreeMap<GroupId, Arc<Group>>>,
+    groups: RawMutex<BTreeMap<GroupId, Arc<Group>>>,
     /// The servers of the root. Their network and their random choices are those of the whole test.
     pub root: Group,
 }
@@ -54,7 +54,7 @@ struct Calls {
     /// Those that have not returned, oldest first, with their beginnings and descriptions.
     pending: BTreeMap<u64, (Instant, String)>,
     /// What a scene has staged last. A failure ends with this text.
-    suspicion: String,
+    hint: String,
 }
 
 impl ShardCluster {
@@ -71,7 +71,7 @@ impl ShardCluster {
             clients: AtomicUsize::new(0),
             calls: Arc::default(),
             report: root.report(name, Counters::default()),
-            groups: Plain::default(),
+            groups: RawMutex::default(),
             root,
         };
         (0..cluster.root.n).for_each(|i| cluster.start_root(&cluster.root, i));
@@ -157,21 +157,21 @@ impl ShardCluster {
 
     /// Adds `sentence` to the failures from here on: what a scene has staged, and its lesson. The
     /// run does not show that this is the cause, so the failure says first what was seen.
-    pub(crate) fn suspect(&self, sentence: &str) {
-        self.calls.lock().suspicion =
+    pub(crate) fn set_hint(&self, sentence: &str) {
+        self.calls.lock().hint =
             format!("\nA hint from this step of the test, not a finding: {sentence}");
     }
 
     /// Adds no sentence to the failures from here on.
-    pub(crate) fn end_suspicion(&self) {
-        self.calls.lock().suspicion.clear();
+    pub(crate) fn clear_hint(&self) {
+        self.calls.lock().hint.clear();
     }
 
     /// Fails the test because of `what`.
     #[track_caller]
     pub(crate) fn fail(&self, what: &str) -> ! {
-        let suspicion = self.calls.lock().suspicion.clone();
-        panic!("{what}{suspicion}")
+        let hint = self.calls.lock().hint.clone();
+        panic!("{what}{hint}")
     }
 
     /// Runs `meanwhile`, and returns the requests that were sent in that time, oldest first.
@@ -195,13 +195,13 @@ impl ShardCluster {
 
 /// Fails the test as soon as a call has taken too long. On a platform without a run, this thread
 /// can only print its message, and the platform's own deadline fails the test.
-fn watch(calls: &Plain<Calls>) {
+fn watch(calls: &RawMutex<Calls>) {
     loop {
         sleep(WATCH_EVERY);
         let oldest = calls.lock().pending.values().next().cloned();
         if let Some((_, what)) = oldest.filter(|(began, _)| began.elapsed() > CALL_MAX) {
-            let suspicion = calls.lock().suspicion.clone();
-            panic!("{what} {NOT_RETURNED} {CALL_MAX:?}{suspicion}");
+            let hint = calls.lock().hint.clone();
+            panic!("{what} {NOT_RETURNED} {CALL_MAX:?}{hint}");
         }
     }
 }

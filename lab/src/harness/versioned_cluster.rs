@@ -9,7 +9,7 @@ use super::platform::{EndId, Origin, Platform};
 use super::report::{Counters, Report};
 use super::servers::{Peer, Servers};
 use super::versioned_history::{CallKind, VersionedCall, VersionedHistory};
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::FIRST_CLERK;
 use crate::rt::Instant;
 use crate::versioned::PutError;
@@ -51,7 +51,7 @@ pub struct VersionedCluster {
     began: Instant,
     ends_made: AtomicUsize,
     operations: AtomicU64,
-    history: Plain<VersionedHistory>,
+    history: RawMutex<VersionedHistory>,
     report: Report,
     servers: Servers<Arc<dyn Peer>>,
 }
@@ -67,7 +67,7 @@ impl VersionedCluster {
             began: Instant::now(),
             ends_made: AtomicUsize::new(0),
             operations: AtomicU64::new(0),
-            history: Plain::default(),
+            history: RawMutex::default(),
             report,
             servers,
         }

@@ -12,10 +12,10 @@ use super::programs::LabApplication;
 pub(super) const APPLICATIONS: [LabApplication; 9] = [
     LabApplication { name: "wc", map: words, reduce: count },
     LabApplication { name: "indexer", map: index, reduce: list },
-    LabApplication { name: "mtiming", map: map_beside_others, reduce: join },
-    LabApplication { name: "rtiming", map: ten_letters, reduce: reduce_beside_others },
+    LabApplication { name: "mtiming", map: map_concurrently, reduce: join },
+    LabApplication { name: "rtiming", map: ten_letters, reduce: reduce_concurrently },
     LabApplication { name: "jobcount", map: leave_mark, reduce: count_marks },
-    LabApplication { name: "early_exit", map: name_only, reduce: dawdle },
+    LabApplication { name: "early_exit", map: name_only, reduce: slow_count },
     LabApplication {
         name: "crash",
         map: |file, content| {
@@ -62,7 +62,7 @@ fn join(_: &str, mut values: Vec<String>) -> String {
 
 /// Counts the processes that are in the same phase now. Each process announces itself with a file
 /// that it keeps for a second.
-fn count_beside(phase: &str) -> usize {
+fn count_concurrent(phase: &str) -> usize {
     let prefix = format!("mr-worker-{phase}-");
     let own = format!("{prefix}{}", process::id());
     fs::write(&own, "x").expect("the folder can be written");
@@ -79,8 +79,8 @@ fn names() -> Vec<String> {
         .collect()
 }
 
-fn map_beside_others(_: &str, _: &str) -> Vec<(String, String)> {
-    let count = count_beside("map");
+fn map_concurrently(_: &str, _: &str) -> Vec<(String, String)> {
+    let count = count_concurrent("map");
     let pid = process::id();
     vec![(format!("times-{pid}"), "1".to_owned()), (format!("parallel-{pid}"), count.to_string())]
 }
@@ -89,8 +89,8 @@ fn ten_letters(_: &str, _: &str) -> Vec<(String, String)> {
     ('a'..='j').map(|letter| (letter.to_string(), "1".to_owned())).collect()
 }
 
-fn reduce_beside_others(_: &str, _: Vec<String>) -> String {
-    count_beside("reduce").to_string()
+fn reduce_concurrently(_: &str, _: Vec<String>) -> String {
+    count_concurrent("reduce").to_string()
 }
 
 const MARK: &str = "mr-worker-jobcount";
@@ -111,7 +111,7 @@ fn name_only(file: &str, _: &str) -> Vec<(String, String)> {
 }
 
 /// Some reduce tasks take long, so that workers which end too early are noticed.
-fn dawdle(key: &str, values: Vec<String>) -> String {
+fn slow_count(key: &str, values: Vec<String>) -> String {
     if key.contains("sherlock") || key.contains("tom") {
         thread::sleep(Duration::from_secs(3));
     }

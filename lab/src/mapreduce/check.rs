@@ -9,7 +9,7 @@ use std::{env, panic, thread};
 
 use super::applications::APPLICATIONS;
 use super::input;
-use super::process::{LOOK_EVERY, Process};
+use super::process::{POLL_INTERVAL, Process};
 use super::programs::{LabApplication, Programs};
 
 /// Tells a process which part it plays: `coordinator`, or the application of a worker.
@@ -43,7 +43,7 @@ impl Check {
     /// has started, this function runs the coordinator or the worker, and does not return.
     pub(crate) fn begin(programs: Programs, application: &str, limit: Duration) -> Self {
         if let Ok(role) = env::var(ROLE) {
-            play(programs, &role);
+            run_role(programs, &role);
             process::exit(0);
         }
         let parent = env::temp_dir().join(format!("oarlock-lab-1-{:016x}", fastrand::u64(..)));
@@ -83,7 +83,7 @@ impl Check {
                 coordinator.ended().is_none(),
                 "the coordinator ended before the path `socket` existed"
             );
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
         coordinator
     }
@@ -170,7 +170,7 @@ fn named(name: &str) -> &'static LabApplication {
 }
 
 /// Runs the coordinator or a worker, in a process that a check has started.
-fn play(programs: Programs, role: &str) {
+fn run_role(programs: Programs, role: &str) {
     let name = if role == COORDINATOR { "the coordinator" } else { "a worker" };
     panic::set_hook(Box::new(move |panic| {
         // The check must not read half a message.

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The time between two polls of a process.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A process of a check. Dropping this value kills the process.
 pub(crate) struct Process {
@@ -41,7 +41,7 @@ impl Process {
             if let Some(status) = self.ended() {
                 return status;
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -57,6 +57,6 @@ impl Drop for Process {
 /// Waits until one of `processes` has ended.
 pub(crate) fn wait_for_first(processes: &mut [Process]) {
     while !processes.iter_mut().any(|process| process.ended().is_some()) {
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }

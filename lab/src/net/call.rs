@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::fate::Journey;
+use super::fate::CallFaults;
 use super::network::{Leg, Network, Request, Server, State};
 use super::rpc::{Rpc, message_of};
 use crate::codec::decode;
 use crate::record::{Fate, Kind};
 use crate::rt::current::record;
-use crate::rt::journal::Message;
 use crate::rt::monitor::Monitor;
+use crate::rt::recorder::Message;
 use crate::rt::task::{FOR_REPLY, Wait};
 use crate::rt::thread::{enter, spawn_after};
 use crate::rt::{now, sleep};
@@ -30,7 +30,7 @@ pub struct End {
 }
 
 /// The way of a call to its server, or else the time after which it fails, and why.
-type Plan = Result<(Request, Arc<Server>, Journey), (Duration, Fate)>;
+type Dispatch = Result<(Request, Arc<Server>, CallFaults), (Duration, Fate)>;
 
 /// How far a call has come.
 enum Stage {
@@ -57,26 +57,26 @@ impl End {
     #[track_caller]
     fn call_encoded(&self, method: &'static str, args: Message) -> Option<Message> {
         let wait = Wait::new(FOR_REPLY);
-        self.network.of_run.check_caller(wait);
-        let (id, plan) = self.plan(method, args);
+        self.network.run_guard.check_caller(wait);
+        let (id, dispatch) = self.dispatch(method, args);
 
         let stage = Arc::new(Monitor::new(Stage::Travelling));
-        let outcome = match plan {
+        let outcome = match dispatch {
             Err((delay, fate)) => {
-                stage.wait_until(wait, Some((now() + delay).of_run()), |_| None::<()>);
+                stage.wait_until(wait, Some((now() + delay).since_start()), |_| None::<()>);
                 Err(fate)
             }
-            Ok((request, server, journey)) => {
-                let courier = Courier {
+            Ok((request, server, call_faults)) => {
+                let in_flight = InFlightCall {
                     end: self.clone(),
                     id,
                     request,
                     server: Arc::clone(&server),
-                    journey,
+                    call_faults,
                 };
                 let theirs = Arc::clone(&stage);
-                spawn_after(journey.request_delay, move || {
-                    let outcome = courier.run(&theirs);
+                spawn_after(call_faults.request_delay, move || {
+                    let outcome = in_flight.run(&theirs);
                     theirs.change(|stage| *stage = Stage::Done(outcome));
                 });
                 self.await_reply(&stage, &server, wait)
@@ -91,7 +91,7 @@ impl End {
     }
 
     /// Begins a call, and draws what will happen to it. Returns its id too.
-    fn plan(&self, method: &'static str, args: Message) -> (u64, Plan) {
+    fn dispatch(&self, method: &'static str, args: Message) -> (u64, Dispatch) {
         let state = &mut *self.network.state.lock();
         let link = &state.links[self.id];
         let server = state.servers.get(&link.to).filter(|_| state.is_open(self.id)).cloned();
@@ -108,11 +108,11 @@ impl End {
                 Err((state.faults.draw_unreachable(&mut state.random), Fate::Unreachable)),
             );
         };
-        let journey = state.faults.draw_journey(&mut state.random);
-        if journey.loses_request {
-            return (id, Err((journey.request_delay, Fate::RequestLost)));
+        let call_faults = state.faults.draw_call_faults(&mut state.random);
+        if call_faults.loses_request {
+            return (id, Err((call_faults.request_delay, Fate::RequestLost)));
         }
-        (id, Ok((request, server, journey)))
+        (id, Ok((request, server, call_faults)))
     }
 
     fn await_reply(
@@ -126,7 +126,7 @@ impl End {
             Stage::Travelling | Stage::Handling => None,
         };
         loop {
-            let next_check = (now() + LIVENESS_CHECK).of_run();
+            let next_check = (now() + LIVENESS_CHECK).since_start();
             if let Some(outcome) = stage.wait_until(wait, Some(next_check), done) {
                 return outcome;
             }
@@ -148,15 +148,15 @@ impl fmt::Debug for End {
 }
 
 /// Carries a request to its server, and the reply back.
-struct Courier {
+struct InFlightCall {
     end: End,
     id: u64,
     request: Request,
     server: Arc<Server>,
-    journey: Journey,
+    call_faults: CallFaults,
 }
 
-impl Courier {
+impl InFlightCall {
     fn run(&self, stage: &Monitor<Stage>) -> Result<Message, Fate> {
         let Request { from, to, .. } = self.request;
         self.end.network.pass((from, to, Leg::Request), self.id);
@@ -165,9 +165,9 @@ impl Courier {
         let reply = reply.filter(|_| self.end.reaches(&self.server)).ok_or(Fate::Unreachable)?;
 
         stage.peek(|stage| *stage = Stage::Travelling);
-        sleep(self.journey.reply_delay);
+        sleep(self.call_faults.reply_delay);
         self.end.network.pass((from, to, Leg::Reply), self.id);
-        if self.journey.loses_reply { Err(Fate::ReplyLost) } else { Ok(reply) }
+        if self.call_faults.loses_reply { Err(Fate::ReplyLost) } else { Ok(reply) }
     }
 }
 
@@ -202,6 +202,6 @@ pub(crate) fn deliver_again(network: &Network, request: Request) {
     let state = &mut *network.state.lock();
     let Some(server) = state.servers.get(&request.to).cloned() else { return };
     let id = begin_call(state, &request);
-    let delay = state.faults.draw_journey(&mut state.random).request_delay;
+    let delay = state.faults.draw_call_faults(&mut state.random).request_delay;
     spawn_after(delay, move || drop(handle(&server, id, &request)));
 }

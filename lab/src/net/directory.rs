@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use super::call::End;
 use super::network::Network;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 
 /// Leads from one party to any server, by the server's name. Clones share the ends.
 #[derive(Clone)]
 pub struct Directory {
     network: Arc<Network>,
     from: usize,
-    state: Arc<Plain<State>>,
+    state: Arc<RawMutex<State>>,
 }
 
 #[derive(Default)]

@@ -34,7 +34,7 @@ pub(crate) struct Faults {
 
 /// What happens to a call that reaches a server.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Journey {
+pub(super) struct CallFaults {
     pub(super) request_delay: Duration,
     pub(super) loses_request: bool,
     pub(super) reply_delay: Duration,
@@ -42,22 +42,23 @@ pub(super) struct Journey {
 }
 
 impl Faults {
-    pub(super) fn draw_journey(&self, random: &mut Rng) -> Journey {
-        let mut journey = Journey {
+    pub(super) fn draw_call_faults(&self, random: &mut Rng) -> CallFaults {
+        let mut call_faults = CallFaults {
             request_delay: self.draw_latency(random),
             reply_delay: self.draw_latency(random),
-            ..Journey::default()
+            ..CallFaults::default()
         };
         if !self.reliable {
-            journey.request_delay += Duration::from_millis(random.u64(..=REQUEST_DELAY_MS_MAX));
-            journey.loses_request = random.u64(..LOST_ONE_IN) == 0;
-            journey.loses_reply = random.u64(..LOST_ONE_IN) == 0;
+            call_faults.request_delay += Duration::from_millis(random.u64(..=REQUEST_DELAY_MS_MAX));
+            call_faults.loses_request = random.u64(..LOST_ONE_IN) == 0;
+            call_faults.loses_reply = random.u64(..LOST_ONE_IN) == 0;
         }
-        if self.long_reordering && !journey.loses_reply && random.u64(..PROMPT_ONE_IN) != 0 {
+        if self.long_reordering && !call_faults.loses_reply && random.u64(..PROMPT_ONE_IN) != 0 {
             let extra_ms_max = random.u64(..=LATE_MS_EXTRA_MAX);
-            journey.reply_delay += Duration::from_millis(LATE_MS_MIN + random.u64(..=extra_ms_max));
+            call_faults.reply_delay +=
+                Duration::from_millis(LATE_MS_MIN + random.u64(..=extra_ms_max));
         }
-        journey
+        call_faults
     }
 
     /// The time after which a call fails that reaches no server.
@@ -84,11 +85,11 @@ mod tests {
             long_reordering: true,
         };
         let mut random = Rng::with_seed(7);
-        let journeys: Vec<_> = (0..20_000).map(|_| faults.draw_journey(&mut random)).collect();
+        let calls: Vec<_> = (0..20_000).map(|_| faults.draw_call_faults(&mut random)).collect();
         let percent =
-            |which: fn(&&Journey) -> bool| (journeys.iter().filter(which).count() + 100) / 200;
-        assert_eq!(percent(|journey| journey.loses_request), 10);
-        assert_eq!(percent(|journey| journey.loses_reply), 10);
-        assert_eq!(percent(|journey| journey.reply_delay.as_millis() >= 200), 60);
+            |which: fn(&&CallFaults) -> bool| (calls.iter().filter(which).count() + 100) / 200;
+        assert_eq!(percent(|call_faults| call_faults.loses_request), 10);
+        assert_eq!(percent(|call_faults| call_faults.loses_reply), 10);
+        assert_eq!(percent(|call_faults| call_faults.reply_delay.as_millis() >= 200), 60);
     }
 }

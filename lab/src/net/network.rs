@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use super::fate::{Faults, LATENCY_MICROS};
 use super::rpc::Handlers;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::Kind;
 use crate::rt::current::record;
-use crate::rt::journal::Message;
 use crate::rt::monitor::Monitor;
+use crate::rt::recorder::Message;
 use crate::rt::task::{Process, Wait};
 use crate::rt::{is_virtual, sleep};
 
@@ -26,7 +26,7 @@ pub(crate) enum Leg {
 }
 
 /// The caller, the server that is called, and the leg of their calls.
-pub(crate) type Lane = (usize, usize, Leg);
+pub(crate) type Flow = (usize, usize, Leg);
 
 /// Tells whether the calls of a party to a server fail, even through an end that is enabled.
 type Barrier = Box<dyn Fn(usize, usize) -> bool + Send>;
@@ -67,9 +67,9 @@ pub(super) struct Link {
 
 /// The network of one run.
 pub(crate) struct Network {
-    pub(super) state: Plain<State>,
+    pub(super) state: RawMutex<State>,
     /// Knows the run, and so finds a caller that does not belong to it.
-    pub(super) of_run: Monitor<()>,
+    pub(super) run_guard: Monitor<()>,
 }
 
 pub(super) struct State {
@@ -85,9 +85,9 @@ pub(super) struct State {
     /// All requests since a scene began to listen; `None` if none listens.
     pub(super) overheard: Option<Vec<Request>>,
     barrier: Option<Barrier>,
-    holding: BTreeSet<Lane>,
+    holding: BTreeSet<Flow>,
     /// The held messages, oldest first, each with the flag that releases it.
-    held: Vec<(Lane, Arc<Monitor<bool>>)>,
+    held: Vec<(Flow, Arc<Monitor<bool>>)>,
 }
 
 impl State {
@@ -101,7 +101,7 @@ impl State {
 impl Network {
     pub(crate) fn new(seed: u64) -> Self {
         let latency_micros = if is_virtual() { LATENCY_MICROS } else { 0..=0 };
-        let state = Plain::new(State {
+        let state = RawMutex::new(State {
             random: fastrand::Rng::with_seed(seed),
             faults: Faults {
                 latency_micros,
@@ -119,7 +119,7 @@ impl Network {
             holding: BTreeSet::new(),
             held: Vec::new(),
         });
-        Self { state, of_run: Monitor::new(()) }
+        Self { state, run_guard: Monitor::new(()) }
     }
 
     pub(crate) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
@@ -187,10 +187,10 @@ impl Network {
         self.state.lock().barrier = None;
     }
 
-    /// Whether messages of `lane` are held back from now on. Those that are held stay so.
-    pub(crate) fn set_holding(&self, lane: Lane, is_holding: bool) {
+    /// Whether messages of `flow` are held back from now on. Those that are held stay so.
+    pub(crate) fn set_holding(&self, flow: Flow, is_holding: bool) {
         let holding = &mut self.state.lock().holding;
-        _ = if is_holding { holding.insert(lane) } else { holding.remove(&lane) };
+        _ = if is_holding { holding.insert(flow) } else { holding.remove(&flow) };
     }
 
     /// Holds no further message back. Those that are held stay so.
@@ -204,23 +204,23 @@ impl Network {
     }
 
     /// Lets the held messages of the chosen lanes arrive, oldest first.
-    pub(crate) fn release(&self, is_chosen: impl Fn(Lane) -> bool) {
+    pub(crate) fn release(&self, is_chosen: impl Fn(Flow) -> bool) {
         let chosen: Vec<_> =
-            self.state.lock().held.extract_if(.., |(lane, _)| is_chosen(*lane)).collect();
+            self.state.lock().held.extract_if(.., |(flow, _)| is_chosen(*flow)).collect();
         for (_, is_released) in chosen {
             is_released.change(|is_released| *is_released = true);
             sleep(RELEASE_GAP);
         }
     }
 
-    /// Holds the courier of call `id` until it is released, if `lane` is being held.
-    pub(super) fn pass(&self, lane: Lane, id: u64) {
+    /// Holds the courier of call `id` until it is released, if `flow` is being held.
+    pub(super) fn pass(&self, flow: Flow, id: u64) {
         let mut state = self.state.lock();
-        if !state.holding.contains(&lane) {
+        if !state.holding.contains(&flow) {
             return;
         }
         let is_released = Arc::new(Monitor::new(false));
-        state.held.push((lane, Arc::clone(&is_released)));
+        state.held.push((flow, Arc::clone(&is_released)));
         drop(state);
         record(Kind::Hold { id }, None);
         is_released.wait(Wait::new("holds a message"), |is_released| is_released.then_some(()));

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::codec::{decode, encode};
-use crate::rt::journal::Message;
+use crate::rt::recorder::Message;
 
 /// The arguments of one kind of call.
 ///

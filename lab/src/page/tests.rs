@@ -43,7 +43,7 @@ fn wrong_vote() -> Record {
     };
     let events = (0..).zip(events).map(at_time).collect();
     let failure =
-        Failure { t: 11, ..Failure::of_rule("section 5.4.1", MARKUP.to_owned(), &[1, 0]) };
+        Failure { t: 11, ..Failure::rule_violation("section 5.4.1", MARKUP.to_owned(), &[1, 0]) };
     Record { test: MARKUP.to_owned(), seed: u64::MAX, failure: Some(failure), events }
 }
 

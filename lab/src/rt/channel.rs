@@ -84,7 +84,7 @@ impl<T> Receiver<T> {
     /// Waits for a value, for at most `timeout`.
     #[track_caller]
     pub fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
-        self.receive(Some((now() + timeout).of_run()))
+        self.receive(Some((now() + timeout).since_start()))
     }
 
     /// Takes a value if there is one.

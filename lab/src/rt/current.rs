@@ -10,8 +10,8 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::agenda::Delay;
-use super::journal::Message;
+use super::recorder::Message;
+use super::scheduler::Delay;
 use super::task::{Ended, Line, Task, Wait, Window, short};
 use super::world::{CURRENT, IS_INSPECTING, World};
 use crate::record::{Failure, Kind};
@@ -26,37 +26,37 @@ pub(super) struct Current {
 impl Current {
     /// The calling thread. A thread that the runtime has not spawned belongs to no run.
     pub(super) fn get() -> Self {
-        static STRANGERS: AtomicU64 = AtomicU64::new(u64::MAX);
-        let stranger = || {
-            let task = Task::new(STRANGERS.fetch_sub(1, SeqCst), Location::caller(), None);
+        static NEXT_FOREIGN_ID: AtomicU64 = AtomicU64::new(u64::MAX);
+        let foreign_thread = || {
+            let task = Task::new(NEXT_FOREIGN_ID.fetch_sub(1, SeqCst), Location::caller(), None);
             task.state.lock().thread = Some(thread::current());
             (task, None)
         };
         let known =
-            CURRENT.try_with(|known| known.borrow_mut().get_or_insert_with(stranger).clone());
-        let (task, world) = known.unwrap_or_else(|_| stranger());
+            CURRENT.try_with(|known| known.borrow_mut().get_or_insert_with(foreign_thread).clone());
+        let (task, world) = known.unwrap_or_else(|_| foreign_thread());
         Self { task, world }
     }
 
     /// The time since the run began, by the clock of the thread's process.
     pub(super) fn time(&self) -> Duration {
-        self.time_of_run() + self.task.clock_lead()
+        self.run_time() + self.task.clock_lead()
     }
 
-    fn time_of_run(&self) -> Duration {
+    fn run_time(&self) -> Duration {
         static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
         self.world.as_ref().map_or_else(|| BEGAN.elapsed(), |world| world.time(&world.state.lock()))
     }
 
     /// Unwinds the thread if its server has crashed or its run is over.
-    pub(super) fn end_if_told(&self) {
+    pub(super) fn unwind_if_stopped(&self) {
         let state = self.task.state.lock();
-        let mut is_told = self.world.as_ref().is_some_and(|world| world.is_over());
+        let mut is_stopped = self.world.as_ref().is_some_and(|world| world.is_over());
         if let Some(process) = &state.process {
             process.has_run.store(true, SeqCst);
-            is_told |= process.is_crashed();
+            is_stopped |= process.is_crashed();
         }
-        if is_told && !state.is_shielded && !thread::panicking() {
+        if is_stopped && !state.is_shielded && !thread::panicking() {
             drop(state);
             panic::resume_unwind(Box::new(Ended));
         }
@@ -70,7 +70,7 @@ impl Current {
         self.task.state.lock().last_seen = at;
         if let Some(world) = self.world.as_ref().filter(|world| world.has_turns()) {
             world.steps.fetch_add(1, SeqCst);
-            let makes_progress = world.state.lock().agenda.count_step();
+            let makes_progress = world.state.lock().scheduler.count_step();
             if !makes_progress {
                 self.fail(format!(
                     "a busy loop: {} passes {} again and again, and no time goes by\nA loop must \
@@ -81,7 +81,7 @@ impl Current {
                 ));
             }
         }
-        self.end_if_told();
+        self.unwind_if_stopped();
     }
 
     /// Sometimes lets other threads run first, as the system would.
@@ -92,14 +92,14 @@ impl Current {
         if !world.has_turns() {
             return;
         }
-        match state.agenda.draw_delay(may_pause) {
+        match state.scheduler.draw_delay(may_pause) {
             Delay::None => return,
-            Delay::Yield => state.agenda.add_ready(self.task.id),
-            Delay::Pause(pause) => state.agenda.add_paused(self.task.id, pause),
+            Delay::Yield => state.scheduler.add_ready(self.task.id),
+            Delay::Pause(pause) => state.scheduler.add_paused(self.task.id, pause),
         }
         drop(state);
         world.switch(&self.task);
-        self.end_if_told();
+        self.unwind_if_stopped();
     }
 
     /// Lets a scene stall the thread, if it is a server's and holds no lock. Returns whether it is
@@ -132,14 +132,14 @@ impl Current {
 
     /// Waits until the thread is woken, or until `deadline`. It may return earlier.
     pub(super) fn block(&self, wait: Wait, deadline: Option<Duration>) {
-        let now = self.time_of_run();
+        let now = self.run_time();
         let deadline = deadline.map(|deadline| deadline.saturating_sub(self.task.clock_lead()));
         self.task.state.lock().wait = Some((wait, now));
         let in_turns = self.world.as_ref().filter(|world| {
             let mut state = world.state.lock();
             let has_turns = world.has_turns();
             if has_turns {
-                state.agenda.add_waiting(self.task.id, deadline);
+                state.scheduler.add_waiting(self.task.id, deadline);
             }
             has_turns
         });
@@ -192,10 +192,10 @@ pub(crate) fn record(kind: Kind, message: Option<&Message>) {
         return;
     }
     if let Kind::Call { to, bytes, .. } = kind {
-        state.agenda.digest((bytes ^ to.rotate_right(8)) as u64);
+        state.scheduler.digest((bytes ^ to.rotate_right(8)) as u64);
     }
     let now = world.time(&state);
-    state.journal.push(now, kind, message);
+    state.recorder.push(now, kind, message);
 }
 
 /// The function behind [`trace!`](crate::trace). Outside a run, the line goes to the `log` crate.
@@ -204,7 +204,7 @@ pub fn trace(topic: &str, text: fmt::Arguments<'_>) {
     let Some(world) = &current.world else { return log::debug!(target: topic, "{text}") };
     let is_chosen = |chosen: &String| chosen == "ALL" || chosen.eq_ignore_ascii_case(topic);
     if world.settings.topics.iter().any(is_chosen) && !world.is_over() {
-        eprintln!("{:06} {topic} {text}", current.time_of_run().as_micros() / 100);
+        eprintln!("{:06} {topic} {text}", current.run_time().as_micros() / 100);
     }
     let server = current.task.server();
     record(Kind::Log { server, topic: topic.to_owned(), text: text.to_string() }, None);
@@ -236,9 +236,9 @@ pub(crate) fn unrecorded<T>(body: impl FnOnce() -> T) -> T {
         log::set_max_level(level);
         return result;
     };
-    world.state.lock().journal.is_paused = true;
+    world.state.lock().recorder.is_paused = true;
     let result = body();
-    world.state.lock().journal.is_paused = false;
+    world.state.lock().recorder.is_paused = false;
     result
 }
 
@@ -269,6 +269,6 @@ pub fn count_printed_line() {
     if lines > LINES_MAX {
         let at = short(Location::caller());
         current.fail(format!("{} prints without end at {at}, and never sleeps", current.task));
-        current.end_if_told();
+        current.unwind_if_stopped();
     }
 }

@@ -35,12 +35,12 @@
 //! A thread belongs to the server that spawned it. When the test crashes that server, the thread
 //! unwinds at its next call of this module, without a message. So a thread may loop for ever.
 
-mod agenda;
 mod channel;
 pub(crate) mod current;
-pub(crate) mod journal;
 pub(crate) mod monitor;
 mod mutex;
+pub(crate) mod recorder;
+mod scheduler;
 pub(crate) mod stalls;
 pub(crate) mod supervisor;
 pub(crate) mod task;

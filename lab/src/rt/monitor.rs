@@ -9,12 +9,12 @@ use std::time::Duration;
 use super::current::Current;
 use super::task::{Ended, Line, Wait, short};
 use super::world::{IS_INSPECTING, World};
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::Failure;
 
 /// A value, and the threads that wait for it to change.
 pub(crate) struct Monitor<S> {
-    inner: Plain<(S, Vec<Current>)>,
+    inner: RawMutex<(S, Vec<Current>)>,
     /// The run in virtual time that made the monitor. Only its threads may use the monitor.
     world: Weak<World>,
 }
@@ -23,7 +23,7 @@ impl<S> Monitor<S> {
     pub(crate) fn new(state: S) -> Self {
         let world = Current::get().world.filter(|world| !world.settings.is_real_time);
         let world = world.as_ref().map_or_else(Weak::new, Arc::downgrade);
-        Self { inner: Plain::new((state, Vec::new())), world }
+        Self { inner: RawMutex::new((state, Vec::new())), world }
     }
 
     /// Reads or changes the state, and wakes no thread.
@@ -113,7 +113,7 @@ impl<S> Monitor<S> {
 
             has_waited = true;
             current.block(wait, deadline);
-            current.end_if_told();
+            current.unwind_if_stopped();
         }
     }
 }

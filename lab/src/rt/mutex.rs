@@ -11,7 +11,7 @@ use super::monitor::Monitor;
 use super::task::{Holder, Line, Wait, short};
 use super::time::{Instant, now};
 use super::world::IS_INSPECTING;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 
 /// A thread that waits this long for a lock fails the test. No single call takes as long.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 pub struct Mutex<T> {
     holder: Monitor<Option<Holder>>,
     /// Only the holder locks this, so that never blocks.
-    value: Plain<T>,
+    value: RawMutex<T>,
 }
 
 /// The held lock of a [`Mutex`]. Dropping it releases the lock.
@@ -39,7 +39,7 @@ struct Release<'a, T> {
 impl<T> Mutex<T> {
     /// A lock that no thread holds.
     pub fn new(value: T) -> Self {
-        Self { holder: Monitor::new(None), value: Plain::new(value) }
+        Self { holder: Monitor::new(None), value: RawMutex::new(value) }
     }
 
     /// Waits for the lock, and takes it.
@@ -77,7 +77,7 @@ fn fail_as_deadlocked(current: &Current, at: Line, holder: Holder, why: &str) {
     let at = short(at);
     let taken_at = short(holder.at);
     current.fail(format!("a deadlock: at {at} {task} wants the lock taken at {taken_at}, {why}"));
-    current.end_if_told();
+    current.unwind_if_stopped();
 }
 
 impl<T: Default> Default for Mutex<T> {
@@ -145,7 +145,7 @@ impl Condvar {
         guard: MutexGuard<'a, T>,
         deadline: Instant,
     ) -> MutexGuard<'a, T> {
-        self.wait_for(guard, Some(deadline.of_run()))
+        self.wait_for(guard, Some(deadline.since_start()))
     }
 
     /// Like [`wait`](Self::wait), but also returns after `timeout`.

@@ -24,11 +24,11 @@ const RANDOM_EXPONENT_MAX: u64 = 10;
 
 /// Which threads stall from now on.
 #[derive(Default)]
-pub(crate) enum Aim {
+pub(crate) enum StallTarget {
     #[default]
     None,
-    /// The first thread that reaches another window than these chooses [`Aim::At`].
-    AnyBut(BTreeSet<Window>),
+    /// The first thread that reaches another window than these chooses [`StallTarget::At`].
+    AnyExcept(BTreeSet<Window>),
     /// Each thread that reaches this window stalls until it is released.
     At(Window),
     /// Random threads stall for random times.
@@ -40,7 +40,7 @@ pub(crate) struct Stalls(Monitor<State>);
 
 #[derive(Default)]
 struct State {
-    aim: Aim,
+    target: StallTarget,
     releases: u64,
     has_timed_out: bool,
 }
@@ -53,13 +53,15 @@ impl Stalls {
     }
 
     /// Sets the aim. The threads that are stalled stay so.
-    pub(crate) fn aim(&self, aim: Aim) {
-        self.0.peek(|state| state.aim = aim);
+    pub(crate) fn set_target(&self, target: StallTarget) {
+        self.0.peek(|state| state.target = target);
     }
 
     /// The window that a thread has chosen.
     pub(crate) fn chosen(&self) -> Option<Window> {
-        self.0.peek(|state| if let Aim::At(window) = state.aim { Some(window) } else { None })
+        self.0.peek(
+            |state| if let StallTarget::At(window) = state.target { Some(window) } else { None },
+        )
     }
 
     /// Whether a stall has ended by itself. Messages may have queued up for that thread.
@@ -70,7 +72,7 @@ impl Stalls {
     /// Lets the stalled threads go on, and stalls no others.
     pub(crate) fn release(&self) {
         self.0.change(|state| {
-            state.aim = Aim::None;
+            state.target = StallTarget::None;
             state.releases += 1;
         });
     }
@@ -79,13 +81,14 @@ impl Stalls {
 impl WindowHook for Stalls {
     /// Stalls the calling thread of `server`, if the aim says so.
     fn pass(&self, server: usize, window: Window) {
-        let (length, releases) = self.0.peek(|state| (state.aim.stall_at(window), state.releases));
+        let (length, releases) =
+            self.0.peek(|state| (state.target.stall_at(window), state.releases));
         let Some(length) = length else { return };
 
         let line = short(window.at);
         trace!("STALL", "a thread of S{server} stalls before {line}");
         let wait = Wait { what: "is stalled by the test", at: window.at, holder: None };
-        let deadline = (now() + length).of_run();
+        let deadline = (now() + length).since_start();
         let ended = self
             .0
             .wait_until(wait, Some(deadline), |state| (state.releases > releases).then_some(()));
@@ -94,11 +97,11 @@ impl WindowHook for Stalls {
     }
 }
 
-impl Aim {
+impl StallTarget {
     /// How long a thread that reaches `window` stalls at most.
     fn stall_at(&mut self, window: Window) -> Option<Duration> {
         match self {
-            Self::AnyBut(tried) if !tried.contains(&window) => {
+            Self::AnyExcept(tried) if !tried.contains(&window) => {
                 *self = Self::At(window);
                 Some(STALL_MAX)
             }

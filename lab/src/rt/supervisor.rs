@@ -8,9 +8,9 @@ use std::sync::{Arc, Once, PoisonError};
 use std::time::Duration;
 
 use super::current::Current;
-use super::journal::Journal;
+use super::recorder::Recorder;
 use super::task::short;
-use super::watchdog::{self, Escape, LOOK_EVERY, Watchdog};
+use super::watchdog::{self, Escape, POLL_INTERVAL, Watchdog};
 use super::world::{IS_INSPECTING, Settings, TEST_MAX, World};
 use crate::record::Failure;
 
@@ -20,7 +20,7 @@ const UNWIND_MAX: Duration = Duration::from_secs(1);
 /// The result of a run.
 pub(crate) struct Outcome {
     pub(crate) failure: Option<Failure>,
-    pub(crate) journal: Journal,
+    pub(crate) recorder: Recorder,
     /// The same for two runs that went the same way. `None` if real time had a part in the run.
     pub(crate) fingerprint: Option<u64>,
     /// The same for two runs that began the same way.
@@ -56,9 +56,15 @@ pub(crate) fn supervise(settings: Settings, test: impl FnOnce() + Send + 'static
         failure.message += "\nA thread was started with `std::thread`, so it runs in real time. Start every \
              thread with `rt::spawn`.";
     }
-    let fingerprint = is_repeatable.then_some(state.agenda.fingerprint);
-    let early_fingerprint = fingerprint.map(|last| state.agenda.early_fingerprint.unwrap_or(last));
-    Outcome { failure, journal: std::mem::take(&mut state.journal), fingerprint, early_fingerprint }
+    let fingerprint = is_repeatable.then_some(state.scheduler.fingerprint);
+    let early_fingerprint =
+        fingerprint.map(|last| state.scheduler.early_fingerprint.unwrap_or(last));
+    Outcome {
+        failure,
+        recorder: std::mem::take(&mut state.recorder),
+        fingerprint,
+        early_fingerprint,
+    }
 }
 
 /// Waits until the run is over. Returns whether it ended because a thread escaped the scheduler.
@@ -66,7 +72,7 @@ fn watch(world: &Arc<World>) -> bool {
     let mut watchdog = Watchdog::default();
     loop {
         let waited =
-            world.ended.wait_timeout_while(world.state.lock(), LOOK_EVERY, |_| !world.is_over());
+            world.ended.wait_timeout_while(world.state.lock(), POLL_INTERVAL, |_| !world.is_over());
         let now = world.time(&waited.unwrap_or_else(PoisonError::into_inner).0);
         if world.is_over() {
             return false;
@@ -89,7 +95,7 @@ fn fail_as_escaped(world: &Arc<World>, escape: &Escape) {
     let state = world.state.lock();
     let task = state.tasks.get(&state.running).cloned();
     drop(state);
-    let (what, cure) = match escape {
+    let (what, advice) = match escape {
         Escape::Sleeps => (
             "sleeps or waits outside the runtime",
             "Use the sleep, the locks and the channels of `rt`, not those of `std`.",
@@ -102,9 +108,9 @@ fn fail_as_escaped(world: &Arc<World>, escape: &Escape) {
     let message = match task {
         Some(task) => {
             let seen = short(task.state.lock().last_seen);
-            format!("{task} {what}, after {seen}\n{cure}")
+            format!("{task} {what}, after {seen}\n{advice}")
         }
-        None => format!("`inspect` {what}\n{cure}"),
+        None => format!("`inspect` {what}\n{advice}"),
     };
     world.end(Some(Failure { servers, ..Failure::new(message) }));
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 
 /// What a thread does during a call to another server.
 pub(crate) const FOR_REPLY: &str = "waits for the reply to a call";
@@ -49,7 +49,7 @@ pub(crate) struct Process {
     pub(crate) server: usize,
     pub(super) is_crashed: AtomicBool,
     /// How far the process's clock is ahead of the run's.
-    pub(super) clock_lead: Plain<Duration>,
+    pub(super) clock_lead: RawMutex<Duration>,
     /// A thread of the process has run since the process was last inspected.
     pub(crate) has_run: AtomicBool,
     /// A handler has returned since the process was last inspected.
@@ -63,7 +63,7 @@ impl Process {
         Arc::new(Self {
             server,
             is_crashed: AtomicBool::new(false),
-            clock_lead: Plain::default(),
+            clock_lead: RawMutex::default(),
             has_run: AtomicBool::new(true),
             has_replied: AtomicBool::new(false),
             window_hook: OnceLock::new(),
@@ -103,7 +103,7 @@ impl Wait {
 pub(super) struct Task {
     pub(super) id: u64,
     pub(super) spawned_at: Line,
-    pub(super) state: Plain<TaskState>,
+    pub(super) state: RawMutex<TaskState>,
     is_resumed: AtomicBool,
 }
 
@@ -127,7 +127,7 @@ pub(super) struct TaskState {
 
 impl Task {
     pub(super) fn new(id: u64, spawned_at: Line, process: Option<Arc<Process>>) -> Arc<Self> {
-        let state = Plain::new(TaskState {
+        let state = RawMutex::new(TaskState {
             body: None,
             thread: None,
             process,
@@ -167,9 +167,9 @@ impl Task {
         }
     }
 
-    /// Blocks the calling thread, which is this task's, until it is resumed or `patience` is over.
-    pub(super) fn park(&self, patience: Option<Duration>) {
-        let deadline = patience.and_then(|patience| Instant::now().checked_add(patience));
+    /// Blocks the calling thread, which is this task's, until it is resumed or `timeout` is over.
+    pub(super) fn park(&self, timeout: Option<Duration>) {
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         while !self.is_resumed.swap(false, Ordering::SeqCst) {
             match deadline.map(|deadline| deadline.checked_duration_since(Instant::now())) {
                 None => thread::park(),

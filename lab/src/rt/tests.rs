@@ -10,7 +10,7 @@ use super::task::{FOR_REPLY, Process, Wait, Window, WindowHook};
 use super::thread::{crash, enter};
 use super::world::Settings;
 use super::*;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -36,7 +36,7 @@ fn assert_says(message: &str, parts: &[&str]) {
 
 /// The order in which four threads got one lock.
 fn order_of_threads(seed: u64) -> Vec<u64> {
-    let result = Arc::new(Plain::new(Vec::new()));
+    let result = Arc::new(RawMutex::new(Vec::new()));
     let kept = Arc::clone(&result);
     let failure = run(seed, false, move || {
         let order = &Mutex::new(Vec::new());
@@ -248,14 +248,14 @@ fn a_crash_ends_the_threads_of_its_server_and_no_others() {
 
 #[test]
 fn each_hold_that_one_helper_takes_in_a_loop_is_a_window_of_its_own() {
-    struct Recorder(Arc<Plain<Vec<Window>>>);
+    struct Recorder(Arc<RawMutex<Vec<Window>>>);
     impl WindowHook for Recorder {
         fn pass(&self, _: usize, window: Window) {
             self.0.lock().push(window);
         }
     }
 
-    let windows = Arc::new(Plain::new(Vec::new()));
+    let windows = Arc::new(RawMutex::new(Vec::new()));
     let recorder = Recorder(Arc::clone(&windows));
     let failure = run(1, false, move || {
         let process = Process::new(0);

@@ -11,7 +11,7 @@ use super::monitor::Monitor;
 use super::task::{Ended, Line, Process, Wait};
 use super::time::sleep;
 
-const NO_ROOM: &str = "cannot spawn a thread; check the limit on threads";
+const SPAWN_FAILED: &str = "cannot spawn a thread; check the limit on threads";
 
 /// The result of a thread, once it has ended.
 type Outcome<T> = Arc<Monitor<Option<thread::Result<T>>>>;
@@ -40,7 +40,7 @@ fn prepare<T>(body: impl FnOnce() -> T) -> (JoinHandle<T>, impl FnOnce() -> bool
     let handle = JoinHandle(Arc::clone(&outcome));
     let code = move || {
         let result = panic::catch_unwind(AssertUnwindSafe(|| {
-            Current::get().end_if_told();
+            Current::get().unwind_if_stopped();
             body()
         }));
         let has_returned = result.is_ok();
@@ -129,7 +129,9 @@ impl<'scope> Scope<'scope, '_> {
         if let Some(world) = current.world {
             let task = world.add_task(at, current.task.process(), Duration::ZERO, None);
             let builder = world.builder();
-            builder.spawn_scoped(self.inner, move || world.run_scoped(&task, code)).expect(NO_ROOM);
+            builder
+                .spawn_scoped(self.inner, move || world.run_scoped(&task, code))
+                .expect(SPAWN_FAILED);
         } else {
             self.inner.spawn(code);
         }
@@ -154,7 +156,7 @@ pub fn scope<'env, T>(body: impl for<'scope> FnOnce(&Scope<'scope, 'env>) -> T) 
         (result, has_unwound)
     });
     let value = result.unwrap_or_else(|payload| panic::resume_unwind(payload));
-    current.end_if_told();
+    current.unwind_if_stopped();
     assert!(!has_unwound, "a thread of the scope has panicked");
     value
 }
@@ -164,7 +166,7 @@ pub(crate) fn enter<T>(process: &Arc<Process>, body: impl FnOnce() -> T) -> Opti
     let current = Current::get();
     let outer = current.task.state.lock().process.replace(Arc::clone(process));
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
-        current.end_if_told();
+        current.unwind_if_stopped();
         body()
     }));
     {
@@ -175,7 +177,7 @@ pub(crate) fn enter<T>(process: &Arc<Process>, body: impl FnOnce() -> T) -> Opti
     match result {
         Ok(value) => Some(value).filter(|_| !process.is_crashed()),
         Err(_) if process.is_crashed() => {
-            current.end_if_told();
+            current.unwind_if_stopped();
             None
         }
         Err(payload) => panic::resume_unwind(payload),
@@ -189,7 +191,7 @@ pub(crate) fn crash(process: &Arc<Process>) {
 }
 
 /// Sets the clock of `process` forward, so that its time-outs come sooner than those of others.
-pub(crate) fn hurry(process: &Arc<Process>, by: Duration) {
+pub(crate) fn advance_clock(process: &Arc<Process>, by: Duration) {
     *process.clock_lead.lock() += by;
     wake_all(process);
 }

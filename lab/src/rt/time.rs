@@ -32,14 +32,14 @@ impl Instant {
     }
 
     /// The time from the run's beginning to this moment.
-    pub(crate) fn of_run(self) -> Duration {
+    pub(crate) fn since_start(self) -> Duration {
         self.0.saturating_sub(ORIGIN)
     }
 }
 
 impl std::fmt::Debug for Instant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.of_run().fmt(f)
+        self.since_start().fmt(f)
     }
 }
 
@@ -81,7 +81,7 @@ pub fn now() -> Instant {
 /// Lets the calling thread sleep.
 #[track_caller]
 pub fn sleep(duration: Duration) {
-    let deadline = (now() + duration).of_run();
+    let deadline = (now() + duration).since_start();
     Current::get().end_round();
     Monitor::new(()).wait_until(Wait::new("sleeps"), Some(deadline), |()| None::<()>);
 }
@@ -91,7 +91,7 @@ pub fn sleep(duration: Duration) {
 pub fn random(range: impl RangeBounds<u64>) -> u64 {
     // The draw from the range panics if that is empty, so it is made without the lock.
     let seed = match Current::get().world {
-        Some(world) => world.state.lock().agenda.random.u64(..),
+        Some(world) => world.state.lock().scheduler.random.u64(..),
         None => fastrand::u64(..),
     };
     fastrand::Rng::with_seed(seed).u64(range)

@@ -14,7 +14,7 @@ pub(super) type Tasks = BTreeMap<u64, Arc<Task>>;
 
 /// For each lock that threads have long waited for: the line that holds it, what the holder does
 /// meanwhile, and the lines that await it. Empty if there is no such lock.
-pub(super) fn of_locks(tasks: &Tasks, now: Duration) -> String {
+pub(super) fn describe_lock_waits(tasks: &Tasks, now: Duration) -> String {
     let mut awaited: BTreeMap<(u64, String), BTreeSet<String>> = BTreeMap::new();
     for task in tasks.values() {
         if let Some((wait, since)) = task.state.lock().wait
@@ -45,7 +45,7 @@ pub(super) fn lock_held_in_call(tasks: &Tasks, now: Duration) -> Option<String> 
 }
 
 /// What each thread does.
-pub(super) fn of_all(tasks: &Tasks) -> String {
+pub(super) fn describe_threads(tasks: &Tasks) -> String {
     list("All threads:", tasks.values().map(|task| format!("{task} {}", activity(task))))
 }
 

@@ -8,7 +8,7 @@ use std::fs;
 use std::time::Duration;
 
 /// The time between two looks at the thread that has the turn.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A thread has escaped once it was found asleep this many times more often than awake.
 const ASLEEP_LOOKS_MAX: u32 = 20;
 /// A thread is in an endless loop once it has computed for this many hundredths of a second

@@ -1,6 +1,6 @@
 //! One run: its threads, its clock, and the turn that the threads pass on in virtual time.
 //!
-//! A thread that waits picks its successor from the [`Agenda`], resumes it, and parks. A thread
+//! A thread that waits picks its successor from the [`Scheduler`], resumes it, and parks. A thread
 //! that was spawned gets a *worker*, a thread of the system, only when it first has the turn.
 //!
 //! A run is over at its first failure, or when its test returns. From then on there are no turns:
@@ -14,12 +14,12 @@ use std::sync::{Arc, Condvar, MutexGuard};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use super::agenda::Agenda;
-use super::journal::Journal;
+use super::recorder::Recorder;
+use super::scheduler::Scheduler;
 use super::task::{Body, Line, Process, Task};
 use super::waits::{self, Tasks};
 use super::watchdog;
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::Failure;
 
 /// The labs' limit for one test.
@@ -44,7 +44,7 @@ pub(super) struct World {
     /// The name of all its threads.
     pub(super) name: String,
     began: Instant,
-    pub(super) state: Plain<State>,
+    pub(super) state: RawMutex<State>,
     /// Notified when the run is over, and when its last thread has ended.
     pub(super) ended: Condvar,
     is_over: AtomicBool,
@@ -54,7 +54,7 @@ pub(super) struct World {
 }
 
 pub(super) struct State {
-    pub(super) agenda: Agenda,
+    pub(super) scheduler: Scheduler,
     pub(super) tasks: Tasks,
     tasks_made: u64,
     /// The id of the task that has the turn.
@@ -62,7 +62,7 @@ pub(super) struct State {
     idle_workers: Vec<Arc<Worker>>,
     /// The system's ids of all threads that the run has had.
     pub(super) thread_ids: BTreeSet<u64>,
-    pub(super) journal: Journal,
+    pub(super) recorder: Recorder,
     pub(super) failure: Option<Failure>,
     /// Fails the run once all threads wait, unless the inspector finds the cause first.
     pub(super) symptom: Option<Failure>,
@@ -73,7 +73,7 @@ pub(super) struct State {
 /// A thread of the system that runs one task after the other.
 struct Worker {
     thread: Thread,
-    next: Plain<Option<Job>>,
+    next: RawMutex<Option<Job>>,
 }
 
 /// A task, and its code.
@@ -92,14 +92,14 @@ thread_local! {
 impl World {
     pub(super) fn new(settings: Settings) -> Arc<Self> {
         static RUNS: AtomicU64 = AtomicU64::new(0);
-        let state = Plain::new(State {
-            agenda: Agenda::new(settings.seed),
+        let state = RawMutex::new(State {
+            scheduler: Scheduler::new(settings.seed),
             tasks: Tasks::new(),
             tasks_made: 0,
             running: 0,
             idle_workers: Vec::new(),
             thread_ids: BTreeSet::new(),
-            journal: Journal::default(),
+            recorder: Recorder::default(),
             failure: None,
             symptom: None,
             inspector: None,
@@ -126,7 +126,7 @@ impl World {
     }
 
     pub(super) fn time(&self, state: &State) -> Duration {
-        if self.settings.is_real_time { self.began.elapsed() } else { state.agenda.clock }
+        if self.settings.is_real_time { self.began.elapsed() } else { state.scheduler.clock }
     }
 
     /// Adds a thread that begins after `delay`. Without a `body`, the caller provides the thread of
@@ -146,10 +146,10 @@ impl World {
         if !self.has_turns() {
             self.resume(state, &task);
         } else if delay.is_zero() {
-            state.agenda.add_ready(task.id);
+            state.scheduler.add_ready(task.id);
         } else {
-            let deadline = state.agenda.clock + delay;
-            state.agenda.add_waiting(task.id, Some(deadline));
+            let deadline = state.scheduler.clock + delay;
+            state.scheduler.add_waiting(task.id, Some(deadline));
         }
         task
     }
@@ -164,7 +164,7 @@ impl World {
     /// Ends the wait of `task`.
     pub(super) fn wake(&self, task: &Task) {
         let mut state = self.state.lock();
-        if self.has_turns() { state.agenda.wake(task.id) } else { task.resume() }
+        if self.has_turns() { state.scheduler.wake(task.id) } else { task.resume() }
     }
 
     /// Ends the run, unless it is over already.
@@ -180,7 +180,7 @@ impl World {
         let cause = cause.map(|cause| cause + ", and then: ").unwrap_or_default();
         state.failure = failure.map(|failure| Failure {
             t: now.as_micros() as u64,
-            message: cause + &failure.message + &waits::of_locks(&state.tasks, now),
+            message: cause + &failure.message + &waits::describe_lock_waits(&state.tasks, now),
             ..failure
         });
         state.idle_workers.drain(..).for_each(|worker| worker.thread.unpark());
@@ -195,11 +195,11 @@ impl World {
 
     /// Fails the run, and tells where every thread waits.
     pub(super) fn fail_as_hung(self: &Arc<Self>, why: &str) {
-        let threads = waits::of_all(&self.state.lock().tasks);
-        let cure = "A method that the test calls, such as `make`, must return: run each loop in its own \
+        let threads = waits::describe_threads(&self.state.lock().tasks);
+        let advice = "A method that the test calls, such as `make`, must return: run each loop in its own \
              thread. In a service on Raft, a caller that still waits for an applied command has \
              missed its output: a command can be applied before `start` returns.";
-        self.end(Some(Failure::new(format!("a hang: {why}{threads}\n{cure}"))));
+        self.end(Some(Failure::new(format!("a hang: {why}{threads}\n{advice}"))));
     }
 
     /// Lets `task` run, on a worker if it has no thread yet.
@@ -228,7 +228,7 @@ impl World {
     /// The life of a worker.
     fn work(self: &Arc<Self>, task: Arc<Task>, body: Body) {
         self.state.lock().thread_ids.insert(THREAD_ID.with(|id| *id));
-        let worker = Arc::new(Worker { thread: thread::current(), next: Plain::new(None) });
+        let worker = Arc::new(Worker { thread: thread::current(), next: RawMutex::new(None) });
         let mut job = Some((task, body));
         while let Some((task, body)) = job {
             self.adopt(&task);
@@ -297,7 +297,7 @@ impl World {
     /// Chooses the thread that has the next turn. `None` if there are no turns any more.
     fn pick_next(self: &Arc<Self>) -> Option<(MutexGuard<'_, State>, Arc<Task>)> {
         let mut state = self.state.lock();
-        if self.has_turns() && state.agenda.all_wait() && !thread::panicking() {
+        if self.has_turns() && state.scheduler.all_wait() && !thread::panicking() {
             let inspector = state.inspector.clone();
             let symptom = state.symptom.take();
             drop(state);
@@ -314,15 +314,15 @@ impl World {
             return None;
         }
 
-        if self.settings.ends_early && state.agenda.early_fingerprint.is_some() {
+        if self.settings.ends_early && state.scheduler.early_fingerprint.is_some() {
             drop(state);
             self.end(None);
             return None;
         }
 
         self.turn.store(0, SeqCst);
-        let why = match state.agenda.take_next() {
-            Some(id) if state.agenda.clock <= TEST_MAX => {
+        let why = match state.scheduler.take_next() {
+            Some(id) if state.scheduler.clock <= TEST_MAX => {
                 state.running = id;
                 let task = Arc::clone(&state.tasks[&id]);
                 return Some((state, task));
@@ -330,7 +330,7 @@ impl World {
             Some(_) => format!("the test is not done after {TEST_MAX:?}"),
             None => "all threads wait, and none has a time-out".to_owned(),
         };
-        state.agenda.clock = state.agenda.clock.min(TEST_MAX);
+        state.scheduler.clock = state.scheduler.clock.min(TEST_MAX);
         drop(state);
         self.fail_as_hung(&why);
         None

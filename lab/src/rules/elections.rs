@@ -39,7 +39,7 @@ impl Elections {
             self.check_restart(change)?;
         } else if new.term < old.term {
             let what = format!("S{peer} goes back from term {} to term {}", old.term, new.term);
-            return Err(Failure::of_rule("section 5.1", what, &[peer]));
+            return Err(Failure::rule_violation("section 5.1", what, &[peer]));
         }
         if new.role != Role::Follower || new.voted_for == Some(peer) {
             self.peers[peer].campaigns.entry(new.term).or_insert_with(|| new.last_entry());
@@ -66,7 +66,11 @@ impl Elections {
             _ => None,
         };
         if let Some(lost) = lost {
-            return Err(Failure::of_rule(PERSISTENT, format!("S{peer} restarts {lost}"), &[peer]));
+            return Err(Failure::rule_violation(
+                PERSISTENT,
+                format!("S{peer} restarts {lost}"),
+                &[peer],
+            ));
         }
 
         // What the peer had neither persisted nor replied with has not happened.
@@ -87,13 +91,13 @@ impl Elections {
                 let what = format!(
                     "S{peer} forgets its vote for S{first} while it is still in term {term}"
                 );
-                Err(Failure::of_rule("section 5.2", what, &[peer, first]))
+                Err(Failure::rule_violation("section 5.2", what, &[peer, first]))
             }
             (Some(first), Some(second)) if first != second && !names_leader && !change.has_gaps => {
                 let what = format!(
                     "S{peer} votes for S{second} in term {term}, after its vote for S{first}"
                 );
-                Err(Failure::of_rule("section 5.2", what, &[peer, second, first]))
+                Err(Failure::rule_violation("section 5.2", what, &[peer, second, first]))
             }
             (None, Some(candidate)) => {
                 self.peers[peer].votes.insert(term, candidate);
@@ -119,7 +123,7 @@ impl Elections {
                 "S{peer} takes its vote for S{candidate} along into term {term}, but a new term \
                  must reset the vote"
             );
-            return Err(Failure::of_rule("Figure 2, `votedFor`", what, &[peer, candidate]));
+            return Err(Failure::rule_violation("Figure 2, `votedFor`", what, &[peer, candidate]));
         };
         let ours = new.last_entry();
         if theirs.max(change.states[candidate].last_entry()) >= ours {
@@ -130,7 +134,7 @@ impl Elections {
              it ends with {}@{}, and that of S{candidate} with {}@{}",
             ours.1, ours.0, theirs.1, theirs.0
         );
-        Err(Failure::of_rule("section 5.4.1", what, &[peer, candidate]).at_index(ours.1))
+        Err(Failure::rule_violation("section 5.4.1", what, &[peer, candidate]).at_index(ours.1))
     }
 
     fn check_new_leader(&mut self, change: &Change<'_>) -> Result<(), Failure> {
@@ -140,7 +144,7 @@ impl Elections {
         if first != peer {
             let what =
                 format!("two leaders of one term: S{peer} leads term {term}, and so did S{first}");
-            return Err(Failure::of_rule("Figure 3, Election Safety", what, &[peer, first]));
+            return Err(Failure::rule_violation("Figure 3, Election Safety", what, &[peer, first]));
         }
 
         let has_voted =
@@ -153,6 +157,6 @@ impl Elections {
             "S{peer} leads term {term} without a majority: in that term it has the votes of {} only",
             names(&voters)
         );
-        Err(Failure::of_rule("section 5.2", what, &[peer]))
+        Err(Failure::rule_violation("section 5.2", what, &[peer]))
     }
 }

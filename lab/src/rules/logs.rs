@@ -63,7 +63,7 @@ impl Logs {
                      persisted"
                 );
                 let rule = "Figure 2, persistent state";
-                return Err(Failure::of_rule(rule, what, &[peer]).at_index(index));
+                return Err(Failure::rule_violation(rule, what, &[peer]).at_index(index));
             }
         }
         Ok(())
@@ -78,7 +78,7 @@ impl Logs {
             let what = format!(
                 "S{peer} replaces its snapshot up to index {newer} with an older one, up to {older}"
             );
-            return Err(Failure::of_rule("section 7", what, &[peer]).at_index(older));
+            return Err(Failure::rule_violation("section 7", what, &[peer]).at_index(older));
         }
         let Some(term) = old.term_at(index) else { return Ok(()) };
         if change.stays_leader() {
@@ -87,7 +87,7 @@ impl Logs {
                 what += " (or `inspect` does not report its snapshot)";
             }
             let rule = "Figure 3, Leader Append-Only";
-            return Err(Failure::of_rule(rule, what, &[peer]).at_index(index));
+            return Err(Failure::rule_violation(rule, what, &[peer]).at_index(index));
         }
 
         let Some((leader, theirs)) = self.leaders.get(&new.term) else { return Ok(()) };
@@ -104,7 +104,7 @@ impl Logs {
                 new.term
             );
             let rule = "Figure 3, Leader Append-Only";
-            return Err(Failure::of_rule(rule, what, &[peer]).at_index(index));
+            return Err(Failure::rule_violation(rule, what, &[peer]).at_index(index));
         }
         let (how, rule) = if new.snapshot_index > old.snapshot_index {
             (" with a snapshot that ends before it", "Figure 13, step 6".to_owned())
@@ -115,7 +115,7 @@ impl Logs {
             "S{peer} deletes the entry {index}@{term}{how}, though the entry does not conflict \
              with the log of its leader S{leader}"
         );
-        Err(Failure::of_rule(&rule, what, &[peer, *leader]).at_index(index))
+        Err(Failure::rule_violation(&rule, what, &[peer, *leader]).at_index(index))
     }
 
     /// Logs with the same entry have the same entry before it, and so on to their beginning.
@@ -141,7 +141,7 @@ impl Logs {
                 "S{peer} has the entry {index}@{term} after {previous}@{before}, but S{other} had \
                  it after {previous}@{theirs}"
             );
-            return Err(Failure::of_rule(rule, what, &[peer, other]).at_index(index));
+            return Err(Failure::rule_violation(rule, what, &[peer, other]).at_index(index));
         }
         Ok(())
     }
@@ -162,7 +162,7 @@ impl Logs {
             "S{peer} has the entry {index}@{term}, which S{leader} as the leader of that term has \
              not created: only a leader appends a command"
         );
-        Err(Failure::of_rule("section 5.3", what, &[peer, leader]).at_index(index))
+        Err(Failure::rule_violation("section 5.3", what, &[peer, leader]).at_index(index))
     }
 
     /// A new leader holds all entries that were committed in earlier terms.
@@ -179,7 +179,7 @@ impl Logs {
             "S{peer} leads term {} without the committed entry {index}@{}",
             new.term, entry.term
         );
-        Err(Failure::of_rule("section 5.4.1", what, &[peer]).at_index(index))
+        Err(Failure::rule_violation("section 5.4.1", what, &[peer]).at_index(index))
     }
 
     fn check_commit(&mut self, change: &Change<'_>) -> Result<(), Failure> {
@@ -192,7 +192,7 @@ impl Logs {
                 what += " (or `inspect` does not report its log and its snapshot)";
             }
             let rule = format!("{APPEND_ENTRIES}, step 5");
-            return Err(Failure::of_rule(&rule, what, &[peer]).at_index(commit));
+            return Err(Failure::rule_violation(&rule, what, &[peer]).at_index(commit));
         }
         if commit > self.commit_index && !change.has_gaps {
             check_first_commit(change)?;
@@ -212,7 +212,7 @@ impl Logs {
                     first.term
                 );
                 let rule = format!("{APPEND_ENTRIES}, steps 2 and 5");
-                return Err(Failure::of_rule(&rule, what, &[peer]).at_index(index));
+                return Err(Failure::rule_violation(&rule, what, &[peer]).at_index(index));
             }
         }
         Ok(())
@@ -237,7 +237,7 @@ fn check_first_commit(change: &Change<'_>) -> Result<(), Failure> {
         return Ok(());
     };
     let what = format!("S{peer} commits the entry {index}@{term}, {why}");
-    Err(Failure::of_rule(rule, what, &[peer]).at_index(index))
+    Err(Failure::rule_violation(rule, what, &[peer]).at_index(index))
 }
 
 /// The first index after both snapshots at which the logs differ, or at which one of them ends.

@@ -22,7 +22,7 @@ use crate::record::{Failure, Role};
 
 /// What a peer did since it was last inspected.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Circumstances {
+pub(crate) struct Activity {
     /// It started from its persisted state.
     pub(crate) is_restart: bool,
     /// It replied to a call.
@@ -68,9 +68,9 @@ impl Rules {
         &mut self,
         peer: usize,
         new: Inspection,
-        circumstances: Circumstances,
+        activity: Activity,
     ) -> Result<(), Failure> {
-        let is_restart = circumstances.is_restart;
+        let is_restart = activity.is_restart;
         if is_restart || new != *self.states[peer] {
             let new = Arc::new(new);
             let old = std::mem::replace(&mut self.states[peer], Arc::clone(&new));
@@ -81,7 +81,7 @@ impl Rules {
             self.elections.check(&change)?;
             self.logs.check(&change)?;
         }
-        if circumstances.has_replied {
+        if activity.has_replied {
             self.elections.note_reply(peer, &self.states[peer]);
         }
         Ok(())

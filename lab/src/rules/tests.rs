@@ -1,7 +1,7 @@
 //! Tests of the rules on made-up states: those that no planted mistake reaches first, and the
 //! harmless habits that must raise no alarm.
 
-use super::{Circumstances, Rules};
+use super::{Activity, Rules};
 use crate::raft::{Inspection, Term};
 use crate::record::Role::{self, Candidate, Follower, Leader};
 
@@ -11,7 +11,7 @@ fn state(role: Role, term: Term, voted_for: Option<usize>, log: &[Term]) -> Insp
 
 /// The message for `new`, or the empty string.
 fn observe(rules: &mut Rules, peer: usize, new: Inspection) -> String {
-    let result = rules.observe(peer, new, Circumstances::default());
+    let result = rules.observe(peer, new, Activity::default());
     result.err().map(|failure| failure.message).unwrap_or_default()
 }
 
@@ -57,11 +57,11 @@ fn the_leader_may_be_kept_in_place_of_the_vote() {
 
 #[test]
 fn a_term_and_a_vote_that_no_reply_has_told_may_be_lost_in_a_crash() {
-    let restart = Circumstances { is_restart: true, has_replied: false };
+    let restart = Activity { is_restart: true, has_replied: false };
     for has_replied in [false, true] {
         let mut rules = after_one_commit();
         let campaign = state(Candidate, 2, Some(2), &[]);
-        rules.observe(2, campaign, Circumstances { is_restart: false, has_replied }).unwrap();
+        rules.observe(2, campaign, Activity { is_restart: false, has_replied }).unwrap();
         assert_eq!(rules.observe(2, Inspection::default(), restart).is_err(), has_replied);
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Choices {
 }
 
 impl Choices {
-    pub(super) fn of_environment() -> Result<Self, String> {
+    pub(super) fn from_env() -> Result<Self, String> {
         Self::parse(|name| env::var(name).ok().filter(|value| !value.is_empty()))
     }
 

@@ -46,26 +46,26 @@ impl<S: 'static> Test<S> {
     /// If a run fails. The first line of the message is the cause.
     #[track_caller]
     pub fn run(&self, subject: fn(u64) -> S) {
-        let _company = self.await_company();
+        let _guard = self.lock_process();
         self.run_as(&choices(), subject);
     }
 
     /// Like [`run`](Self::run), but in virtual time whatever the environment asks.
     #[track_caller]
     pub fn run_in_virtual_time(&self, subject: fn(u64) -> S) {
-        let _company = self.await_company();
+        let _guard = self.lock_process();
         self.run_as(&Choices { is_real_time: false, ..choices() }, subject);
     }
 
     /// Makes one run in virtual time, without any output, and returns its record.
     pub fn record(&self, subject: fn(u64) -> S, seed: u64) -> Record {
-        let _company = self.await_company();
+        let _guard = self.lock_process();
         let outcome = self.once(subject, Settings { seed, is_quiet: true, ..Settings::default() });
         self.record_of(seed, outcome)
     }
 
     /// Waits until the test may run beside the others. It may while it keeps the result.
-    fn await_company(&self) -> impl Sized + use<S> {
+    fn lock_process(&self) -> impl Sized + use<S> {
         let shared =
             (!self.runs_alone).then(|| PROCESS.read().unwrap_or_else(PoisonError::into_inner));
         (shared, self.runs_alone.then(|| PROCESS.write().unwrap_or_else(PoisonError::into_inner)))
@@ -77,9 +77,11 @@ impl<S: 'static> Test<S> {
         let mut failed_seeds = Vec::new();
         let mut shortest: Option<(u64, Outcome)> = None;
         for seed in choices.seeds.clone() {
-            let outcome = self.judge(choices, subject, seed, !is_one_seed);
+            let outcome = self.run_and_compare(choices, subject, seed, !is_one_seed);
             let Some(failed_at) = outcome.failure.as_ref().map(|failure| failure.t) else {
-                if seed == *choices.seeds.start() && !self.begins_alike(subject, seed, &outcome) {
+                if seed == *choices.seeds.start()
+                    && !self.start_is_repeatable(subject, seed, &outcome)
+                {
                     self.warn_once(seed);
                 }
                 if choices.page == Page::Always {
@@ -123,7 +125,7 @@ impl<S: 'static> Test<S> {
     }
 
     /// Makes the run of `seed`, and makes it again if it failed or all runs are to be compared.
-    fn judge(
+    fn run_and_compare(
         &self,
         choices: &Choices,
         subject: fn(u64) -> S,
@@ -148,7 +150,7 @@ impl<S: 'static> Test<S> {
     }
 
     /// Whether another run of `seed` begins as the one with `outcome` did.
-    fn begins_alike(&self, subject: fn(u64) -> S, seed: u64, outcome: &Outcome) -> bool {
+    fn start_is_repeatable(&self, subject: fn(u64) -> S, seed: u64, outcome: &Outcome) -> bool {
         let settings = Settings { seed, is_quiet: true, ends_early: true, ..Settings::default() };
         outcome.early_fingerprint.is_none()
             || self.once(subject, settings).early_fingerprint == outcome.early_fingerprint
@@ -173,7 +175,7 @@ impl<S: 'static> Test<S> {
     }
 
     fn record_of(&self, seed: u64, outcome: Outcome) -> Record {
-        let events = outcome.journal.into_events();
+        let events = outcome.recorder.into_events();
         let mut record =
             Record { test: self.name.to_owned(), seed, failure: outcome.failure, events };
         explain(&mut record);
@@ -196,7 +198,7 @@ fn write_page(record: &Record) -> String {
 impl Test<Programs> {
     /// Runs a test of lab 1 on `M`, once and in real time.
     pub fn run_in_processes<M: LabMapReduce>(&self) {
-        let _company = self.await_company();
+        let _guard = self.lock_process();
         (self.body)(Programs::of::<M>(self.name));
     }
 }
@@ -209,7 +211,7 @@ pub fn without_crate(path: &'static str) -> &'static str {
 
 #[track_caller]
 fn choices() -> Choices {
-    match Choices::of_environment() {
+    match Choices::from_env() {
         Ok(choices) => choices,
         Err(why) => panic!("{why}"),
     }
@@ -232,7 +234,7 @@ mod tests {
             page: Page::Never,
         };
         let test = Test { name: "a::b", runs_alone: false, body };
-        test.judge(&choices, |_| (), 1, true).failure.unwrap().message
+        test.run_and_compare(&choices, |_| (), 1, true).failure.unwrap().message
     }
 
     #[test]
@@ -243,7 +245,7 @@ mod tests {
         }
         let repeats = |body: fn(())| {
             let test = Test { name: "a::b", runs_alone: false, body };
-            test.begins_alike(|_| (), 0, &test.once(|_| (), Settings::default()))
+            test.start_is_repeatable(|_| (), 0, &test.once(|_| (), Settings::default()))
         };
         assert!(repeats(|()| ()));
         assert!(repeats(|()| idle(1)));

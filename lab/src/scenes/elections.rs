@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stage::{MOMENT, PATIENCE, Stage, Theatre, await_that, require};
+use super::stage::{SETTLE_TIME, Stage, Theatre, WAIT_MAX, require, wait_until};
 use crate::harness::Setup;
 use crate::net::Leg;
 use crate::record::Role;
@@ -24,14 +24,14 @@ pub fn two_candidates_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): two candidates in one term", THREE));
     for _ in 0..ROUNDS {
         stage.hold_all(Leg::Request, true);
-        await_that(PATIENCE, || {
+        wait_until(WAIT_MAX, || {
             let terms: Vec<_> =
                 candidates(&stage).iter().map(|&peer| stage.state(peer).term).collect();
             terms.iter().enumerate().any(|(i, term)| terms[..i].contains(term))
         });
         stage.hold_all(Leg::Request, false);
         stage.release(Leg::Request);
-        stage.cast::<THREE>();
+        stage.leader_first::<THREE>();
     }
     stage.end();
 }
@@ -43,7 +43,7 @@ pub fn split_votes_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): peers that start together", THREE));
     stage.set_latency(Duration::from_millis(20));
     let leads = |peer| stage.get_state(peer).is_some_and(|(_, leads)| leads);
-    let has_leader = await_that(2 * PATIENCE, || (0..THREE).any(leads));
+    let has_leader = wait_until(2 * WAIT_MAX, || (0..THREE).any(leads));
     let term = stage.state(0).term;
     let what = if term > 1 {
         format!(
@@ -63,17 +63,17 @@ pub fn late_vote_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): a vote of an earlier term", THREE));
     stage.hold_all(Leg::Reply, true);
     let voted_for_other = |peer| stage.state(peer).voted_for.filter(|&candidate| candidate != peer);
-    if await_that(PATIENCE, || (0..THREE).any(|peer| voted_for_other(peer).is_some())) {
+    if wait_until(WAIT_MAX, || (0..THREE).any(|peer| voted_for_other(peer).is_some())) {
         let candidate = (0..THREE).find_map(voted_for_other).expect("it was just found");
         let term = stage.state(candidate).term;
         stage.hold_all(Leg::Request, true);
-        await_that(PATIENCE, || stage.state(candidate).term > term);
+        wait_until(WAIT_MAX, || stage.state(candidate).term > term);
     }
     for leg in [Leg::Reply, Leg::Request] {
         stage.hold_all(leg, false);
         stage.release(leg);
     }
-    stage.cast::<THREE>();
+    stage.leader_first::<THREE>();
     stage.end();
 }
 
@@ -82,14 +82,14 @@ pub fn late_vote_2a(theatre: Theatre) {
 /// Finds a leader that ignores the term in a reply.
 pub fn deposed_leader_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): a newer term in a reply", THREE));
-    let [old, ..] = stage.cast::<THREE>();
+    let [old, ..] = stage.leader_first::<THREE>();
     stage.disconnect(old);
-    let [new, ..] = stage.cast::<THREE>();
+    let [new, ..] = stage.leader_first::<THREE>();
     let term = stage.state(new).term;
 
     stage.relink(|from, _| (from == old).then_some(true));
     // No heartbeat reaches the old leader, so it may win a later term between two looks.
-    let steps_down = await_that(PATIENCE, || {
+    let steps_down = wait_until(WAIT_MAX, || {
         let seen = stage.state(old);
         seen.role != Role::Leader || seen.term > term
     });
@@ -104,11 +104,11 @@ pub fn deposed_leader_2a(theatre: Theatre) {
 /// Finds a follower that puts its election off for them.
 pub fn timer_after_stale_append_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): heartbeats of an earlier term", THREE));
-    let [old, first, second] = stage.cast();
+    let [old, first, second] = stage.leader_first();
     stage.disconnect(old);
-    let [new, ..] = stage.cast::<THREE>();
+    let [new, ..] = stage.leader_first::<THREE>();
     let follower = if new == first { second } else { first };
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
 
     // A leader that has stepped down by itself has other requests than heartbeats.
     if let Some((_, heartbeat)) = stage.last_request(old, follower)
@@ -134,13 +134,13 @@ pub fn timer_after_stale_append_2a(theatre: Theatre) {
 /// campaigns.
 pub fn timer_after_refused_vote_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): requests for a vote that is refused", THREE));
-    let [_, behind, _] = stage.cast_after_agreement();
+    let [_, behind, _] = stage.leader_first_after_agreement();
     stage.disconnect(behind);
     stage.agree(1, THREE - 1);
-    let [leader, ..] = stage.cast::<THREE>();
+    let [leader, ..] = stage.leader_first::<THREE>();
     let follower = (0..THREE).find(|peer| ![leader, behind].contains(peer)).expect("a third peer");
 
-    if await_that(PATIENCE, || candidates(&stage).contains(&behind))
+    if wait_until(WAIT_MAX, || candidates(&stage).contains(&behind))
         && let Some((_, request)) = stage.last_request(behind, follower)
     {
         let what = format!(

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::stage::{MOMENT, PATIENCE, await_that, leader_of, make_leader, require};
+use super::stage::{SETTLE_TIME, WAIT_MAX, leader_of, make_leader, require, wait_until};
 use crate::harness::{KvClient, KvCluster, KvSetup, Stores};
 use crate::kv::{LabKvClerk, LabKvServer};
 use crate::net::{Leg, Request, deliver_again};
@@ -50,11 +50,11 @@ pub fn replaced_entry_3a(theatre: KvTheatre) {
     let before = last_index();
     rt::scope(|scope| {
         scope.spawn(move || late.append("k", "b"));
-        await_that(MOMENT, || last_index() > before);
+        wait_until(SETTLE_TIME, || last_index() > before);
         cluster.connect_all();
         cluster.connect_client(&other.ends(), 0..SERVERS);
     });
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     other.check("k", "ab");
     drop(other);
     cluster.end();
@@ -80,7 +80,7 @@ pub fn stalls_at_random_3a(theatre: KvTheatre) {
         for client in 0..CLIENTS {
             scope.spawn(move || append_all(client));
         }
-        simulated.stall_at_random(SERVERS, || sleep(2 * PATIENCE));
+        simulated.stall_at_random(SERVERS, || sleep(2 * WAIT_MAX));
     });
 
     let expected: Vec<_> = (0..CLIENTS).map(|client| (client, APPENDS)).collect();
@@ -99,14 +99,16 @@ pub fn repeated_entry_3a(theatre: KvTheatre) {
     let cluster = KvCluster::new(stores, setup);
     let mut clerk = cluster.make_client(0, 0..SERVERS);
     clerk.put("k", "");
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
 
     let old = leader_of(&simulated, &cluster);
     let before = simulated.state(old).last_index();
     (0..SERVERS).for_each(|to| simulated.network.set_holding((old, to, Leg::Reply), true));
     rt::scope(|scope| {
         scope.spawn(|| clerk.append("k", ONCE));
-        await_that(MOMENT, || (0..SERVERS).all(|it| simulated.state(it).last_index() > before));
+        wait_until(SETTLE_TIME, || {
+            (0..SERVERS).all(|it| simulated.state(it).last_index() > before)
+        });
         cluster.crash1(old);
     });
 
@@ -208,7 +210,7 @@ fn repeat(simulated: &Simulated, append: &Request, reader: &mut KvClient<'_>, wh
     reader.check("k", ONCE);
     trace!("TEST", "the append arrives again, at every server");
     (0..SERVERS).for_each(|to| deliver_again(&simulated.network, append.redirected(to)));
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     require_once(reader, what);
 }
 

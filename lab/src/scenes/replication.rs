@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stage::{MOMENT, PATIENCE, Theatre, await_that, require};
+use super::stage::{SETTLE_TIME, Theatre, WAIT_MAX, require, wait_until};
 use crate::harness::Setup;
 use crate::net::Leg;
 use crate::record::Role;
@@ -17,15 +17,15 @@ const FIVE: usize = 5;
 /// Finds a voter that compares logs by length, or not at all.
 pub fn longer_stale_log_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): a longer log of an earlier term", THREE));
-    let [old, first, second] = stage.cast_after_agreement();
+    let [old, first, second] = stage.leader_first_after_agreement();
     stage.disconnect(old);
-    stage.give(old, 3);
+    stage.submit(old, 3);
     stage.agree(1, THREE - 1);
-    let [new, ..] = stage.cast::<THREE>();
+    let [new, ..] = stage.leader_first::<THREE>();
     let voter = if new == first { second } else { first };
 
     stage.relink(|from, to| Some(from == old && to == voter));
-    sleep(2 * PATIENCE);
+    sleep(2 * WAIT_MAX);
     stage.connect_all();
     stage.agree(1, THREE);
     stage.end();
@@ -40,19 +40,19 @@ pub fn stale_tail_2b(theatre: Theatre) {
     let stage =
         theatre.open(Setup::new("(2B, scene): uncommitted entries of an old leader", THREE));
     for round in 0..ROUNDS {
-        let [old, first, second] = stage.cast_after_agreement();
+        let [old, first, second] = stage.leader_first_after_agreement();
         stage.disconnect(old);
-        stage.give(old, 3);
+        stage.submit(old, 3);
         stage.agree(2, THREE - 1);
         if round % 2 == 1 {
             // After another election, the leader's first message follows the newer entries.
             stage.connect_only(&[]);
-            sleep(PATIENCE / 2);
+            sleep(WAIT_MAX / 2);
             stage.connect_only(&[first, second]);
-            stage.cast::<THREE>();
+            stage.leader_first::<THREE>();
         }
         stage.connect_all();
-        sleep(MOMENT);
+        sleep(SETTLE_TIME);
     }
     stage.agree(1, THREE);
     stage.end();
@@ -63,17 +63,17 @@ pub fn stale_tail_2b(theatre: Theatre) {
 /// Finds a follower that truncates its log without a conflict.
 pub fn late_append_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): an AppendEntries that was overtaken", THREE));
-    let [leader, follower, _] = stage.cast_after_agreement();
+    let [leader, follower, _] = stage.leader_first_after_agreement();
     stage.hold(leader, follower, Leg::Request, true);
-    stage.give(leader, 1);
+    stage.submit(leader, 1);
     let held = || stage.last_request(leader, follower).map(|(id, _)| id);
     let before = held();
-    await_that(MOMENT, || held() != before);
+    wait_until(SETTLE_TIME, || held() != before);
     sleep(Duration::from_millis(2));
 
     stage.hold(leader, follower, Leg::Request, false);
-    let last = stage.give(leader, 2);
-    await_that(MOMENT, || stage.state(follower).last_index() >= last);
+    let last = stage.submit(leader, 2);
+    wait_until(SETTLE_TIME, || stage.state(follower).last_index() >= last);
     stage.release(Leg::Request);
     stage.agree(1, THREE);
     stage.end();
@@ -88,11 +88,11 @@ pub fn late_append_reply_2b(theatre: Theatre) {
     let stage =
         theatre.open(Setup::new("(2B, scene): an acknowledgement of an earlier term", FIVE));
     for is_late in [true, false] {
-        let [leader, follower, a, b, c] = stage.cast_after_agreement();
+        let [leader, follower, a, b, c] = stage.leader_first_after_agreement();
         stage.connect_only(&[leader, follower]);
         stage.hold(leader, follower, Leg::Reply, is_late);
-        let last = stage.give(leader, 2);
-        await_that(MOMENT, || stage.state(follower).last_index() >= last);
+        let last = stage.submit(leader, 2);
+        wait_until(SETTLE_TIME, || stage.state(follower).last_index() >= last);
         sleep(Duration::from_millis(2));
         stage.hold(leader, follower, Leg::Reply, false);
 
@@ -100,16 +100,16 @@ pub fn late_append_reply_2b(theatre: Theatre) {
         stage.connect_only(&[a, b, c]);
         stage.agree(1, 3);
         stage.connect(leader);
-        await_that(PATIENCE, || stage.state(leader).last_index() < last);
+        wait_until(WAIT_MAX, || stage.state(leader).last_index() < last);
 
         // With one real copy and the imagined one, the new entry would seem to have a majority.
         if stage.elect(leader, &[a, b, c]) {
             stage.connect_only(&[leader, a]);
-            stage.give(leader, 1);
-            sleep(MOMENT);
+            stage.submit(leader, 1);
+            sleep(SETTLE_TIME);
         }
         stage.release(Leg::Reply);
-        sleep(MOMENT);
+        sleep(SETTLE_TIME);
         stage.connect_all();
     }
     stage.agree(1, FIVE);
@@ -122,31 +122,31 @@ pub fn late_append_reply_2b(theatre: Theatre) {
 /// another leader rightly overwrites the entry.
 pub fn figure_8_staged_2c(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2C, scene): Figure 8, step by step", FIVE));
-    let [s1, s2, s3, s4, s5] = stage.cast_after_agreement();
+    let [s1, s2, s3, s4, s5] = stage.leader_first_after_agreement();
 
     // (a) The leader copies an entry to one follower, and crashes.
     stage.connect_only(&[s1, s2]);
-    let index = stage.give(s1, 1);
-    await_that(MOMENT, || stage.state(s2).last_index() >= index);
+    let index = stage.submit(s1, 1);
+    wait_until(SETTLE_TIME, || stage.state(s2).last_index() >= index);
     stage.crash1(s1);
 
     // (b) Another peer is elected, accepts another entry for that index, and crashes.
     stage.elect(s5, &[s3, s4]);
     stage.disconnect(s5);
-    stage.give(s5, 1);
-    sleep(MOMENT / 10);
+    stage.submit(s5, 1);
+    sleep(SETTLE_TIME / 10);
     stage.crash1(s5);
 
     // (c) The first leader is elected again, and copies its entry to a majority.
     stage.start1(s1);
     stage.elect(s1, &[s2, s3]);
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     stage.crash1(s1);
 
     // (d) The other leader is elected again, and overwrites the entry.
     stage.start1(s5);
     stage.elect(s5, &[s2, s3, s4]);
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     stage.revive();
     stage.connect_all();
     stage.agree(1, FIVE);
@@ -159,18 +159,18 @@ pub fn figure_8_staged_2c(theatre: Theatre) {
 pub fn long_conflict_2c(theatre: Theatre) {
     const ENTRIES: usize = 500;
     let stage = theatre.open(Setup::new("(2C, scene): a long conflict", THREE));
-    let [old, first, second] = stage.cast_after_agreement();
+    let [old, first, second] = stage.leader_first_after_agreement();
     stage.disconnect(old);
-    stage.give(old, ENTRIES);
-    let [new, ..] = stage.cast::<THREE>();
-    stage.give(new, ENTRIES);
+    stage.submit(old, ENTRIES);
+    let [new, ..] = stage.leader_first::<THREE>();
+    stage.submit(new, ENTRIES);
     stage.agree(1, THREE - 1);
 
     // A new leader begins its search at the end of its log.
     stage.start1(first);
     stage.start1(second);
     stage.connect_only(&[first, second]);
-    let [leader, ..] = stage.cast::<THREE>();
+    let [leader, ..] = stage.leader_first::<THREE>();
     stage.set_latency(Duration::from_millis(20));
     stage.connect(old);
     let has_caught_up = || {
@@ -182,7 +182,7 @@ pub fn long_conflict_2c(theatre: Theatre) {
          back a whole term at once"
     );
     require(
-        await_that(2 * PATIENCE, has_caught_up),
+        wait_until(2 * WAIT_MAX, has_caught_up),
         "the end of section 5.3",
         &[old, leader],
         what,

@@ -1,6 +1,6 @@
 //! Scenes in which a peer crashes just after others have begun to rely on it.
 
-use super::stage::{MOMENT, PATIENCE, Theatre, await_that};
+use super::stage::{SETTLE_TIME, Theatre, WAIT_MAX, wait_until};
 use crate::harness::Setup;
 use crate::net::Leg;
 use crate::rt::sleep;
@@ -16,14 +16,14 @@ pub fn restart_after_vote_2c(theatre: Theatre) {
     stage.hold_all(Leg::Reply, true);
     stage.partition(&[0, 1], &[2]);
     let is_voter = |&peer: &usize| stage.state(peer).voted_for.is_some_and(|vote| vote != peer);
-    await_that(PATIENCE, || (0..THREE).any(|peer| is_voter(&peer)));
+    wait_until(WAIT_MAX, || (0..THREE).any(|peer| is_voter(&peer)));
     if let Some(voter) = (0..THREE).find(is_voter) {
         stage.start1(voter);
         stage.partition(&[voter, 2], &[]);
     }
     stage.hold_all(Leg::Reply, false);
     stage.release(Leg::Reply);
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     stage.connect_all();
     stage.agree(1, THREE);
     stage.end();
@@ -36,10 +36,10 @@ pub fn restart_after_vote_2c(theatre: Theatre) {
 pub fn restart_after_commit_2c(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2C, scene): a restart just after a commit", THREE));
     for restarts_leader in [false, true] {
-        let [leader, follower, away] = stage.cast_after_agreement();
+        let [leader, follower, away] = stage.leader_first_after_agreement();
         stage.disconnect(away);
-        let index = stage.give(leader, 1);
-        await_that(MOMENT, || stage.state(leader).commit_index >= index);
+        let index = stage.submit(leader, 1);
+        wait_until(SETTLE_TIME, || stage.state(leader).commit_index >= index);
 
         let restarted = if restarts_leader { leader } else { follower };
         stage.start1(restarted);

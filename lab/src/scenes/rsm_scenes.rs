@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use super::stage::{MOMENT, PATIENCE, await_that, require};
+use super::stage::{SETTLE_TIME, WAIT_MAX, require, wait_until};
 use crate::harness::{Client, GroupCluster, KvSetup, Op, RsmCluster, Rsms, VersionedGroup};
 use crate::kv::LabKvServer;
 use crate::net::Leg;
@@ -42,7 +42,7 @@ fn with_one_key(group: VersionedGroup, name: &'static str) -> GroupCluster {
         KvSetup { name, servers: SERVERS, reliable: true, maxraftstate: None },
     );
     Client::new(&cluster).put_uncontended("k", "a", 0);
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     cluster
 }
 
@@ -52,12 +52,12 @@ fn with_one_key(group: VersionedGroup, name: &'static str) -> GroupCluster {
 pub fn stalls_at_random_6a(theatre: RsmTheatre) {
     let RsmTheatre { rsms, simulated, .. } = theatre;
     let cluster = RsmCluster::new(rsms, "(6A, scene): threads stall at random", SERVERS, None);
-    let end = now() + 2 * PATIENCE;
+    let end = now() + 2 * WAIT_MAX;
     rt::scope(|scope| {
         for _ in 0..CALLERS {
             scope.spawn(|| count_until(&cluster, || now() >= end));
         }
-        simulated.stall_at_random(SERVERS, || sleep(2 * PATIENCE));
+        simulated.stall_at_random(SERVERS, || sleep(2 * WAIT_MAX));
     });
     require_count(&cluster, cluster.inc(), "each replica must apply each command once");
     cluster.end();
@@ -114,11 +114,11 @@ pub fn put_of_a_deposed_leader_6b(theatre: RsmTheatre) {
     hold_replies(true);
     let result = rt::scope(|scope| {
         let put = scope.spawn(move || client.put_versioned("k", "b", 1));
-        await_that(MOMENT, || {
+        wait_until(SETTLE_TIME, || {
             (0..SERVERS).all(|server| simulated.state(server).last_index() > before)
         });
         cluster.relink(|from, _| Some(from != old));
-        await_that(PATIENCE, || {
+        wait_until(WAIT_MAX, || {
             simulated.leader_among((0..SERVERS).filter(|&it| it != old)).is_some()
         });
         hold_replies(false);
@@ -183,7 +183,7 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
             }
             // The next snapshot would replace a wrong one.
             simulated.stall_at_random(SERVERS, || {
-                await_that(PATIENCE, || (0..SERVERS).any(has_new_snapshot));
+                wait_until(WAIT_MAX, || (0..SERVERS).any(has_new_snapshot));
                 is_over.store(true, SeqCst);
                 cluster.shutdown_all();
             });
@@ -198,7 +198,7 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
     cluster.end();
 }
 
-fn require_count(cluster: &RsmCluster, expected: u64, cure: &str) {
+fn require_count(cluster: &RsmCluster, expected: u64, advice: &str) {
     const ROUNDS: usize = 10;
     for server in 0..SERVERS {
         // A new leader commits the entries of earlier terms only together with one of its own.
@@ -206,14 +206,14 @@ fn require_count(cluster: &RsmCluster, expected: u64, cure: &str) {
             if round > 0 {
                 cluster.try_submit(Op::Null);
             }
-            await_that(MOMENT, || cluster.count(server) == Some(expected))
+            wait_until(SETTLE_TIME, || cluster.count(server) == Some(expected))
         });
         let count = cluster.count(server).unwrap_or_default();
         require(
             has_count,
             "sections 2 and 7",
             &[server],
-            format!("S{server} has counted to {count}, not {expected}: {cure}"),
+            format!("S{server} has counted to {count}, not {expected}: {advice}"),
         );
     }
 }

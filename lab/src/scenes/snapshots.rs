@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::stage::{MOMENT, PATIENCE, Theatre, await_that, require};
+use super::stage::{SETTLE_TIME, Theatre, WAIT_MAX, require, wait_until};
 use crate::harness::Setup;
 use crate::net::Leg;
 use crate::rt::sleep;
@@ -17,13 +17,13 @@ const COMMANDS: usize = 12;
 /// Finds a follower that goes back to the old snapshot.
 pub fn old_snapshot_2d(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2D, scene): an old snapshot", THREE).with_snapshots());
-    let [leader, follower, _] = stage.cast_after_agreement();
+    let [leader, follower, _] = stage.leader_first_after_agreement();
     stage.hold(leader, follower, Leg::Request, true);
-    stage.give(leader, COMMANDS);
-    await_that(MOMENT, || stage.state(leader).snapshot_index > 0);
+    stage.submit(leader, COMMANDS);
+    wait_until(SETTLE_TIME, || stage.state(leader).snapshot_index > 0);
     let last_call = || stage.last_request(leader, follower).map(|(id, _)| id);
     let before = last_call();
-    await_that(MOMENT, || last_call() != before);
+    wait_until(SETTLE_TIME, || last_call() != before);
     sleep(Duration::from_millis(2));
 
     stage.hold(leader, follower, Leg::Request, false);
@@ -40,14 +40,14 @@ pub fn old_snapshot_2d(theatre: Theatre) {
 pub fn snapshot_before_tail_2d(theatre: Theatre) {
     let setup = Setup::new("(2D, scene): a snapshot before acknowledged entries", THREE);
     let stage = theatre.open(setup.with_snapshots());
-    let [leader, follower, other] = stage.cast_after_agreement();
+    let [leader, follower, other] = stage.leader_first_after_agreement();
     stage.hold(leader, follower, Leg::Reply, true);
     stage.hold(leader, other, Leg::Reply, true);
-    let last = stage.give(leader, COMMANDS);
-    await_that(MOMENT, || stage.state(follower).last_index() >= last);
+    let last = stage.submit(leader, COMMANDS);
+    wait_until(SETTLE_TIME, || stage.state(follower).last_index() >= last);
 
     stage.hold(leader, other, Leg::Reply, false);
-    await_that(PATIENCE, || stage.state(follower).snapshot_index > 0);
+    wait_until(WAIT_MAX, || stage.state(follower).snapshot_index > 0);
     stage.hold(leader, follower, Leg::Reply, false);
     stage.release(Leg::Reply);
     stage.agree(1, THREE);
@@ -60,9 +60,9 @@ pub fn snapshot_before_tail_2d(theatre: Theatre) {
 pub fn snapshot_over_conflict_2d(theatre: Theatre) {
     let setup = Setup::new("(2D, scene): a snapshot over conflicting entries", THREE);
     let stage = theatre.open(setup.with_snapshots());
-    let [old, ..] = stage.cast_after_agreement::<THREE>();
+    let [old, ..] = stage.leader_first_after_agreement::<THREE>();
     stage.disconnect(old);
-    stage.give(old, 2 * COMMANDS);
+    stage.submit(old, 2 * COMMANDS);
     stage.agree(COMMANDS, THREE - 1);
     stage.connect(old);
     stage.agree(1, THREE);
@@ -77,12 +77,12 @@ pub fn emptied_log_2d(theatre: Theatre) {
     const SNAPSHOT_INDEX: u64 = 9;
     let setup = Setup::new("(2D, scene): an election with an emptied log", THREE);
     let stage = theatre.open(setup.with_snapshots());
-    let [_, emptied, behind] = stage.cast_after_agreement();
+    let [_, emptied, behind] = stage.leader_first_after_agreement();
     stage.disconnect(behind);
     for _ in stage.state(emptied).last_index()..SNAPSHOT_INDEX {
         stage.agree(1, THREE - 1);
     }
-    await_that(MOMENT, || stage.state(emptied).log.is_empty());
+    wait_until(SETTLE_TIME, || stage.state(emptied).log.is_empty());
 
     stage.relink(|from, to| Some(from == behind && to == emptied));
     let term = stage.state(emptied).term;
@@ -94,7 +94,7 @@ pub fn emptied_log_2d(theatre: Theatre) {
         "S{behind} does not elect S{emptied}, whose log is more up to date: the last entry of an \
          empty log is that of the snapshot"
     );
-    require(await_that(4 * PATIENCE, has_leader), "section 7", &[emptied, behind], what);
+    require(wait_until(4 * WAIT_MAX, has_leader), "section 7", &[emptied, behind], what);
     stage.connect_all();
     stage.agree(1, THREE);
     stage.end();

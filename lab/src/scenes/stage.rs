@@ -9,20 +9,20 @@ use crate::net::{Leg, Request, deliver_again};
 use crate::raft::{Index, Inspection, LabRaft};
 use crate::record::{Failure, Role};
 use crate::rt::current::fail;
-use crate::rt::thread::hurry;
+use crate::rt::thread::advance_clock;
 use crate::rt::{now, sleep};
 use crate::simulated::{Simulated, rafts_on};
 use crate::trace;
 
 /// How long a scene waits for something that a Raft does by itself. The labs allow as much for an
 /// election.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time for a few heartbeats.
-pub(super) const MOMENT: Duration = Duration::from_millis(500);
+pub(super) const SETTLE_TIME: Duration = Duration::from_millis(500);
 /// How much faster the clock of a peer runs that is to win an election.
-const HURRY: u32 = 10;
+const CLOCK_SPEEDUP: u32 = 10;
 /// The time between two looks at the peers. It is less than any election takes.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The time between two duplicates of a request. It is less than any election time-out.
 const REPEAT_EVERY: Duration = Duration::from_millis(50);
 
@@ -73,21 +73,21 @@ impl Stage {
 
     /// Waits for a leader, and returns all `N` peers, the leader first.
     #[track_caller]
-    pub(super) fn cast<const N: usize>(&self) -> [usize; N] {
+    pub(super) fn leader_first<const N: usize>(&self) -> [usize; N] {
         let leader = self.check_one_leader();
         let message = "`get_state` says that it leads, but `inspect` does not: set its `role`";
         assert!(
-            await_that(MOMENT, || self.state(leader).role == Role::Leader),
+            wait_until(SETTLE_TIME, || self.state(leader).role == Role::Leader),
             "S{leader}'s {message}"
         );
         std::array::from_fn(|step| (leader + step) % N)
     }
 
-    /// Like [`cast`](Self::cast), once all peers have applied one command.
+    /// Like [`leader_first`](Self::leader_first), once all peers have applied one command.
     #[track_caller]
-    pub(super) fn cast_after_agreement<const N: usize>(&self) -> [usize; N] {
+    pub(super) fn leader_first_after_agreement<const N: usize>(&self) -> [usize; N] {
         self.agree(1, N);
-        let peers = self.cast();
+        let peers = self.leader_first();
         let state = self.state(peers[0]);
         let message =
             "has applied a command, but its `inspect` shows none: set `log` and `commit_index`";
@@ -104,7 +104,7 @@ impl Stage {
     }
 
     /// Gives `leader` `count` commands at once, and returns the index of the last that it accepted.
-    pub(super) fn give(&self, leader: usize, count: usize) -> Index {
+    pub(super) fn submit(&self, leader: usize, count: usize) -> Index {
         let starts = (0..count).filter_map(|_| self.start(leader, self.command()));
         starts.map(|start| start.index).max().unwrap_or(0)
     }
@@ -177,7 +177,7 @@ impl Stage {
         // Only a candidate or a leader calls.
         let last_call = || (0..self.n).filter_map(|to| Some(self.last_request(peer, to)?.0)).max();
         let before = last_call();
-        let deadline = now() + PATIENCE;
+        let deadline = now() + WAIT_MAX;
         while now() < deadline && last_call() == before {
             deliver_again(&self.simulated.network, request.clone());
             sleep(REPEAT_EVERY);
@@ -205,10 +205,10 @@ fn elect_unless(
         let is_not_ahead = |&voter: &usize| simulated.state(voter).term <= state.term;
         state.role == Role::Leader && numbers.iter().all(is_not_ahead)
     };
-    let deadline = now() + PATIENCE;
+    let deadline = now() + WAIT_MAX;
     while !has_won() && !is_enough() && now() < deadline {
-        hurry(&process, LOOK_EVERY * HURRY);
-        sleep(LOOK_EVERY);
+        advance_clock(&process, POLL_INTERVAL * CLOCK_SPEEDUP);
+        sleep(POLL_INTERVAL);
     }
     has_won()
 }
@@ -216,7 +216,7 @@ fn elect_unless(
 /// Waits for a leader of `servers`, and returns its position.
 pub(super) fn leader_of(simulated: &Simulated, servers: &Servers<impl Peer + Clone>) -> usize {
     let leader = || simulated.leader_among(servers.numbers());
-    await_that(PATIENCE, || leader().is_some());
+    wait_until(WAIT_MAX, || leader().is_some());
     leader().map_or(0, |leader| leader - servers.numbers().start)
 }
 
@@ -230,21 +230,21 @@ pub(super) fn make_leader(
     let last_entry = |server| simulated.state(server).last_entry();
     let number = servers.numbers().start + candidate;
     servers.connect_all();
-    await_that(PATIENCE, || servers.numbers().all(|other| last_entry(other) == last_entry(number)));
+    wait_until(WAIT_MAX, || servers.numbers().all(|other| last_entry(other) == last_entry(number)));
 
     let voters: Vec<_> = (0..servers.n).filter(|&voter| voter != candidate).collect();
     elect_unless(simulated, servers, candidate, &voters, || false);
     servers.connect_all();
 }
 
-/// Waits until `condition` holds, for at most `patience`. Returns whether it holds.
-pub(super) fn await_that(patience: Duration, condition: impl Fn() -> bool) -> bool {
-    let deadline = now() + patience;
+/// Waits until `condition` holds, for at most `timeout`. Returns whether it holds.
+pub(super) fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let deadline = now() + timeout;
     while !condition() {
         if now() >= deadline {
             return false;
         }
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
     true
 }
@@ -252,7 +252,7 @@ pub(super) fn await_that(patience: Duration, condition: impl Fn() -> bool) -> bo
 /// Fails the run unless `holds`, because `servers` have broken `rule`.
 pub(super) fn require(holds: bool, rule: &str, servers: &[usize], what: String) {
     if !holds {
-        fail(Failure::of_rule(rule, what, servers));
+        fail(Failure::rule_violation(rule, what, servers));
         // The thread ends here.
         sleep(Duration::ZERO);
     }

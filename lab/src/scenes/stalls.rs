@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::stage::{MOMENT, PATIENCE, Stage, Theatre, await_that, require};
+use super::stage::{SETTLE_TIME, Stage, Theatre, WAIT_MAX, require, wait_until};
 use crate::harness::Setup;
 use crate::record::Role;
-use crate::rt::stalls::{Aim, Stalls};
+use crate::rt::stalls::{StallTarget, Stalls};
 use crate::rt::task::{Process, Window};
 use crate::rt::{self, now, sleep};
 use crate::rules::messages::{leader_term, sent_without_leading};
@@ -35,7 +35,7 @@ struct Trap<'a> {
 impl<'a> Trap<'a> {
     fn set(stage: &'a Stage, peer: usize, tried: &BTreeSet<Window>) -> Self {
         let process = stage.simulated.network.process(peer).expect("no peer crashes here");
-        Stalls::of(&process).aim(Aim::AnyBut(tried.clone()));
+        Stalls::of(&process).set_target(StallTarget::AnyExcept(tried.clone()));
         Self { stage, process }
     }
 
@@ -45,14 +45,14 @@ impl<'a> Trap<'a> {
 
     /// Waits for threads to stall, and lets all later threads pass. Returns their window.
     fn close(&self) -> Option<Window> {
-        await_that(HEARTBEAT, || self.has_caught());
+        wait_until(HEARTBEAT, || self.has_caught());
         sleep(HEARTBEAT);
         self.close_at_once()
     }
 
     fn close_at_once(&self) -> Option<Window> {
         let window = Stalls::of(&self.process).chosen();
-        Stalls::of(&self.process).aim(Aim::None);
+        Stalls::of(&self.process).set_target(StallTarget::None);
         window
     }
 
@@ -63,7 +63,7 @@ impl<'a> Trap<'a> {
         let progress = |peer| (stage.state(peer).term, stage.state(peer).last_entry());
         let has_caught_up =
             || progress(peer) == progress(model) && stage.state(peer).role != Role::Candidate;
-        if !await_that(CATCH_UP, has_caught_up) {
+        if !wait_until(CATCH_UP, has_caught_up) {
             // All of the peer's messages may wait for the stalled thread.
             stage.simulated.note_gap();
         }
@@ -93,17 +93,17 @@ fn in_each_window(stage: &Stage, round: impl Fn(&BTreeSet<Window>) -> Option<Win
             && let Some(window) = round(&tried)
         {
             tried.insert(window);
-            reunite(stage);
+            heal_partitions(stage);
         }
-        reunite(stage);
+        heal_partitions(stage);
     }
 }
 
 /// Connects all peers, and waits until no leader of an old term is left.
-fn reunite(stage: &Stage) {
+fn heal_partitions(stage: &Stage) {
     stage.connect_all();
     let term = |peer| stage.state(peer).term;
-    await_that(PATIENCE, || (1..THREE).all(|peer| term(peer) == term(0)));
+    wait_until(WAIT_MAX, || (1..THREE).all(|peer| term(peer) == term(0)));
 }
 
 /// Cuts `old` off, and returns the leader that the others elect. It calls no peer, because a call
@@ -111,7 +111,7 @@ fn reunite(stage: &Stage) {
 fn replace(stage: &Stage, old: usize) -> Option<usize> {
     stage.disconnect(old);
     let leader = || stage.simulated.leader_among((0..THREE).filter(|&peer| peer != old));
-    await_that(PATIENCE, || leader().is_some());
+    wait_until(WAIT_MAX, || leader().is_some());
     leader()
 }
 
@@ -121,7 +121,7 @@ fn replace(stage: &Stage, old: usize) -> Option<usize> {
 pub fn stalled_candidate_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): a stalled thread of a candidate", THREE));
     in_each_window(&stage, |tried| {
-        let [old, candidate, rival] = stage.cast();
+        let [old, candidate, rival] = stage.leader_first();
         let trap = Trap::set(&stage, candidate, tried);
         stage.elect_unless(candidate, &[old, rival], || trap.has_caught());
         let window = trap.close()?;
@@ -131,7 +131,7 @@ pub fn stalled_candidate_2a(theatre: Theatre) {
         trap.open_when_like(rival);
         Some(window)
     });
-    stage.cast::<THREE>();
+    stage.leader_first::<THREE>();
     stage.end();
 }
 
@@ -141,7 +141,7 @@ pub fn stalled_candidate_2a(theatre: Theatre) {
 pub fn stalled_voter_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): a stalled thread of a voter", THREE));
     in_each_window(&stage, |tried| {
-        let [voter, first, second] = stage.cast();
+        let [voter, first, second] = stage.leader_first();
         let trap = Trap::set(&stage, voter, tried);
         stage.elect_unless(first, &[voter], || trap.has_caught());
         // The voter must not get the time to campaign itself.
@@ -154,7 +154,7 @@ pub fn stalled_voter_2a(theatre: Theatre) {
         trap.open_when_like(second);
         Some(window)
     });
-    stage.cast::<THREE>();
+    stage.leader_first::<THREE>();
     stage.end();
 }
 
@@ -165,10 +165,10 @@ pub fn stalled_voter_2a(theatre: Theatre) {
 pub fn stalled_leader_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): a stalled thread of a leader", THREE));
     in_each_window(&stage, |tried| {
-        let [old, follower, _] = stage.cast_after_agreement();
+        let [old, follower, _] = stage.leader_first_after_agreement();
         let trap = Trap::set(&stage, old, tried);
         rt::scope(|scope| {
-            scope.spawn(|| stage.give(old, 1));
+            scope.spawn(|| stage.submit(old, 1));
             let window = trap.close()?;
 
             let new = replace(&stage, old);
@@ -188,10 +188,10 @@ pub fn stalled_leader_2b(theatre: Theatre) {
 pub fn stalled_follower_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): a stalled thread of a follower", THREE));
     in_each_window(&stage, |tried| {
-        let [old, follower, other] = stage.cast_after_agreement();
+        let [old, follower, other] = stage.leader_first_after_agreement();
         let trap = Trap::set(&stage, follower, tried);
         stage.disconnect(other);
-        stage.give(old, 1);
+        stage.submit(old, 1);
         let window = trap.close()?;
 
         stage.connect_only(&[follower, other]);
@@ -200,7 +200,7 @@ pub fn stalled_follower_2b(theatre: Theatre) {
             trap.open_when_like(other);
             return Some(window);
         };
-        stage.give(new, 1);
+        stage.submit(new, 1);
         sleep(HEARTBEAT);
         trap.open_when_like(other);
         Some(window)
@@ -219,14 +219,14 @@ pub fn stalled_applier_2d(theatre: Theatre) {
     let setup = Setup::new("(2D, scene): a stalled thread and a snapshot", THREE);
     let stage = theatre.open(setup.with_snapshots());
     in_each_window(&stage, |tried| {
-        let [leader, follower, _] = stage.cast_after_agreement();
+        let [leader, follower, _] = stage.leader_first_after_agreement();
         let trap = Trap::set(&stage, follower, tried);
-        let index = stage.give(leader, 1);
+        let index = stage.submit(leader, 1);
         let window = trap.close()?;
 
         stage.disconnect(follower);
-        stage.give(leader, COMMANDS);
-        await_that(MOMENT, || stage.state(leader).snapshot_index > index);
+        stage.submit(leader, COMMANDS);
+        wait_until(SETTLE_TIME, || stage.state(leader).snapshot_index > index);
         stage.connect(follower);
         trap.open_when_like(leader);
         Some(window)
@@ -251,7 +251,7 @@ pub fn stalls_at_random_2d(theatre: Theatre) {
                 stage.disconnect(stage.random.below(THREE));
                 for _ in 0..COMMANDS {
                     if let Some(leader) = stage.simulated.leader_among(0..THREE) {
-                        scope.spawn(move || stage.give(leader, 1));
+                        scope.spawn(move || stage.submit(leader, 1));
                     }
                     sleep(HEARTBEAT);
                 }

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use crate::harness::Origin;
-use crate::plain::Plain;
 use crate::raft::{Inspection, Term};
+use crate::raw_mutex::RawMutex;
 use crate::record::{Failure, Kind};
 use crate::rt::current::{fail, record};
 use crate::rt::stalls::Stalls;
 use crate::rt::task::Process;
 use crate::rt::thread::try_inspect;
-use crate::rules::{Circumstances, Rules};
+use crate::rules::{Activity, Rules};
 
 /// Calls a peer's `inspect`.
 pub(super) type Inspect = Box<dyn Fn() -> Inspection + Send + Sync>;
 
 #[derive(Default)]
-pub(super) struct Inspector(Plain<State>);
+pub(super) struct Inspector(RawMutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -88,9 +88,7 @@ impl Inspector {
                 record(event_of(process.server, *first, &state), None);
             }
             let has_replied = process.has_replied.swap(false, SeqCst);
-            if let Err(failure) =
-                rules.observe(peer, state, Circumstances { is_restart, has_replied })
-            {
+            if let Err(failure) = rules.observe(peer, state, Activity { is_restart, has_replied }) {
                 return fail(renumbered(failure, *first));
             }
         }
@@ -121,7 +119,8 @@ fn renumbered(failure: Failure, first: usize) -> Failure {
 
 #[test]
 fn a_failure_in_a_group_names_the_servers_of_the_page() {
-    let failure = Failure::of_rule("Election Safety", "S0 votes for S2, in term 2".into(), &[0, 2]);
+    let failure =
+        Failure::rule_violation("Election Safety", "S0 votes for S2, in term 2".into(), &[0, 2]);
     let failure = renumbered(failure, 9);
     assert_eq!(failure.message, "S9 votes for S11, in term 2; see Election Safety");
     assert_eq!(failure.servers, [9, 11]);

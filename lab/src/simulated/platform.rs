@@ -8,12 +8,12 @@ use super::inspector::Inspector;
 use crate::harness::{Describe, EndId, Origin, Platform};
 use crate::net::{End, Handlers, Network};
 use crate::persister::Persister;
-use crate::plain::Plain;
 use crate::raft::{Inspection, LabRaft};
+use crate::raw_mutex::RawMutex;
 use crate::record::{Kind, Role};
 use crate::rt::current::{record, set_inspector};
 use crate::rt::random;
-use crate::rt::stalls::{Aim, Stalls};
+use crate::rt::stalls::{StallTarget, Stalls};
 use crate::rt::task::Process;
 use crate::rt::thread::{crash, enter};
 use crate::run::page_folder;
@@ -22,7 +22,7 @@ use crate::run::page_folder;
 pub(crate) struct Simulated {
     seed: u64,
     pub(crate) network: Arc<Network>,
-    persisters: Plain<BTreeMap<usize, Persister>>,
+    persisters: RawMutex<BTreeMap<usize, Persister>>,
     inspector: Arc<Inspector>,
 }
 
@@ -46,7 +46,7 @@ impl<S> Running<S> {
 impl Simulated {
     pub(crate) fn new(seed: u64) -> Arc<Self> {
         let network = Arc::new(Network::new(random(..)));
-        Arc::new(Self { seed, network, persisters: Plain::default(), inspector: Arc::default() })
+        Arc::new(Self { seed, network, persisters: RawMutex::default(), inspector: Arc::default() })
     }
 
     pub(super) fn end_of(&self, end: EndId) -> End {
@@ -104,7 +104,7 @@ impl Simulated {
     pub(crate) fn stall_at_random(&self, servers: usize, meanwhile: impl FnOnce()) {
         let processes = || (0..servers).filter_map(|server| self.network.process(server));
         self.note_gap();
-        processes().for_each(|process| Stalls::of(&process).aim(Aim::Random));
+        processes().for_each(|process| Stalls::of(&process).set_target(StallTarget::Random));
         meanwhile();
         processes().for_each(|process| Stalls::of(&process).release());
     }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::platform::{Running, Simulated};
 use crate::harness::{Applier, Origin, Peer, RaftPeer, Rafts, Start};
-use crate::plain::Plain;
 use crate::raft::{ApplyMsg, LabRaft, Term};
+use crate::raw_mutex::RawMutex;
 use crate::rt::{self, Receiver};
 
 /// The service of one incarnation. A crash takes it away, so that it applies nothing more.
-type Service = Arc<Plain<Option<Applier>>>;
+type Service = Arc<RawMutex<Option<Applier>>>;
 
 struct SimulatedRaft<R> {
     running: Running<R>,

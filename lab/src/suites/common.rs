@@ -16,7 +16,7 @@ const BEAT_PER_CLIENT: Duration = Duration::from_millis(15);
 /// In virtual time, waits for the next beat of so many `clients`. Returns the number of that beat.
 pub(super) fn await_beat(clients: usize) -> usize {
     let period = (BEAT_PER_CLIENT * clients as u32).as_micros();
-    let now = rt::now().of_run().as_micros();
+    let now = rt::now().since_start().as_micros();
     if rt::is_virtual() {
         rt::sleep(Duration::from_micros((period - now % period) as u64));
     }

@@ -124,9 +124,9 @@ pub fn leader_partition_4a(rsms: Rsms) {
     cluster.end();
 }
 
-/// How many of the next `most` answers come within `patience`; none of them may be a count.
-fn refusals(answers: &Receiver<Option<u64>>, most: usize, patience: Duration) -> usize {
-    let deadline = Instant::now() + patience;
+/// How many of the next `most` answers come within `timeout`; none of them may be a count.
+fn refusals(answers: &Receiver<Option<u64>>, most: usize, timeout: Duration) -> usize {
+    let deadline = Instant::now() + timeout;
     let next = || answers.recv_timeout(deadline - Instant::now()).ok();
     let came: Vec<_> = iter::from_fn(next).take(most).collect();
     assert!(
@@ -230,6 +230,6 @@ fn shut_down_under_way(cluster: &RsmCluster) {
 }
 
 /// Waits until all threads have dropped their senders of `others`.
-fn all_gone(others: &Receiver<()>, patience: Duration) -> bool {
-    others.recv_timeout(patience) == Err(RecvTimeoutError::Disconnected)
+fn all_gone(others: &Receiver<()>, timeout: Duration) -> bool {
+    others.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected)
 }

@@ -63,7 +63,7 @@ impl Bench {
     /// [`run_scene`](crate::run_scene).
     pub fn new() -> Arc<Self> {
         trace::begin();
-        let seed = seed::of_this_test();
+        let seed = seed::for_this_test();
         Arc::new(Self {
             seed,
             network: Network::new(seed),
@@ -88,7 +88,7 @@ impl Bench {
         let server = origin.server;
         let (persister, snapshot) =
             self.durables.lock().entry(server).or_insert_with(|| Durable::new(server)).open();
-        let seed = seed::of_server(self.seed, server, origin.incarnation);
+        let seed = seed::for_server(self.seed, server, origin.incarnation);
         let (peer, service) =
             make(Boot { ends: self.ends(origin.ends), persister, snapshot, seed });
         self.network.add_server(server, service);

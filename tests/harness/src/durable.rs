@@ -32,7 +32,7 @@ pub(crate) struct Durable {
     server: usize,
     medium: Medium,
     /// The line of the running incarnation, or of the last one if the server is down.
-    line: Arc<Line>,
+    incarnation: Arc<Incarnation>,
 }
 
 enum Medium {
@@ -46,7 +46,7 @@ enum Medium {
 
 /// Connects one incarnation of a server to its medium. A crash cuts the line.
 #[derive(Default)]
-struct Line {
+struct Incarnation {
     cut: AtomicBool,
     raft_state_bytes: AtomicU64,
     snapshot_bytes: AtomicU64,
@@ -64,7 +64,7 @@ impl Durable {
             }
             Ok(other) => panic!("{VARIABLE}={other}: expected `memory` or `disk`"),
         };
-        Self { server, medium, line: Arc::default() }
+        Self { server, medium, incarnation: Arc::default() }
     }
 
     /// Opens the persisted state for a new incarnation; the old one must be dead. Also returns the
@@ -91,19 +91,24 @@ impl Durable {
         };
         let recovered = inner.load();
         let snapshot = recovered.snapshot.clone();
-        self.line = Arc::default();
-        self.line.note_raft_state(&*inner);
-        self.line.note_snapshot(snapshot.as_ref());
-        let line = Arc::clone(&self.line);
+        self.incarnation = Arc::default();
+        self.incarnation.note_raft_state(&*inner);
+        self.incarnation.note_snapshot(snapshot.as_ref());
+        let incarnation = Arc::clone(&self.incarnation);
         (
-            Box::new(Severable { inner, recovered: Some(recovered), line, server: self.server }),
+            Box::new(CrashablePersister {
+                inner,
+                recovered: Some(recovered),
+                incarnation,
+                server: self.server,
+            }),
             snapshot,
         )
     }
 
     /// Simulates the crash: all later writes of the running incarnation are lost.
     pub(crate) fn cut(&self) {
-        self.line.cut.store(true, Ordering::SeqCst);
+        self.incarnation.cut.store(true, Ordering::SeqCst);
         if let Medium::Disk { power: Some(power), .. } = &self.medium {
             power.cut();
         }
@@ -112,16 +117,16 @@ impl Durable {
     /// The size of the persisted logical state without the snapshot, in bytes. For a crashed
     /// server, it is the size at the crash.
     pub(crate) fn raft_state_bytes(&self) -> u64 {
-        self.line.raft_state_bytes.load(Ordering::SeqCst)
+        self.incarnation.raft_state_bytes.load(Ordering::SeqCst)
     }
 
     /// The size of the persisted snapshot, in bytes; 0 without one.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
-        self.line.snapshot_bytes.load(Ordering::SeqCst)
+        self.incarnation.snapshot_bytes.load(Ordering::SeqCst)
     }
 }
 
-impl Line {
+impl Incarnation {
     fn check(&self) -> Result<(), StorageError> {
         if self.cut.load(Ordering::SeqCst) {
             return Err(StorageError::Latched("the test has crashed this server".to_owned()));
@@ -140,14 +145,14 @@ impl Line {
 }
 
 /// A persister whose line can be cut. The harness can read its sizes while a peer owns it.
-struct Severable {
+struct CrashablePersister {
     inner: Box<dyn Persister>,
     recovered: Option<Recovered>,
-    line: Arc<Line>,
+    incarnation: Arc<Incarnation>,
     server: usize,
 }
 
-impl Severable {
+impl CrashablePersister {
     /// Traces a slow write, so that a test that fails because of a slow disk shows the cause.
     fn note_time(&self, began: Instant) {
         let took = began.elapsed();
@@ -157,22 +162,22 @@ impl Severable {
     }
 }
 
-impl Persister for Severable {
+impl Persister for CrashablePersister {
     fn load(&mut self) -> Recovered {
         self.recovered.take().expect("a persister is loaded once")
     }
 
     fn persist(&mut self, batch: &Batch) -> Result<(), StorageError> {
-        self.line.check()?;
+        self.incarnation.check()?;
         let began = Instant::now();
         self.inner.persist(batch)?;
         self.note_time(began);
-        self.line.note_raft_state(&*self.inner);
+        self.incarnation.note_raft_state(&*self.inner);
         Ok(())
     }
 
     fn make_room(&mut self, batch: &Batch) -> Result<(), StorageError> {
-        self.line.check()?;
+        self.incarnation.check()?;
         self.inner.make_room(batch)
     }
 
@@ -189,12 +194,12 @@ impl Persister for Severable {
         batch: &Batch,
         staged: StagedSnapshot,
     ) -> Result<Snapshot, StorageError> {
-        self.line.check()?;
+        self.incarnation.check()?;
         let began = Instant::now();
         let snapshot = self.inner.save_state_and_snapshot(batch, staged)?;
         self.note_time(began);
-        self.line.note_raft_state(&*self.inner);
-        self.line.note_snapshot(Some(&snapshot));
+        self.incarnation.note_raft_state(&*self.inner);
+        self.incarnation.note_snapshot(Some(&snapshot));
         Ok(snapshot)
     }
 

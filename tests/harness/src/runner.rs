@@ -51,7 +51,7 @@ fn run(runs_alone: bool, body: impl FnOnce() + Send) {
     }
 
     if virtual_time::is_enabled() && env::var_os(virtual_time::TIME_VARIABLE).is_some() {
-        virtual_time::simulate(seed::of_this_test(), SYNC_TIME, || {
+        virtual_time::simulate(seed::for_this_test(), SYNC_TIME, || {
             body();
             threads::let_detached_threads_exit();
         });

@@ -38,11 +38,11 @@ fn running() -> Vec<String> {
         // A thread may end after it is listed and before its name is read.
         .filter_map(|task| fs::read_to_string(task.path().join("comm")).ok())
         .map(|name| name.trim_end().to_owned())
-        .filter(|name| is_of_a_test(name))
+        .filter(|name| is_test_thread(name))
         .collect()
 }
 
-fn is_of_a_test(thread: &str) -> bool {
+fn is_test_thread(thread: &str) -> bool {
     let numbered = |rest: &str| rest.starts_with(|first: char| first.is_ascii_digit());
     PREFIXES.iter().any(|prefix| thread.starts_with(prefix))
         || thread.strip_prefix("kv").is_some_and(numbered)

@@ -28,23 +28,23 @@ static TRACER: OnceLock<Tracer> = OnceLock::new();
 
 struct Tracer {
     printed: Vec<String>,
-    course: Mutex<Course>,
+    history: Mutex<History>,
 }
 
 /// The trace of the running test.
-struct Course {
+struct History {
     began: Instant,
     recent: VecDeque<String>,
 }
 
 /// Begins the trace of a test, whose time starts at 0 now.
 pub(crate) fn begin() {
-    let course = || Course { began: Instant::now(), recent: VecDeque::new() };
+    let history = || History { began: Instant::now(), recent: VecDeque::new() };
     let tracer = TRACER.get_or_init(|| Tracer {
         printed: topics(&std::env::var(VARIABLE).unwrap_or_default()),
-        course: Mutex::new(course()),
+        history: Mutex::new(history()),
     });
-    *tracer.course.lock() = course();
+    *tracer.history.lock() = history();
     // This fails from the second test on, because the logger is already set.
     if log::set_logger(tracer).is_ok() {
         log::set_max_level(LevelFilter::Debug);
@@ -55,7 +55,7 @@ pub(crate) fn begin() {
 pub(crate) fn recent() -> String {
     let Some(tracer) = TRACER.get() else { return String::new() };
     let mut text = String::new();
-    for line in &tracer.course.lock().recent {
+    for line in &tracer.history.lock().recent {
         text.push_str(line);
         text.push('\n');
     }
@@ -79,17 +79,17 @@ impl Log for Tracer {
 
     fn log(&self, record: &Record<'_>) {
         let mut line = String::with_capacity(80);
-        let mut course = self.course.lock();
-        let tenths_ms = course.began.elapsed().as_micros() / 100;
+        let mut history = self.history.lock();
+        let tenths_ms = history.began.elapsed().as_micros() / 100;
         write!(line, "{tenths_ms:06} {} {}", record.target(), record.args())
             .expect("a string takes everything");
         if self.prints(record.target()) {
             eprintln!("{line}");
         }
-        if course.recent.len() == RECENT_MAX {
-            course.recent.pop_front();
+        if history.recent.len() == RECENT_MAX {
+            history.recent.pop_front();
         }
-        course.recent.push_back(line);
+        history.recent.push_back(line);
     }
 
     fn flush(&self) {}

@@ -18,7 +18,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Ends the process, unless the watchdog is dropped in time.
 pub(crate) struct Watchdog {
-    called_off: Option<Sender<()>>,
+    cancel: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -31,7 +31,7 @@ impl Watchdog {
         peers: usize,
         describe: impl Fn(usize) -> String + Send + Sync + 'static,
     ) -> Self {
-        let (called_off, watched) = bounded::<()>(0);
+        let (cancel, watched) = bounded::<()>(0);
         let thread = thread::Builder::new()
             .name("watchdog".to_owned())
             .spawn(move || {
@@ -40,13 +40,13 @@ impl Watchdog {
                 }
             })
             .expect("the system has room for another thread");
-        Self { called_off: Some(called_off), thread: Some(thread) }
+        Self { cancel: Some(cancel), thread: Some(thread) }
     }
 }
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        self.called_off = None;
+        self.cancel = None;
         if let Some(thread) = self.thread.take() {
             thread.join().expect("the watchdog does not panic");
         }

@@ -121,7 +121,7 @@ fn test_report(tally: &Tally, case: usize, rounds: u32) -> TestReport {
     });
 
     let test = &tally.cases[case].test;
-    let runs = &tally.of_case[case];
+    let runs = &tally.by_case[case];
     TestReport {
         name: test.short().to_owned(),
         part: test.part().map(|part| part.to_string()),

@@ -19,7 +19,7 @@ pub(crate) fn skeleton() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 /// The files of a new crate but for `src`, which is the student's.
-pub(crate) fn frame() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(crate) fn scaffolding() -> impl Iterator<Item = (&'static str, &'static str)> {
     skeleton().filter(|(path, _)| !path.starts_with("src/"))
 }
 

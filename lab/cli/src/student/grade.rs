@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use oarlock_cli::output;
 use oarlock_cli::signals::stop_requests;
 
-use super::{files, workshop};
+use super::{build_crate, files};
 use crate::binary::{self, Built};
 use crate::choose::Test;
 use crate::job::{Case, RunSettings};
@@ -73,7 +73,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let scratch = tempfile::tempdir().context("cannot create a temporary folder")?;
     let binary = match build(args, scratch.path())? {
         Built::Binary(binary) => binary,
-        Built::Refused(messages) => {
+        Built::CompileErrors(messages) => {
             output::say(format_args!("{messages}{} does not compile", args.dir.display()))?;
             return publish(&Report::does_not_compile(messages, &points), &args.files);
         }
@@ -132,10 +132,12 @@ fn build(args: &Args, scratch: &Path) -> anyhow::Result<Built> {
             !args.dir.join("lib.rs").exists(),
             "{shown} is a folder `src`; name the one above it"
         );
-        return Ok(Built::Refused("error: the submission has no file src/lib.rs\n".to_owned()));
+        return Ok(Built::CompileErrors(
+            "error: the submission has no file src/lib.rs\n".to_owned(),
+        ));
     }
     output::remark(format_args!("building {shown}"));
-    workshop::build(args.logs.as_deref().unwrap_or(Path::new(LOGS)), scratch, |folder| {
+    build_crate::build(args.logs.as_deref().unwrap_or(Path::new(LOGS)), scratch, |folder| {
         if !has_lab_6(&args.dir) {
             // The next build restores this file.
             let tests = folder.with_file_name("tests").join("labs.rs");

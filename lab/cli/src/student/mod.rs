@@ -2,8 +2,8 @@
 //! [`files`] has the crate's files.
 
 pub(crate) mod answer;
+mod build_crate;
 pub(crate) mod files;
 pub(crate) mod grade;
 pub(crate) mod new;
 pub(crate) mod show;
-mod workshop;

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use oarlock_cli::output;
 use oarlock_cli::signals::stop_requests;
 
-use super::{files, workshop};
+use super::{build_crate, files};
 use crate::binary::{self, Built};
 use crate::choose::{Test, choose};
 use crate::job::{Case, RunSettings, Verdict};
@@ -93,9 +93,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 /// Builds the suites on the answers, and puts the test binary into `scratch`.
 fn build_answer(logs: &Path, scratch: &Path) -> anyhow::Result<PathBuf> {
     output::remark("building the answer");
-    match workshop::build(logs, scratch, |folder| files::write(folder, files::below("answers")))? {
+    match build_crate::build(logs, scratch, |folder| files::write(folder, files::below("answers")))?
+    {
         Built::Binary(binary) => Ok(binary),
-        Built::Refused(messages) => bail!("the answer does not compile:\n{messages}"),
+        Built::CompileErrors(messages) => bail!("the answer does not compile:\n{messages}"),
     }
 }
 

@@ -6,7 +6,7 @@ use super::theatre::{HANDOVER, ShardTheatre, VALUE_BYTES};
 use crate::harness::{ShardCluster, Shards, StoredShards};
 use crate::net::Leg;
 use crate::rt::{self, sleep};
-use crate::scenes::stage::{MOMENT, await_that, leader_of};
+use crate::scenes::stage::{SETTLE_TIME, leader_of, wait_until};
 use crate::shards::{GroupId, SHARDS};
 use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B, Data};
@@ -27,7 +27,7 @@ fn lose_uncommitted(
 
     servers.crash1(leader);
     servers.connect_all();
-    cluster.suspect(
+    cluster.set_hint(
         "a leader got a shard and crashed before it could commit it: a group may acknowledge a \
          shard only after it has applied it, and a sender must try each server until one answers",
     );
@@ -75,16 +75,16 @@ pub fn idle_new_leader_4b(theatre: ShardTheatre<Shards>) {
     }
     let before = simulated.state(leader).last_index();
     lab.start_group(A);
-    await_that(HANDOVER, || simulated.state(leader).last_index() > before);
+    wait_until(HANDOVER, || simulated.state(leader).last_index() > before);
     sleep(REPLICATION);
 
     lab.group(B).disconnect(position);
     simulated.network.release(|_| true);
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     lab.group(B).crash1(position);
 
     lab.admin().leave(&[B]);
-    lab.suspect(
+    lab.set_hint(
         "a group got a new leader during a move: a leader commits older entries only together \
          with one of its own term, so it must append one (section 8). Other groups must also find \
          the new leader",

@@ -4,7 +4,7 @@ use super::theatre::ShardTheatre;
 use crate::harness::{Peer, Servers, ShardCluster, Shards, StoredShards};
 use crate::record::FIRST_CLERK;
 use crate::rt::{self, sleep};
-use crate::scenes::stage::{MOMENT, await_that, leader_of};
+use crate::scenes::stage::{SETTLE_TIME, leader_of, wait_until};
 use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B};
 use crate::suites::lab_2025::FIRST;
@@ -23,7 +23,7 @@ fn read_at_deposed_leader(
     read: impl FnOnce() + Send,
 ) {
     // A leader may trust its state only once it has committed an entry of its own.
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     let position = leader_of(simulated, servers);
     let numbers = servers.numbers();
     let old = numbers.start + position;
@@ -36,13 +36,13 @@ fn read_at_deposed_leader(
     rt::scope(|scope| {
         simulated.network.bar(is_barred, || {
             write();
-            cluster.suspect(&format!(
+            cluster.set_hint(&format!(
                 "a clerk read at S{old}, which was cut off while a new leader acknowledged a \
                  write: a deposed leader does not know that its state is stale, so put each read \
                  into the log"
             ));
             let read = scope.spawn(read);
-            await_that(ELECTION_TIMEOUT, || read.is_finished());
+            wait_until(ELECTION_TIMEOUT, || read.is_finished());
         });
         servers.connect_all();
     });

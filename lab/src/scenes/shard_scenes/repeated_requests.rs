@@ -5,7 +5,7 @@ use crate::harness::{Overheard, Shards};
 use crate::net::Leg;
 use crate::record::FIRST_CLERK;
 use crate::rt::{self, sleep};
-use crate::scenes::stage::{MOMENT, await_that};
+use crate::scenes::stage::{SETTLE_TIME, wait_until};
 use crate::suites::lab_2022::{A, Lab};
 
 const KEY: &str = "0";
@@ -21,7 +21,7 @@ pub fn repeated_entry_4b(theatre: ShardTheatre<Shards>) {
     lab.admin().join(&[A]);
     let mut clerk = lab.client();
     clerk.put(KEY, "");
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
 
     let old = leading_server(&simulated, lab, A);
     let before = simulated.state(old).last_index();
@@ -31,11 +31,11 @@ pub fn repeated_entry_4b(theatre: ShardTheatre<Shards>) {
     rt::scope(|scope| {
         scope.spawn(|| clerk.append(KEY, ONCE));
         let has_entry = |server| simulated.state(server).last_index() > before;
-        await_that(MOMENT, || lab.servers_of(A).all(has_entry));
+        wait_until(SETTLE_TIME, || lab.servers_of(A).all(has_entry));
         lab.group(A).crash1(old - lab.servers_of(A).start);
     });
 
-    lab.suspect(
+    lab.set_hint(
         "a clerk retried an append at a new leader that already had it in its log: a retry must \
          keep the id of the original request, so that the duplicate is detected when it is \
          applied",
@@ -63,7 +63,7 @@ pub fn repeat_after_restart_4b(theatre: ShardTheatre<Shards>) {
     let to_each: Vec<_> = lab.servers_of(A).map(|to| Overheard { to, ..append.clone() }).collect();
     let repeat = || {
         lab.repeat(&to_each);
-        sleep(MOMENT);
+        sleep(SETTLE_TIME);
     };
 
     // A group that detects no repeat at all must not be told to mend its snapshots.
@@ -75,7 +75,7 @@ pub fn repeat_after_restart_4b(theatre: ShardTheatre<Shards>) {
     lab.start_group(A);
     other.check(KEY, ONCE);
     repeat();
-    lab.suspect("a snapshot must also hold which requests were applied");
+    lab.set_hint("a snapshot must also hold which requests were applied");
     other.check(KEY, ONCE);
     lab.end();
 }

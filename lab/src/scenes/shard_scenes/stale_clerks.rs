@@ -4,7 +4,7 @@ use super::theatre::{ShardTheatre, join_with_late_replies, leading_server, relea
 use crate::harness::{Shards, StoredShards};
 use crate::net::Leg;
 use crate::rt::{self, sleep};
-use crate::scenes::stage::MOMENT;
+use crate::scenes::stage::SETTLE_TIME;
 use crate::shards::{SHARDS, shard_of};
 use crate::suites::lab_2022::{A, B, keys_of};
 use crate::suites::lab_2025::FIRST;
@@ -33,7 +33,7 @@ pub fn stale_clerk_4b(theatre: ShardTheatre<Shards>) {
     let readers = clerks_after_put(lab, "old");
 
     join_with_late_replies(&simulated, lab, A, B);
-    lab.suspect(
+    lab.set_hint(
         "a clerk with an old configuration read at a shard's old group, after a write at the new \
          one: a group must refuse gets too, as soon as it applies the configuration that takes \
          the shard away",
@@ -79,15 +79,15 @@ fn append_until_restart(
     value: &str,
     suffix: &str,
 ) {
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     rt::scope(|scope| {
         let chosen = clerks.iter_mut().enumerate().filter(|(key, _)| keys.contains(key));
         let appends: Vec<_> = chosen
             .map(|(key, clerk)| scope.spawn(move || clerk.append(&key.to_string(), suffix)))
             .collect();
-        sleep(MOMENT);
+        sleep(SETTLE_TIME);
 
-        lab.suspect(if appends.iter().any(rt::JoinHandle::is_finished) {
+        lab.set_hint(if appends.iter().any(rt::JoinHandle::is_finished) {
             "an append was acknowledged while its shard was being moved: check that the shard is \
              served when you apply a request"
         } else {
@@ -135,15 +135,15 @@ pub fn stale_clerk_5a(theatre: ShardTheatre<StoredShards>) {
         trace!("TEST", "the replies of S{leader} to the next controller are held");
         network.set_holding((controller, leader, Leg::Reply), true);
         scope.spawn(move || lab.toggle_as(controller, group));
-        sleep(MOMENT);
+        sleep(SETTLE_TIME);
 
-        lab.suspect(
+        lab.set_hint(
             "a clerk with an old configuration put a key at the group that had just installed its \
              shard, and another clerk read at the other group: a frozen shard must refuse gets too",
         );
         trace!("TEST", "the held puts arrive");
         network.release(|(_, _, leg)| leg == Leg::Request);
-        release_after(&simulated, ELECTION_TIMEOUT, || sleep(MOMENT));
+        release_after(&simulated, ELECTION_TIMEOUT, || sleep(SETTLE_TIME));
     });
     lab.end();
 }

@@ -8,7 +8,7 @@ use super::theatre::{
 };
 use crate::harness::Shards;
 use crate::rt::sleep;
-use crate::scenes::stage::{MOMENT, PATIENCE, await_that, leader_of, make_leader};
+use crate::scenes::stage::{SETTLE_TIME, WAIT_MAX, leader_of, make_leader, wait_until};
 use crate::shards::{GroupId, SHARDS};
 use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B, Data, Lab};
@@ -65,7 +65,7 @@ fn overtake_mover(
     let old = servers.numbers().start + position;
     release_after(simulated, STALL_MAX, || {
         servers.disconnect(position);
-        await_that(PATIENCE, || simulated.leader_among(servers.numbers()) != Some(old));
+        wait_until(WAIT_MAX, || simulated.leader_among(servers.numbers()) != Some(old));
         servers.connect(position);
         await_move(data);
 
@@ -78,17 +78,17 @@ fn overtake_mover(
         make_leader(simulated, servers, position);
     });
 
-    lab.suspect(&format!(
+    lab.set_hint(&format!(
         "a call of S{old} was held back while its group elected leaders and moved shards: an \
          old command can get into the log, so check that {to_check} when you apply it"
     ));
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     data.check_all();
-    lab.end_suspicion();
+    lab.clear_hint();
 }
 
 /// Gives the groups the time to learn of a change, and then writes to each shard.
 fn await_move(data: &mut Data<'_>) {
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
     data.check_and_append();
 }

@@ -7,7 +7,7 @@ use crate::harness::{ShardCluster, Shards, StoredShards};
 use crate::kv::LabKvServer;
 use crate::net::Leg;
 use crate::rt::{self, sleep};
-use crate::scenes::stage::{MOMENT, await_that, leader_of};
+use crate::scenes::stage::{SETTLE_TIME, leader_of, wait_until};
 use crate::shards::{
     GroupId, LabControllerClerk, LabControllerServer, LabShardClerk, LabShardServer,
 };
@@ -67,10 +67,10 @@ pub(super) fn join_with_late_query(simulated: &Simulated, lab: &Lab, group: Grou
     for controller in lab.root.numbers() {
         simulated.network.set_holding((leader, controller, Leg::Request), true);
     }
-    await_that(MOMENT, || simulated.network.has_held());
+    wait_until(SETTLE_TIME, || simulated.network.has_held());
 
     lab.admin().join(&[B]);
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
 }
 
 /// Lets group B join, while the leader of `group` gets no reply from the leader of `other`.
@@ -89,19 +89,19 @@ pub(super) fn join_with_late_replies(
     trace!("TEST", "the replies of S{server} to S{caller} are held");
     simulated.network.set_holding((caller, server, Leg::Reply), true);
     simulated.network.release(|(_, _, leg)| leg == Leg::Request);
-    sleep(MOMENT);
+    sleep(SETTLE_TIME);
 }
 
-/// Runs `story`, and lets the held messages arrive when it is over. They arrive after `patience` at
+/// Runs `scenario`, and lets the held messages arrive when it is over. They arrive after `timeout` at
 /// the latest, because in a right service the story may wait for one of them.
 pub(super) fn release_after(
     simulated: &Simulated,
-    patience: Duration,
-    story: impl FnOnce() + Send,
+    timeout: Duration,
+    scenario: impl FnOnce() + Send,
 ) {
     rt::scope(|scope| {
-        let story = scope.spawn(story);
-        await_that(patience, || story.is_finished());
+        let scenario = scope.spawn(scenario);
+        wait_until(timeout, || scenario.is_finished());
 
         trace!("TEST", "the held messages arrive");
         simulated.network.stop_holding();

@@ -10,7 +10,7 @@ use super::blocked::SILENCE;
 use crate::harness::{
     CONTROLLERS, KvClerk, KvSetup, ShardAdmin, ShardClients, ShardCluster, Shards, linearizable,
 };
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::record::FIRST_CLERK;
 use crate::rt::current::say;
 use crate::rt::{self, sleep};
@@ -35,7 +35,7 @@ const SHOWN_MAX: usize = 40;
 pub struct Lab {
     name: &'static str,
     clients: Box<dyn ShardClients>,
-    history: Plain<History>,
+    history: RawMutex<History>,
     cluster: ShardCluster,
 }
 
@@ -76,7 +76,7 @@ impl Lab {
         for &group in groups {
             cluster.start_group(group);
         }
-        Self { name, clients, history: Plain::default(), cluster }
+        Self { name, clients, history: RawMutex::default(), cluster }
     }
 
     /// Ends the test. It passes if the history of the clients' calls is linearizable.

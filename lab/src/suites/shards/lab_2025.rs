@@ -11,7 +11,7 @@ use crate::harness::{
     CallKind, ChangeResult, KvSetup, ShardCluster, ShardController, StoredShardClients,
     StoredShards, VersionedCall, VersionedClerk, VersionedHistory,
 };
-use crate::plain::Plain;
+use crate::raw_mutex::RawMutex;
 use crate::rt::{self, Instant, sleep};
 use crate::shards::{Config, GroupId, SHARDS, shard_of};
 use crate::suites::common::{StopOnDrop, await_beat, by_time};
@@ -42,8 +42,8 @@ pub struct Lab {
     version: AtomicU64,
     groups_started: AtomicU64,
     /// The configurations that a query has returned, by number.
-    seen: Plain<BTreeMap<u64, Config>>,
-    history: Plain<VersionedHistory>,
+    seen: RawMutex<BTreeMap<u64, Config>>,
+    history: RawMutex<VersionedHistory>,
     cluster: ShardCluster,
 }
 
@@ -78,8 +78,8 @@ impl Lab {
             values: (0..keys).map(|_| cluster.root.random.text(value_len)).collect(),
             version: AtomicU64::new(0),
             groups_started: AtomicU64::new(0),
-            seen: Plain::default(),
-            history: Plain::default(),
+            seen: RawMutex::default(),
+            history: RawMutex::default(),
             cluster,
         };
         let first = lab.toggled(&Config::default(), lab.new_group());
@@ -316,7 +316,7 @@ impl Lab {
 
 /// Waits for the next burst unless one is under way, and returns the burst's number.
 fn await_burst() -> usize {
-    let now_ms = rt::now().of_run().as_millis();
+    let now_ms = rt::now().since_start().as_millis();
     let burst = (now_ms / BURST_EVERY_MS) as usize;
     let into_ms = now_ms % BURST_EVERY_MS;
     if into_ms < BURST_MS {

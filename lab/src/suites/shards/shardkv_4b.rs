@@ -85,7 +85,7 @@ pub fn join_leave_4b(shards: Shards) {
     admin.await_moves();
     lab.check_logs();
     lab.crash_group(A);
-    lab.suspect("the group that left a second ago is down. Had its shards arrived by then?");
+    lab.set_hint("the group that left a second ago is down. Had its shards arrived by then?");
     data.check_all();
     lab.end();
 }
@@ -299,7 +299,7 @@ pub fn missed_configs_4b(shards: Shards) {
     sleep_ms(1000);
     admin.leave(&[B]);
     lab.start_group(B);
-    lab.suspect("a group that was down must apply the configurations that it missed one by one");
+    lab.set_hint("a group that was down must apply the configurations that it missed one by one");
     admin.await_moves();
     data.check_all();
     lab.end();
@@ -328,7 +328,7 @@ pub fn repeat_after_move_4b(shards: Shards) {
     };
     lab.repeat(&appends.iter().flat_map::<Vec<_>, _>(to_each).collect::<Vec<_>>());
     sleep_ms(500);
-    lab.suspect("the record of the clerks' requests must move with its shard");
+    lab.set_hint("the record of the clerks' requests must move with its shard");
     data.check_all();
     lab.end();
 }
@@ -357,7 +357,7 @@ pub fn late_handover_4b(shards: Shards) {
     };
 
     repeat();
-    lab.suspect("the messages of a finished move arrived again, and must change nothing");
+    lab.set_hint("the messages of a finished move arrived again, and must change nothing");
     data.check_and_append();
 
     admin.leave(&[B]);
@@ -365,7 +365,7 @@ pub fn late_handover_4b(shards: Shards) {
     admin.await_moves();
     data.check_and_append();
     repeat();
-    lab.suspect(
+    lab.set_hint(
         "the messages of an earlier move arrived again: compare their configuration's number",
     );
     data.check_and_append();
@@ -417,7 +417,7 @@ pub fn challenge2_unaffected_4b(shards: Shards) {
     lab.crash_group(A);
     admin.leave(&[A]);
     sleep_ms(1000);
-    lab.suspect("a shard that stays must be served while its group waits for other shards");
+    lab.set_hint("a shard that stays must be served while its group waits for other shards");
     data.use_keys_of(&config, B);
     lab.end();
 }
@@ -434,7 +434,9 @@ pub fn challenge2_partial_4b(shards: Shards) {
     lab.crash_group(A);
     admin.leave(&[A, C]);
     sleep_ms(1000);
-    lab.suspect("a shard must be served when it arrives, even if its group waits for other shards");
+    lab.set_hint(
+        "a shard must be served when it arrives, even if its group waits for other shards",
+    );
     data.use_keys_of(&config, C);
     lab.end();
 }

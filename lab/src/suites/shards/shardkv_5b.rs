@@ -43,7 +43,7 @@ pub fn restart_in_a_move_5b(shards: StoredShards) {
     lab.crash_group(FIRST);
     lab.start_group(FIRST);
 
-    lab.suspect("a frozen shard must refuse puts, also after its group has restarted");
+    lab.set_hint("a frozen shard must refuse puts, also after its group has restarted");
     rt::scope(|scope| {
         scope.spawn(|| lab.put_all());
         sleep(3 * SECOND);

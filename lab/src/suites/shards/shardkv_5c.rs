@@ -19,7 +19,7 @@ pub fn partition_controller_join_5c(shards: StoredShards) {
     old.supersede(group);
     lab.put_all();
 
-    lab.suspect("the steps of a superseded controller must change nothing");
+    lab.set_hint("the steps of a superseded controller must change nothing");
     old.finish_as(ChangeResult::Made);
     sleep(SECOND);
     lab.check_all();
@@ -43,12 +43,12 @@ pub fn late_steps_5c(shards: StoredShards) {
     };
 
     repeat();
-    lab.suspect("the steps of a finished change arrived again: install a shard only once");
+    lab.set_hint("the steps of a finished change arrived again: install a shard only once");
     lab.check_all();
 
     lab.toggle(group);
     repeat();
-    lab.suspect(
+    lab.set_hint(
         "the steps of an earlier change arrived again: a group must refuse a step whose \
          configuration is older than the last that it has seen for the shard",
     );
@@ -68,7 +68,7 @@ pub fn rival_changes_5c(shards: StoredShards) {
     let second = Change::begin(&lab, other);
     lab.start_group(FIRST);
 
-    lab.suspect(
+    lab.set_hint(
         "of two changes with one number, only the one that was stored first may move shards",
     );
     first.finish_as(ChangeResult::Made);

@@ -110,7 +110,7 @@ pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) 
 /// Lets controllers come back whose changes another has finished.
 fn reconnect<'a>(lab: &Lab, superseded: impl IntoIterator<Item = Change<'a>>) {
     let current = lab.query();
-    lab.suspect(
+    lab.set_hint(
         "a controller whose change was finished by another controller must notice that, and \
          change nothing",
     );

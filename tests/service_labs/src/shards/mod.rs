@@ -7,12 +7,12 @@
 //! - [`service`] runs the servers, and has what both forms of the lab share.
 //! - [`replicated`] has the clients of the replicated controller of 2022.
 //! - [`stored`] has the controllers and the clerks of 2025.
-//! - [`tap`] overhears, repeats and holds back requests.
+//! - [`interceptor`] overhears, repeats and holds back requests.
 
+mod interceptor;
 mod replicated;
 mod service;
 mod stored;
-mod tap;
 
 use std::thread;
 use std::time::Duration;
@@ -120,14 +120,14 @@ fn restart_in_a_copy_5b() {
         let group = lab.new_group();
 
         // Only a page on its way to the new group is this large.
-        service.tap.hold_from(Some(VALUE_BYTES));
+        service.interceptor.hold_from(Some(VALUE_BYTES));
         thread::scope(|scope| {
             scope.spawn(|| lab.toggle(group));
-            service.wait_for("the first page", || service.tap.is_holding().then_some(()));
+            service.wait_for("the first page", || service.interceptor.is_holding().then_some(()));
             lab.put_all();
             lab.crash_group(FIRST);
             lab.start_group(FIRST);
-            service.tap.hold_from(None);
+            service.interceptor.hold_from(None);
         });
         lab.check_all();
         lab.end();

@@ -7,8 +7,8 @@ use oarlock_lab::Groups;
 use oarlock_lab::harness::{KvClerk, ShardAdmin, ShardClients, Shards};
 use oarlock_shards::{Change, Clerk, Connect, ControllerClerk, Directory as _, GroupId};
 
+use super::interceptor::{Party, end_to};
 use super::service::{OarlockServers, Root, ShardService, joining, lab_config, leaving};
-use super::tap::{Party, end_to};
 
 /// Oarlock's replicated controller, its groups and their clerks.
 pub(crate) fn shards(service: &Arc<ShardService>) -> Shards {

@@ -13,7 +13,7 @@ use oarlock_rpc::Service;
 use oarlock_shards::{Change, Config, Connect, Controller, ControllerServer, Group, GroupId};
 use parking_lot::Mutex;
 
-use super::tap::{Party, Tap};
+use super::interceptor::{Interceptor, Party};
 use crate::client_ends::ClientEnds;
 use crate::group_member::{GroupMember, members, options};
 use oarlock_lab_harness::{Bench, Boot, PATIENCE, wait_for};
@@ -23,7 +23,7 @@ pub(crate) struct ShardService {
     pub(super) bench: Arc<Bench>,
     /// The deadline of all calls, which is shortly before the watchdog aborts the test.
     pub(super) deadline: Instant,
-    pub(crate) tap: Arc<Tap>,
+    pub(crate) interceptor: Arc<Interceptor>,
     /// For each shard, a hash tag whose slot lies in that shard.
     tags: Vec<String>,
     /// The servers that each group has had. Those that have crashed are gone.
@@ -41,7 +41,7 @@ impl ShardService {
         };
         Arc::new(Self {
             deadline: Instant::now() + PATIENCE,
-            tap: Tap::new(&bench.network),
+            interceptor: Interceptor::new(&bench.network),
             tags: (0..config.shards()).map(tag_in).collect(),
             members: Mutex::default(),
             bench,
@@ -67,7 +67,7 @@ impl ShardService {
 
     /// The function with which `party` creates its ends. The ends work until it is dropped.
     pub(super) fn connect(&self, party: Party) -> Connect {
-        self.tap.connect(party, ClientEnds::new(&self.bench.network))
+        self.interceptor.connect(party, ClientEnds::new(&self.bench.network))
     }
 }
 
@@ -129,7 +129,7 @@ impl ShardServers for OarlockServers {
     }
 
     fn overhear(&self, meanwhile: Box<dyn FnOnce() + '_>) -> Vec<Overheard> {
-        self.service.tap.overhear(meanwhile)
+        self.service.interceptor.overhear(meanwhile)
     }
 
     fn sends_steps_to_groups(&self) -> bool {

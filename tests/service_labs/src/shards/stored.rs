@@ -12,10 +12,10 @@ use oarlock_lab::{Groups, PutError};
 use oarlock_shards::{Clerk, Config, Connect, Directory as _, Error, StoredController};
 use parking_lot::Mutex;
 
+use super::interceptor::{Party, end_to};
 use super::service::{
     OarlockServers, Root, ShardService, first_config, joining, lab_config, leaving,
 };
-use super::tap::{Party, end_to};
 use crate::client_ends::ClientEnds;
 use crate::versioned::OarlockClerk;
 
@@ -61,7 +61,7 @@ fn stored_controller(connect: &Connect) -> StoredController {
 impl StoredShardClients for Clients {
     fn controller(&self, from: usize) -> Box<dyn ShardController> {
         let ends = ClientEnds::new(&self.service.bench.network);
-        let connect = self.service.tap.connect(Party::Controller(from), Arc::clone(&ends));
+        let connect = self.service.interceptor.connect(Party::Controller(from), Arc::clone(&ends));
         Box::new(OarlockController {
             service: Arc::clone(&self.service),
             configs: Arc::clone(&self.configs),

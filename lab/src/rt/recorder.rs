@@ -26,14 +26,14 @@ pub(crate) struct Message {
 
 /// The events so far.
 #[derive(Default)]
-pub(crate) struct Journal {
+pub(crate) struct Recorder {
     events: Vec<(Event, Option<Message>)>,
     large_bytes: usize,
     /// Events are dropped.
     pub(super) is_paused: bool,
 }
 
-impl Journal {
+impl Recorder {
     /// Adds an event. `message` will be the `args` of a call, or the `reply` of a reply.
     pub(super) fn push(&mut self, time: Duration, kind: Kind, message: Option<&Message>) {
         if self.is_paused {

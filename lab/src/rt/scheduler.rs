@@ -30,7 +30,7 @@ pub(super) enum Delay {
 }
 
 /// The threads that are ready, and those that wait. A thread is named by its id.
-pub(super) struct Agenda {
+pub(super) struct Scheduler {
     pub(super) random: fastrand::Rng,
     pub(super) clock: Duration,
     /// A digest of all decisions so far. Two runs that went the same way have the same digest.
@@ -46,7 +46,7 @@ pub(super) struct Agenda {
     steps_since_timeout: u64,
 }
 
-impl Agenda {
+impl Scheduler {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             random: fastrand::Rng::with_seed(seed),

@@ -5,9 +5,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The standard library's mutex, without poisoning. A thread must not wait while it holds one: in
 /// virtual time the next thread that wants the lock would stop the whole run.
 #[derive(Default)]
-pub(crate) struct Plain<T>(Mutex<T>);
+pub(crate) struct RawMutex<T>(Mutex<T>);
 
-impl<T> Plain<T> {
+impl<T> RawMutex<T> {
     pub(crate) const fn new(value: T) -> Self {
         Self(Mutex::new(value))
     }

@@ -19,7 +19,7 @@ pub(super) fn build(
     scratch: &Path,
     fill: impl FnOnce(&Path) -> anyhow::Result<()>,
 ) -> anyhow::Result<Built> {
-    let folder = logs.join(format!("build-{:x}", hash_of_frame()));
+    let folder = logs.join(format!("build-{:x}", scaffolding_hash()));
     let lock = fs::create_dir_all(&folder).and_then(|()| File::create(folder.join("lock")));
     let lock = lock.with_context(|| format!("{} cannot be created", folder.display()))?;
     if lock.try_lock().is_err() {
@@ -27,11 +27,11 @@ pub(super) fn build(
         lock.lock()?;
     }
 
-    restore_frame(&folder)?;
+    restore_scaffolding(&folder)?;
     let sources = folder.join("src");
     remove(&sources)?;
     fill(&sources)?;
-    let built = binary::build_apart(&folder);
+    let built = binary::build_isolated(&folder);
     // The sources may be the answer, or those of another student.
     remove(&sources)?;
 
@@ -50,19 +50,19 @@ fn remove(folder: &Path) -> anyhow::Result<()> {
 }
 
 /// Tells the suites of this program from those of other versions.
-fn hash_of_frame() -> u64 {
+fn scaffolding_hash() -> u64 {
     let mut hasher = DefaultHasher::new();
-    files::frame().for_each(|file| file.hash(&mut hasher));
+    files::scaffolding().for_each(|file| file.hash(&mut hasher));
     hasher.finish()
 }
 
 /// Writes each file of the suites that is missing or has been changed. The others keep their times, so
 /// cargo does not compile them again.
-fn restore_frame(folder: &Path) -> anyhow::Result<()> {
+fn restore_scaffolding(folder: &Path) -> anyhow::Result<()> {
     let differs = |(path, text): &(&str, &str)| {
         !fs::read(folder.join(path)).is_ok_and(|found| found == text.as_bytes())
     };
-    for (path, text) in files::frame().filter(differs) {
+    for (path, text) in files::scaffolding().filter(differs) {
         // A file that cannot be removed cannot be written either, and that error names it.
         _ = fs::remove_file(folder.join(path));
         files::write(folder, [(path, text)])?;

@@ -18,7 +18,7 @@ pub(super) enum Party {
     Controller(usize),
 }
 
-pub(crate) struct Tap {
+pub(crate) struct Interceptor {
     /// The ends through which requests are repeated. Those of their senders may be gone.
     repeater: Arc<ClientEnds>,
     state: Mutex<State>,
@@ -40,18 +40,23 @@ struct HeldCall {
     done: Completion,
 }
 
-impl Tap {
+impl Interceptor {
     pub(super) fn new(network: &Network) -> Arc<Self> {
         Arc::new(Self { repeater: ClientEnds::new(network), state: Mutex::default() })
     }
 
     /// The function with which `from` creates ends in `ends` that go through this tap.
     pub(super) fn connect(self: &Arc<Self>, from: Party, ends: Arc<ClientEnds>) -> Connect {
-        let tap = Arc::clone(self);
+        let interceptor = Arc::clone(self);
         Arc::new(move |_, name| {
             let to = name.strip_prefix('S').and_then(|number| number.parse().ok());
             let to = to.unwrap_or_else(|| panic!("no server has the name {name:?}"));
-            Some(Arc::new(TappedEnd { end: ends.end_to(to), from, to, tap: Arc::clone(&tap) }))
+            Some(Arc::new(InterceptedEnd {
+                end: ends.end_to(to),
+                from,
+                to,
+                interceptor: Arc::clone(&interceptor),
+            }))
         })
     }
 
@@ -81,29 +86,29 @@ impl Tap {
 
 /// The end that `connect` makes to a server of the root.
 pub(super) fn end_to(connect: &Connect, server: usize) -> Arc<dyn End> {
-    connect(GroupId(0), &format!("S{server}")).expect("the tap reaches every server")
+    connect(GroupId(0), &format!("S{server}")).expect("the interceptor reaches every server")
 }
 
-struct TappedEnd {
+struct InterceptedEnd {
     end: Arc<dyn End>,
     from: Party,
     to: usize,
-    tap: Arc<Tap>,
+    interceptor: Arc<Interceptor>,
 }
 
-impl TappedEnd {
+impl InterceptedEnd {
     /// Each delivery of the request waits for the reply, so that requests arrive in order.
     fn repeatable(&self, method: Method, args: Vec<u8>) -> Overheard {
         let (Party::Clerk(from) | Party::Controller(from)) = self.from;
-        let repeater = Arc::clone(&self.tap.repeater);
+        let repeater = Arc::clone(&self.interceptor.repeater);
         let deliver = move |to| drop(repeater.end_to(to).call(method, args.clone()).wait());
         Overheard { from, to: self.to, deliver: Arc::new(deliver) }
     }
 }
 
-impl End for TappedEnd {
+impl End for InterceptedEnd {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
-        let mut state = self.tap.state.lock();
+        let mut state = self.interceptor.state.lock();
         if let Some(overheard) = &mut state.overheard {
             overheard.push(self.repeatable(method, args.clone()));
         }
