@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "a new server's persister is empty")]
-    fn no_bytes_are_explained() {
+    fn decoding_empty_input_explains_that_a_new_persister_is_empty() {
         decode::<u64>(&[]);
     }
 }

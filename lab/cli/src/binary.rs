@@ -180,7 +180,7 @@ no JSON
     }
 
     #[test]
-    fn benches_and_other_lines_are_no_tests() {
+    fn benchmarks_and_other_lines_are_not_listed_as_tests() {
         let list = "raft_2a::re_election_2a: test\nfast: benchmark\n\n1 test, 1 benchmark\n";
         assert_eq!(listed(list), [Test::new("raft_2a::re_election_2a")]);
     }

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_names_and_pieces_of_names() {
+    fn tests_are_selected_by_part_name_or_substring() {
         check(&["2C"], &["figure_8_2c", "figure_8_unreliable_2c", "persist_1_2c"]);
         check(
             &["2c", "3A"],
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_names_of_the_originals_are_understood() {
+    fn tests_are_selected_by_the_names_of_the_go_tests() {
         check(&["TestFigure8Unreliable2C"], &["figure_8_unreliable_2c"]);
         check(&["figure82c"], &["figure_8_2c"]);
     }

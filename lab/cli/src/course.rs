@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_test_is_found_by_the_name_of_ours() {
+    fn course_figures_are_found_by_our_test_name() {
         let test = test("figure_8_2c").unwrap();
         assert!((test.sample.seconds() - 31.2).abs() < 1e-9);
         assert!(super::test("TestFigure82C").is_none());

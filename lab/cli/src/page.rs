@@ -271,14 +271,14 @@ mod tests {
     }
 
     #[test]
-    fn it_says_how_it_was_made() {
+    fn the_page_states_its_command_and_machine() {
         check("```sh\noarlock lab run all --times 2\n```");
         check("in 2:05, 4 tests at a time of a machine with 2 processor cores: 4 runs");
         check("of which 3 passed and 1\nfailed");
     }
 
     #[test]
-    fn a_test_stands_beside_the_course() {
+    fn each_row_compares_our_figures_with_the_courses() {
         check("| `rpc_bytes_2b` | 1.7 / 1.7 | 48 / 48 | 114,000 / 114,536 |");
         check("| `speed_3b` | 2.0 / 3.2 | 3,010 / 3,025 | 1,001 / – |");
     }

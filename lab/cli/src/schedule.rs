@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_measured_counts_from_the_next_round_on() {
+    fn a_measured_duration_changes_the_order_from_the_next_round_on() {
         let schedule = Schedule::new(seconds(&[1, 2]), 2);
         assert_eq!(next(&schedule), Some((1, 1)));
         schedule.took(0, Duration::from_secs(9));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_schedule_has_nothing() {
+    fn a_closed_schedule_yields_no_runs() {
         let schedule = Schedule::new(seconds(&[1]), 2);
         assert!(schedule.next().is_some());
         schedule.close();
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn without_cases_there_is_nothing() {
+    fn a_schedule_without_cases_yields_no_runs() {
         assert_eq!(Schedule::new(Vec::new(), 3).next(), None);
     }
 }

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_parts_and_logs() {
+    fn the_summary_lists_tests_parts_and_logs_of_failed_runs() {
         let mut tally = Tally::new(vec![
             case("raft_2a::x_2a", Persister::Disk),
             case("kv_3b::y_3b", Persister::Memory),

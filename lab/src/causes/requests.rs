@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_for_a_replaced_entry_is_blamed_unless_another_leader_has_got_the_request() {
+    fn a_reply_for_a_replaced_entry_is_blamed_unless_another_leader_received_the_request() {
         let earlier = |role| [vec![state(1, role, 0, &[])], call(1, 1, "b", &[], "TryAnother")];
         assert!(is_blamed(&earlier(Role::Follower), 1));
         assert!(!is_blamed(&earlier(Role::Leader), 1));
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_after_which_a_clerk_has_repeated_a_request_is_no_answer() {
+    fn a_reply_that_made_a_clerk_retry_does_not_count_as_success() {
         let earlier = |reply| [call(1, 1, "a", &[], reply), call(2, 2, "a", &[], "Other")];
         assert!(is_blamed(&earlier("TryAnother"), 1));
         assert!(!is_blamed(&earlier("Done"), 1));

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_server_applies_all_again_and_nothing_else() {
+    fn a_restarted_server_must_reapply_the_same_commands() {
         let applied = Applied::new(1);
         apply(&applied, 0, 1, 10);
         applied.restart(0, None);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_stands_for_the_commands_in_it() {
+    fn commands_in_a_snapshot_count_as_applied() {
         let applied = Applied::new(2);
         (1..=3).for_each(|index| apply(&applied, 0, index, 10));
         let snapshot = applied.encode_snapshot(0, 2);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_another_index_or_of_the_past_is_a_violation() {
+    fn a_snapshot_with_a_wrong_or_already_applied_index_is_a_violation() {
         let applied = Applied::new(2);
         (1..=3).for_each(|index| apply(&applied, 0, index, 10));
         let snapshot = applied.encode_snapshot(0, 2);

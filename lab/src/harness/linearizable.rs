@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_shows_where_its_picture_is() {
+    fn a_failure_names_the_file_with_its_visualization() {
         let folder = std::env::temp_dir().join(format!("oarlock-lab-{}", std::process::id()));
         assert_eq!(check(&history("a"), "(a/b): fine", 1, &folder), None);
         let failed = std::panic::catch_unwind(|| check(&history("b"), "(a/b): wrong", 1, &folder));
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_ran_out_is_told_in_a_line_of_fixed_form() {
+    fn a_check_that_times_out_prints_a_line_in_a_fixed_format() {
         let history = history("a");
         let Verdict::Unknown(undecided) = decide(&history, Duration::ZERO) else {
             panic!("decided in no time")

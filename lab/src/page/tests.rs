@@ -48,7 +48,7 @@ fn wrong_vote() -> Record {
 }
 
 #[test]
-fn a_students_text_cannot_end_the_element_of_the_record() {
+fn a_students_text_cannot_close_the_script_element() {
     let page = render(&wrong_vote());
     assert_eq!(page.matches("</script").count(), 2);
     assert!(!page.contains("<img") && !page.contains("<!--"));
@@ -66,7 +66,7 @@ fn a_long_run_loses_its_oldest_messages_and_no_state() {
 }
 
 #[test]
-fn long_after_the_cause_only_the_last_states_stay() {
+fn the_page_keeps_only_the_final_states_from_long_after_the_cause() {
     let mut record = wrong_vote();
     record.events[1..].iter_mut().for_each(|event| event.t += AFTERMATH_MICROS);
     assert_eq!(without_aftermath(&record), record);

@@ -94,7 +94,7 @@ fn use_everything() {
 }
 
 #[test]
-fn channels_and_condition_variables_work_in_both_times_and_outside_a_run() {
+fn channels_and_condvars_work_in_virtual_time_in_real_time_and_outside_a_run() {
     (0..20).for_each(|seed| assert_eq!(run(seed, false, use_everything), "", "seed {seed}"));
     assert_eq!(run(1, true, use_everything), "");
     use_everything();
@@ -247,7 +247,7 @@ fn a_crash_ends_the_threads_of_its_server_and_no_others() {
 }
 
 #[test]
-fn each_hold_that_one_helper_takes_in_a_loop_is_a_window_of_its_own() {
+fn each_lock_acquisition_through_one_helper_is_a_separate_stall_window() {
     struct Recorder(Arc<RawMutex<Vec<Window>>>);
     impl WindowHook for Recorder {
         fn pass(&self, _: usize, window: Window) {

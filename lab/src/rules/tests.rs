@@ -49,14 +49,14 @@ fn figure_3_is_checked_even_after_a_gap() {
 }
 
 #[test]
-fn the_leader_may_be_kept_in_place_of_the_vote() {
+fn voted_for_may_hold_the_leader_of_the_term() {
     let mut rules = after_one_commit();
     assert_eq!(observe(&mut rules, 2, state(Candidate, 1, Some(2), &[])), "");
     assert_eq!(observe(&mut rules, 2, state(Follower, 1, Some(0), &[])), "");
 }
 
 #[test]
-fn a_term_and_a_vote_that_no_reply_has_told_may_be_lost_in_a_crash() {
+fn a_crash_may_lose_a_term_and_a_vote_that_no_reply_has_revealed() {
     let restart = Activity { is_restart: true, has_replied: false };
     for has_replied in [false, true] {
         let mut rules = after_one_commit();

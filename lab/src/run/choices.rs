@@ -86,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_a_range_of_seeds_count() {
+    fn a_range_of_seeds_is_inclusive() {
         assert_eq!(parse("OARLOCK_SEEDS", "1..100").unwrap().seeds, 1..=100);
         assert_eq!(parse("OARLOCK_SEED", "7").unwrap().seeds, 7..=7);
     }
 
     #[test]
-    fn a_wrong_value_is_answered_with_the_right_ones() {
+    fn the_error_for_an_invalid_value_lists_the_valid_ones() {
         assert!(parse("OARLOCK_SEEDS", "9..1").unwrap_err().contains("as in 1..100"));
         assert_eq!(
             parse("OARLOCK_TIME", "fast").unwrap_err(),

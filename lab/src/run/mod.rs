@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_passing_run_that_does_not_repeat_is_noticed_in_its_beginning() {
+    fn nondeterminism_in_a_passing_run_is_detected_by_repeating_its_beginning() {
         static RUNS: AtomicU64 = AtomicU64::new(1);
         fn idle(micros: u64) {
             (0..10_000).for_each(|_| sleep(Duration::from_micros(micros)));

@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-    fn work_takes_time() {
+    fn computing_increases_the_processor_time() {
         let before = time().expect("Linux reports it");
         let work = || (0..1_000_000_u64).fold(0, |sum: u64, i| std::hint::black_box(sum ^ i));
         let took = || time().expect("it was told before").saturating_sub(before);

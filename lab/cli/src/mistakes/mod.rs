@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_of_the_catalogue() {
+    fn mistakes_are_selected_by_name_and_unknown_names_are_refused() {
         assert_eq!(chosen(&[]).unwrap().len(), CATALOGUE.len());
         assert_eq!(chosen(&["votestwice".to_owned()]).unwrap()[0].name, "VotesTwice");
         let error = chosen(&["Nothing".to_owned()]).err().unwrap().to_string();

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_of_a_panic_stays_text() {
+    fn markup_and_control_characters_in_a_panic_are_escaped() {
         assert_eq!(escaped("</a b=\"&\">\x1b[0m\n"), "&lt;/a b=&quot;&amp;&quot;&gt;\u{fffd}[0m\n");
     }
 }

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_never_vanish() {
+    fn columns_keep_a_minimum_width() {
         assert!(laid_out(0, false).contains("T1 stands"));
     }
 
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_times_widen_the_left() {
+    fn longer_timestamps_widen_the_time_column() {
         let lines = ["999999 TERM S0 T1", "1000000 TERM S0 T2"];
         let events = lines.map(|line| Event::parse(line).unwrap());
         let columns = Columns::new(events, 80, false);

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_no_events() {
+    fn other_lines_are_not_parsed_as_events() {
         for line in [
             "",
             "Test (2A): initial election ... (OARLOCK_SEED=7)",
