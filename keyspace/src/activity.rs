@@ -14,7 +14,7 @@ use crate::key::{DATABASES, Key, Kind, Value};
 
 /// The remaining capacity for leases, which determines which pops may record one. Ordered from least to most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Room {
+pub(crate) enum DeliveryCapacity {
     None,
     Small,
     #[default]
@@ -39,7 +39,7 @@ pub struct Activity {
     /// The key positions of the blocking pops that are waiting for lease capacity.
     refused: BTreeSet<u64>,
     /// The lowest capacity at which one of these pops was refused.
-    room_at_refusal: Room,
+    capacity_at_refusal: DeliveryCapacity,
 }
 
 impl Activity {
@@ -99,11 +99,15 @@ impl Activity {
         self.has_news |= value.is_some_and(|it| matches!(it.kind, Kind::List | Kind::SortedSet));
     }
 
-    /// Records that a pop of the keys at `positions` was refused, because its lease needs more capacity than `room`.
-    pub(crate) fn note_refusal(&mut self, positions: impl Iterator<Item = u64>, room: Room) {
+    /// Records that a pop of the keys at `positions` was refused, because its lease needs more than `capacity`.
+    pub(crate) fn note_refusal(
+        &mut self,
+        positions: impl Iterator<Item = u64>,
+        capacity: DeliveryCapacity,
+    ) {
         if self.is_on {
             self.refused.extend(positions);
-            self.room_at_refusal = self.room_at_refusal.min(room);
+            self.capacity_at_refusal = self.capacity_at_refusal.min(capacity);
         }
     }
 
@@ -111,13 +115,13 @@ impl Activity {
         !self.refused.is_empty()
     }
 
-    /// Reports the keys of the refused pops as written, which wakes their clients, if `room` is more capacity than one
-    /// of those pops found.
-    pub(crate) fn note_room(&mut self, room: Room) {
-        if room > self.room_at_refusal {
+    /// Reports the keys of the refused pops as written, which wakes their clients, if `capacity` is more than
+    /// one of those pops found.
+    pub(crate) fn note_capacity(&mut self, capacity: DeliveryCapacity) {
+        if capacity > self.capacity_at_refusal {
             self.awaitable.extend(&self.refused);
             self.positions.extend(mem::take(&mut self.refused));
-            self.room_at_refusal = Room::Any;
+            self.capacity_at_refusal = DeliveryCapacity::Any;
             self.has_news = true;
         }
     }

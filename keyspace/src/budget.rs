@@ -18,7 +18,7 @@ use oarlock_sync::large_work;
 
 use self::credit::{Amount, Seen};
 use crate::charges::Charges;
-use crate::level::prices::{Cost, Work};
+use crate::level::costs::{Cost, Work};
 use crate::level::{Level, Rules};
 use crate::operation::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX,
@@ -141,7 +141,7 @@ impl Spent {
 impl Budget {
     /// The budget that all operations of a request share.
     pub(crate) fn shared(rules: &'static Rules, limits: SizeLimits) -> Self {
-        Self::of_unit(Allowance::Shared, rules, limits, 0)
+        Self::for_unit(Allowance::Shared, rules, limits, 0)
     }
 
     /// A budget without limits, for work outside a request: reading or writing a file.
@@ -156,7 +156,7 @@ impl Budget {
     }
 
     /// The budget of the unit whose first operation is at `position` in its request.
-    pub(crate) fn of_unit(
+    pub(crate) fn for_unit(
         allowance: Allowance,
         rules: &'static Rules,
         limits: SizeLimits,
@@ -403,7 +403,7 @@ impl Budget {
     }
 
     fn exceeded(&self, error: OpError) -> OpError {
-        if self.rules.names_exceeded_work { error } else { OpError::AnswerTooLarge }
+        if self.rules.has_work_limit_errors { error } else { OpError::AnswerTooLarge }
     }
 }
 

@@ -12,11 +12,11 @@ use crate::bytes::{Bytes, LogEntry};
 use crate::clock::unix_time_in;
 use crate::clock::{Clock, absolute_deadline};
 
-use crate::deliveries::record::Noting;
+use crate::deliveries::record::DeliveryRecording;
 use crate::events::EventClass;
 use crate::key::{Key, KeyRef, Kind, Value, space_begin};
 use crate::keyspace::{Keyspace, Savepoint};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::level::{Level, Rules};
 use crate::listing::Listing;
 use crate::long_commands::Running;
@@ -51,7 +51,7 @@ pub struct Database<'a> {
     edited: BTreeSet<Key>,
     /// The work of freeing the chunks that this request has written, counted in chunks.
     pub(crate) garbage_work: usize,
-    pub(crate) noting: Noting,
+    pub(crate) delivery_recording: DeliveryRecording,
     /// See [`briefly`](Self::briefly).
     pub(crate) is_brief: bool,
     /// Whether the use of a key protects it from eviction.
@@ -105,7 +105,7 @@ impl<'a> Database<'a> {
             clock,
             edited: BTreeSet::new(),
             garbage_work: 0,
-            noting: Noting::Off,
+            delivery_recording: DeliveryRecording::Off,
             is_brief: false,
             notes_uses: true,
             padding_room: None,
@@ -134,7 +134,7 @@ impl<'a> Database<'a> {
         self.keyspace().level()
     }
 
-    /// The prices, limits and behaviours of that level.
+    /// The costs, limits and behaviours of that level.
     pub(crate) fn rules(&self) -> &'static Rules {
         self.level().rules()
     }

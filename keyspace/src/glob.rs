@@ -4,7 +4,7 @@
 //! At worst, matching takes time proportional to the pattern's length times the text's length. After a
 //! mismatch it backtracks to the last `*` only: an earlier `*` cannot succeed where a later one failed.
 
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 
 /// A pattern, parsed once for many texts.
 #[derive(Debug)]

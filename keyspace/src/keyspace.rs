@@ -217,7 +217,7 @@ impl Keyspace {
     }
 
     /// Sets or deletes an internal record. This turns counting on, so the counts of such records are always exact.
-    pub(crate) fn write_own(&mut self, key: &Key, value: Option<Value>) {
+    pub(crate) fn write_internal(&mut self, key: &Key, value: Option<Value>) {
         self.note_written(key);
         self.tree.set_counting(true);
         self.tree.put(key, value);
@@ -235,7 +235,7 @@ impl Keyspace {
     pub(crate) fn set_number_in(&mut self, space: u8, number: Option<u64>) {
         let value =
             number.map(|it| Value { bytes: (&it.to_le_bytes()).into(), ..Value::default() });
-        self.write_own(&Key::at(space_begin(space), Bytes::default()), value);
+        self.write_internal(&Key::at(space_begin(space), Bytes::default()), value);
     }
 
     /// A number that changes with each write, also with one to the settings.
@@ -281,19 +281,19 @@ impl Keyspace {
 
     /// Sets or frees a chunk.
     pub(crate) fn write_chunk(&mut self, key: &Key, content: Option<Bytes>) {
-        self.write_own(key, content.map(|bytes| Value { bytes, ..Value::default() }));
+        self.write_internal(key, content.map(|bytes| Value { bytes, ..Value::default() }));
     }
 
     /// Whether any collection of the database has chunks.
     fn has_chunks(&self, db: u8) -> bool {
-        // This count is exact, because `write_own` turns counting on.
+        // This count is exact, because `write_internal` turns counting on.
         db < DATABASES && self.tree.counted()[CHUNKS + db].records > 0
     }
 
     /// Puts the collection with this number, which was at `key`, on the garbage list.
     pub(crate) fn discard_chunks(&mut self, key: &Key, number: u64) {
         let garbage = Garbage::new(CollectionId::at(key, number));
-        self.write_own(&garbage.key(), Some(garbage.value()));
+        self.write_internal(&garbage.key(), Some(garbage.value()));
     }
 
     /// Whether any deleted collection may still have chunks that this group can free.
@@ -311,7 +311,7 @@ impl Keyspace {
             for chunk in &slice.chunks {
                 self.write_chunk(chunk, None);
             }
-            self.write_own(&garbage.key(), slice.rest.as_ref().map(Garbage::value));
+            self.write_internal(&garbage.key(), slice.rest.as_ref().map(Garbage::value));
             work += slice.work;
         }
         work

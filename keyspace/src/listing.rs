@@ -8,7 +8,7 @@ use crate::key::Value;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
     /// The earliest relative deadline of a field.
-    pub(crate) of_field: Option<u64>,
+    pub(crate) field_relative: Option<u64>,
     /// The earliest absolute deadline of the key or of a field.
     pub(crate) absolute: Option<u64>,
 }
@@ -24,14 +24,14 @@ impl Listing {
     pub(crate) fn new(deadline: Option<u64>, times: Option<FieldTimes>) -> Self {
         let is_absolute = |deadline: &u64| unix_time_in(*deadline).is_some();
         let of_key = deadline.filter(is_absolute);
-        let Some(times) = times else { return Self { of_field: None, absolute: of_key } };
+        let Some(times) = times else { return Self { field_relative: None, absolute: of_key } };
         Self {
-            of_field: times.first_deadlines().find(|deadline| !is_absolute(deadline)),
+            field_relative: times.first_deadlines().find(|deadline| !is_absolute(deadline)),
             absolute: times.first_deadlines().filter(is_absolute).chain(of_key).min(),
         }
     }
 
     pub(crate) fn deadlines(self) -> impl Iterator<Item = u64> {
-        self.of_field.into_iter().chain(self.absolute)
+        self.field_relative.into_iter().chain(self.absolute)
     }
 }

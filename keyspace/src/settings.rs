@@ -480,7 +480,7 @@ impl Settings {
     /// The size limits that would apply if the smallest member had `memory_bytes` of memory.
     #[doc(hidden)]
     pub fn size_limits_at(&self, memory_bytes: u64) -> SizeLimits {
-        let limit = |position| self.in_force(position, memory_bytes) as usize;
+        let limit = |position| self.effective_value(position, memory_bytes) as usize;
         SizeLimits {
             value_bytes: limit(PROTO_MAX_BULK_LEN),
             request_bytes: limit(CLIENT_QUERY_BUFFER_LIMIT),
@@ -565,7 +565,7 @@ impl Settings {
     /// Like [`pairs`](Self::pairs), without the settings that were introduced after the feature level `level`.
     pub(crate) fn pairs_at(&self, level: Level) -> impl Iterator<Item = (&'static str, String)> {
         let rows = SETTINGS.iter().enumerate().filter(move |(_, setting)| setting.level <= level);
-        let value_at = |position| self.in_force(position, self.member_memory());
+        let value_at = |position| self.effective_value(position, self.member_memory());
         rows.map(move |(position, setting)| {
             (setting.name, setting.show(value_at(position), self.reserve_keys()))
         })
@@ -588,7 +588,7 @@ impl Settings {
     }
 
     /// The effective value of a setting, if the smallest member has `memory_bytes` of memory.
-    fn in_force(&self, position: usize, memory_bytes: u64) -> u64 {
+    fn effective_value(&self, position: usize, memory_bytes: u64) -> u64 {
         match SETTINGS[position].kind {
             Kind::Limit(scale) => scale.limit(self.value(position), memory_bytes),
             _ => self.value(position),

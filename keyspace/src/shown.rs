@@ -27,7 +27,7 @@ impl<'a> ShownCommand<'a> {
             |pairs: &'a [(B, B)]| pairs.iter().flat_map(|(key, value)| [key, value]).collect();
         let (name, arguments): (&str, Vec<&B>) = match op {
             Op::Command { db, words, .. } | Op::Restricted { db, words, .. } => {
-                return Some(Self::of_words(*db, words));
+                return Some(Self::from_words(*db, words));
             }
             Op::Put { key, value }
             | Op::Set { key, value, .. }
@@ -52,7 +52,7 @@ impl<'a> ShownCommand<'a> {
     }
 
     /// The command of `op`, if it changes users or settings, or replaces a whole database.
-    pub fn of_admin<B: AsRef<[u8]>>(op: &'a Op<B>) -> Option<Self> {
+    pub fn from_admin_op<B: AsRef<[u8]>>(op: &'a Op<B>) -> Option<Self> {
         let name = op.words()?.first()?.as_ref();
         let is_of_admin = ["acl", "config", "flushall", "flushdb", "swapdb"]
             .iter()
@@ -60,7 +60,7 @@ impl<'a> ShownCommand<'a> {
         (is_of_admin && !op.is_read()).then(|| Self::of(op))?
     }
 
-    fn of_words<B: AsRef<[u8]>>(db: u8, words: &'a [B]) -> Self {
+    fn from_words<B: AsRef<[u8]>>(db: u8, words: &'a [B]) -> Self {
         let mut command =
             Self { db, words: words.iter().map(|word| word.as_ref().into()).collect() };
         if let Some(name) = command.words.first_mut() {
@@ -141,7 +141,7 @@ mod tests {
             (&["acl", "setuser", "ann", ">tiger", "+get"], "ACL setuser ann (redacted) +get"),
             (&["config", "set", "RequirePass", "tiger"], "CONFIG set RequirePass (redacted)"),
         ] {
-            let command = ShownCommand::of_words(0, words);
+            let command = ShownCommand::from_words(0, words);
             assert_eq!(command.to_string(), line);
             assert!(command.contains(&words[..2].join(" ")) && !command.contains("tiger"));
         }

@@ -59,7 +59,7 @@ pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
             wrap(lua, "verbatim_string")
         }
         Reply::Set(items) if is_resp3 => push_set(lua, items.iter()),
-        Reply::Map(pairs) if is_resp3 => push_map(lua, in_turn(pairs)),
+        Reply::Map(pairs) if is_resp3 => push_map(lua, flatten_pairs(pairs)),
 
         // RESP2 expresses the types above by simpler ones.
         Reply::Null => lua.push(Item::Boolean(false)),
@@ -70,11 +70,11 @@ pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
         Reply::Status(text) => push_wrapped(lua, "ok", Item::String(text.as_bytes())),
         Reply::Error(text) => push_wrapped(lua, "err", Item::String(text.as_bytes())),
         Reply::Array(items) | Reply::Set(items) => push_list(lua, items.iter()),
-        Reply::Map(pairs) => push_list(lua, in_turn(pairs)),
+        Reply::Map(pairs) => push_list(lua, flatten_pairs(pairs)),
     }
 }
 
-fn in_turn(pairs: &[(Reply, Reply)]) -> impl Iterator<Item = &Reply> {
+fn flatten_pairs(pairs: &[(Reply, Reply)]) -> impl Iterator<Item = &Reply> {
     pairs.iter().flat_map(|(key, value)| [key, value])
 }
 

@@ -6,35 +6,35 @@
 use crate::nan;
 
 pub(crate) fn acos(x: f64) -> f64 {
-    nan::settle(libm::acos(x), x)
+    nan::normalize(libm::acos(x), x)
 }
 
 pub(crate) fn asin(x: f64) -> f64 {
-    nan::settle(libm::asin(x), x)
+    nan::normalize(libm::asin(x), x)
 }
 
 pub(crate) fn cos(x: f64) -> f64 {
-    nan::settle(libm::cos(x), x)
+    nan::normalize(libm::cos(x), x)
 }
 
 pub(crate) fn sin(x: f64) -> f64 {
-    nan::settle(libm::sin(x), x)
+    nan::normalize(libm::sin(x), x)
 }
 
 pub(crate) fn tan(x: f64) -> f64 {
-    nan::settle(libm::tan(x), x)
+    nan::normalize(libm::tan(x), x)
 }
 
 pub(crate) fn tanh(x: f64) -> f64 {
-    nan::settle(libm::tanh(x), x)
+    nan::normalize(libm::tanh(x), x)
 }
 
 pub(crate) fn cosh(x: f64) -> f64 {
-    nan::settle(libm::cosh(x), x.abs())
+    nan::normalize(libm::cosh(x), x.abs())
 }
 
 pub(crate) fn sinh(x: f64) -> f64 {
-    nan::settle(libm::sinh(x), x.abs())
+    nan::normalize(libm::sinh(x), x.abs())
 }
 
 pub(crate) fn atan(x: f64) -> f64 {
@@ -46,11 +46,11 @@ pub(crate) fn exp(x: f64) -> f64 {
 }
 
 pub(crate) fn log(x: f64) -> f64 {
-    if x.is_nan() && x.is_sign_positive() { x } else { nan::settle(libm::log(x), x) }
+    if x.is_nan() && x.is_sign_positive() { x } else { nan::normalize(libm::log(x), x) }
 }
 
 pub(crate) fn log10(x: f64) -> f64 {
-    if x.is_nan() && x.is_sign_positive() { x } else { nan::settle(libm::log10(x), x) }
+    if x.is_nan() && x.is_sign_positive() { x } else { nan::normalize(libm::log10(x), x) }
 }
 
 pub(crate) fn atan2(left: f64, right: f64) -> f64 {

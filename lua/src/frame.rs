@@ -30,7 +30,7 @@ pub(crate) fn locate_error(lua: &mut Stack<'_>) -> stack::Result<Return> {
 
     // The innermost callers may be library functions, which have no position, or the comparator
     // that `table.sort` has compiled.
-    let is_hidden = |source: &str| source == "sort" && lua.rules().follows_redis_in_corners;
+    let is_hidden = |source: &str| source == "sort" && lua.rules().follows_redis_in_edge_cases;
     let mut positions = (1..=3).filter_map(|level| lua.position(level));
     if let Some((source, line)) = positions.find(|(source, _)| !is_hidden(source)) {
         lua.push(Item::String(format!("{source}:{line}").as_bytes()))?;

@@ -31,11 +31,10 @@
 //! those operations to the module `glibc` and to `nan.rs`.
 //!
 //! After a restart, a node replays the scripts in its log, and must get the same results. The cost
-//! of each operation in steps (which the code calls its *price*) decides whether a script exceeds
-//! its limit, and the order of allocations decides the addresses that it sees. Both are therefore
-//! part of the log's format. A [`Dialect`] names one version of that format, and
-//! `tests/scripts/determinism.rs` pins each. `benches/steps.rs` compares the costs with the time
-//! that the work really takes.
+//! of each operation in steps decides whether a script exceeds its limit, and the order of
+//! allocations decides the addresses that it sees. Both are therefore part of the log's format. A
+//! [`Dialect`] names one version of that format, and `tests/scripts/determinism.rs` pins each.
+//! `benches/steps.rs` compares the costs with the time that the work really takes.
 //!
 //! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
 //!

@@ -25,7 +25,7 @@ pub(crate) fn of(left: f64, right: f64) -> f64 {
 
 /// Returns the `result` of a function of `operand`. A NaN is replaced with the one that x86-64
 /// gives.
-pub(crate) fn settle(result: f64, operand: f64) -> f64 {
+pub(crate) fn normalize(result: f64, operand: f64) -> f64 {
     if result.is_nan() { of(operand, operand) } else { result }
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use crate::cache::{self, CACHE_BYTES_MAX, Compiled};
 use crate::context::{Host, Reply, Settings};
 use crate::convert::{pop_reply, single_line};
-use crate::dialect::{Dialect, Start};
+use crate::dialect::{Dialect, RunStart};
 use crate::frame::{ERROR_HANDLER, ERROR_POSITION, ERROR_TEXT, GLOBALS, locate_error};
 use crate::functions::{self, Contents, Function, LoadError};
 use crate::library;
@@ -153,7 +153,7 @@ impl Library {
 
     /// A lower bound of the steps of any call into a library whose load took `load_steps`.
     pub fn least_steps(load_steps: u64, dialect: Dialect) -> u64 {
-        (dialect.rules().prices.start)(&Start {
+        (dialect.rules().costs.start)(&RunStart {
             compile_steps: load_steps,
             image_bytes: 0,
             is_cached: true,
@@ -263,7 +263,7 @@ impl Script {
         let known_steps =
             cached.filter(|it| it.library.is_none()).map(|script| script.compile_steps);
         let compile_steps = known_steps.unwrap_or_else(|| dialect.compile_steps(source));
-        (dialect.rules().prices.start)(&Start {
+        (dialect.rules().costs.start)(&RunStart {
             compile_steps,
             image_bytes: 0,
             is_cached,
@@ -323,14 +323,14 @@ impl Script {
         lua: &mut Stack<'_>,
         input: &ScriptInput<'_, B>,
     ) -> stack::Result<Reply> {
-        let start = Start {
+        let start = RunStart {
             compile_steps: self.compiled.compile_steps,
             image_bytes: self.compiled.image.len(),
             is_cached: input.is_cached,
             is_function: self.function.is_some(),
         };
-        lua.review_limits(0);
-        lua.spend((lua.rules().prices.start)(&start) as usize)?;
+        lua.refresh_limits(0);
+        lua.spend((lua.rules().costs.start)(&start) as usize)?;
         lua.settings().set(Settings::new(input.seed));
         if let Some(position) = self.function {
             functions::push_callback(lua, position)?;

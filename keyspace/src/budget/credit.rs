@@ -8,7 +8,7 @@
 
 use std::collections::HashSet;
 
-use crate::level::prices::Cost;
+use crate::level::costs::Cost;
 
 /// The credit for one element. It covers about eight commands of a script, and four records.
 const PER_ELEMENT: Cost = Cost { steps: 2000, bytes: 1024 };

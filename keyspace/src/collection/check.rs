@@ -20,7 +20,8 @@ impl Keyspace {
 
         let mut counts: BTreeMap<CollectionId, u64> = BTreeMap::new();
         for Record { key, .. } in (CHUNKS..CHUNKS + DATABASES).flat_map(records_of) {
-            let id = CollectionId::of_chunk(key).ok_or_else(|| format!("{key:?} is no chunk"))?;
+            let id =
+                CollectionId::from_chunk_key(key).ok_or_else(|| format!("{key:?} is no chunk"))?;
             *counts.entry(id).or_default() += 1;
         }
         if let Some(id) = counts.keys().find(|id| id.number > self.last_collection_number) {

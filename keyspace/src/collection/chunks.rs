@@ -11,7 +11,7 @@ use crate::collection::header::{CollectionId, Header};
 use crate::collection::node::Elements;
 use crate::database::Database;
 use crate::key::Key;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::level::sizes;
 
 /// The new content of chunks, by their numbers; `None` for a chunk that was freed.

@@ -18,7 +18,7 @@ use crate::collection::btree::{BTree, Builder};
 use crate::collection::chunks::Chunks;
 use crate::collection::node::Element;
 use crate::key::hash;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::level::sizes;
 use crate::operation::OpError;
 

@@ -37,7 +37,7 @@ pub(crate) struct FieldTimes {
     pub(crate) first: i64,
     pub(crate) last: i64,
     /// In a hash with times of both kinds: the latest relative one, and the earliest absolute one.
-    pub(crate) seam: Option<[i64; 2]>,
+    pub(crate) kind_boundary: Option<[i64; 2]>,
 }
 
 impl FieldTimes {
@@ -52,15 +52,16 @@ impl FieldTimes {
         let (&mark, mut rest) =
             body.split_first().filter(|(mark, _)| [MARK, MARK_OF_BOTH_KINDS].contains(mark))?;
         let [origin, first, last] = take_numbers(&mut rest)?;
-        let seam = if mark == MARK { None } else { Some(take_numbers(&mut rest)?) };
+        let kind_boundary = if mark == MARK { None } else { Some(take_numbers(&mut rest)?) };
         *body = rest;
-        Some(Self { origin, first, last, seam })
+        Some(Self { origin, first, last, kind_boundary })
     }
 
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        out.push(if self.seam.is_some() { MARK_OF_BOTH_KINDS } else { MARK });
-        let numbers =
-            [self.origin, self.first, self.last].into_iter().chain(self.seam.into_iter().flatten());
+        out.push(if self.kind_boundary.is_some() { MARK_OF_BOTH_KINDS } else { MARK });
+        let numbers = [self.origin, self.first, self.last]
+            .into_iter()
+            .chain(self.kind_boundary.into_iter().flatten());
         out.extend(numbers.flat_map(i64::to_le_bytes));
     }
 
@@ -94,7 +95,7 @@ impl FieldTimes {
 
     /// The earliest deadline of each kind that the hash has.
     pub(crate) fn first_deadlines(self) -> impl Iterator<Item = u64> {
-        let first_absolute = self.seam.map(|[_, time]| time);
+        let first_absolute = self.kind_boundary.map(|[_, time]| time);
         [self.first].into_iter().chain(first_absolute).map(move |time| self.deadline_of(time))
     }
 
@@ -105,7 +106,7 @@ impl FieldTimes {
 
     /// The time of the `clock` after which no field is left, if all fields expire.
     pub(crate) fn last_deadline(self, clock: Clock) -> Option<u64> {
-        let last_relative = self.seam.map(|[time, _]| time);
+        let last_relative = self.kind_boundary.map(|[time, _]| time);
         let times = [self.last].into_iter().chain(last_relative).filter(|_| self.last != NEVER);
         times.map(|time| clock.resolve(self.deadline_of(time))).max()
     }

@@ -67,7 +67,7 @@ impl CollectionId {
     }
 
     /// The collection to which the chunk with `key` belongs.
-    pub(crate) fn of_chunk(key: KeyRef<'_>) -> Option<Self> {
+    pub(crate) fn from_chunk_key(key: KeyRef<'_>) -> Option<Self> {
         let number = u64::from_be_bytes(*key.bytes.first_chunk()?);
         Some(Self { db: key.space().checked_sub(CHUNKS)?, slot: key.slot(), number })
     }

@@ -129,14 +129,14 @@ impl Child {
 
 /// A run of adjacent children of a branch that a search has skipped.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Passed {
+pub(super) struct Skipped {
     pub(super) children: usize,
     /// How many elements the leaves below them have.
     pub(super) len: usize,
     bytes: usize,
 }
 
-impl Passed {
+impl Skipped {
     fn and<const N: usize>(self, child: &[u8; N]) -> Self {
         Self { children: self.children + 1, len: self.len + len_in(child), bytes: self.bytes + N }
     }
@@ -175,36 +175,38 @@ impl<'a> Elements<'a> {
     /// Like the two functions below, this is only a fast path: [`next`](Self::next) then finishes the search. These
     /// children have a constant size, so the CPU can load the next child without waiting for the lengths of the current
     /// one.
-    pub(super) fn pass_children_within(&mut self, len_max: usize) -> Passed {
-        let mut passed = Passed::default();
+    pub(super) fn skip_children_within(&mut self, len_max: usize) -> Skipped {
+        let mut skipped = Skipped::default();
         loop {
-            let rest = &self.rest[passed.bytes..];
+            let rest = &self.rest[skipped.bytes..];
             let further = match rest {
-                [BARE_CHILD, ..] => rest.first_chunk::<BARE_CHILD_BYTES>().map(|it| passed.and(it)),
+                [BARE_CHILD, ..] => {
+                    rest.first_chunk::<BARE_CHILD_BYTES>().map(|it| skipped.and(it))
+                }
                 _ if rest.starts_with(&USUAL_CHILD) => {
-                    rest.first_chunk::<USUAL_CHILD_BYTES>().map(|it| passed.and(it))
+                    rest.first_chunk::<USUAL_CHILD_BYTES>().map(|it| skipped.and(it))
                 }
                 _ => None,
             };
             match further {
                 Some(further) if further.len <= len_max && further.bytes < self.rest.len() => {
-                    passed = further;
+                    skipped = further;
                 }
                 _ => break,
             }
         }
-        self.advance(passed.bytes);
-        passed
+        self.advance(skipped.bytes);
+        skipped
     }
 
     /// Skips usual children for as long as the next child is also usual and that child's separator is not greater than
     /// `head`. The first child's separator is ignored.
-    pub(super) fn pass_children_before(&mut self, head: u64) -> Passed {
+    pub(super) fn skip_children_before(&mut self, head: u64) -> Skipped {
         let is_usual = |child: &[u8; USUAL_CHILD_BYTES]| child.starts_with(&USUAL_CHILD);
-        let mut passed = Passed::default();
-        let [first, later @ ..] = self.rest.as_chunks().0 else { return passed };
+        let mut skipped = Skipped::default();
+        let [first, later @ ..] = self.rest.as_chunks().0 else { return skipped };
         if !is_usual(first) {
-            return passed;
+            return skipped;
         }
 
         let mut child = first;
@@ -212,15 +214,15 @@ impl<'a> Elements<'a> {
             if !is_usual(next) || head_of(&next[USUAL_CHILD.len()..]) > Some(head) {
                 break;
             }
-            passed = passed.and(child);
+            skipped = skipped.and(child);
             child = next;
         }
-        self.advance(passed.bytes);
-        passed
+        self.advance(skipped.bytes);
+        skipped
     }
 
     /// Skips the elements whose keys have a [head](head_of) below `head`, and returns their number.
-    pub(super) fn pass_keys_below(&mut self, head: u64) -> usize {
+    pub(super) fn skip_keys_below(&mut self, head: u64) -> usize {
         let mut count = 0;
         let mut rest = self.rest;
         while let [lengths, ..] = rest

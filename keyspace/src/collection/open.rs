@@ -4,7 +4,7 @@ use crate::collection::chunks::{Changes, Chunks};
 use crate::collection::header::Header;
 use crate::database::Database;
 use crate::key::{Key, Kind};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::OpError;
 
 /// The initial capacity for encoding a body, which is enough for most.
@@ -21,7 +21,7 @@ pub(crate) trait Body<'a>: Default {
     fn write(&self, out: &mut Vec<u8>);
 
     /// Whether the key is deleted when the collection is saved.
-    fn is_gone(&self) -> bool;
+    fn deletes_key(&self) -> bool;
 }
 
 /// An open collection. Each type adds its own methods.
@@ -88,7 +88,7 @@ impl<'a, B: Body<'a>> Collection<'a, B> {
 
     /// Ends the borrow of the database, so that the collection can be saved.
     pub(crate) fn close(self) -> Closed {
-        let body = (!self.body.is_gone()).then(|| {
+        let body = (!self.body.deletes_key()).then(|| {
             let mut body = Vec::with_capacity(BODY_BYTES_USUAL);
             self.body.write(&mut body);
             body

@@ -9,7 +9,7 @@ use crate::database::Database;
 use crate::encoding::Varints;
 use crate::events::EventClass;
 use crate::key::{Key, Kind, Value};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::{Expiry, OpError};
 
 /// A copy of a key's value, including the chunks of a collection.
@@ -40,7 +40,7 @@ impl Database<'_> {
             }
             for garbage in Garbage::cut_from(CollectionId::at(&key, header.number), cut_off) {
                 self.budget.count(Work::Write { len: 0 });
-                self.keyspace_mut().write_own(&garbage.key(), Some(garbage.value()));
+                self.keyspace_mut().write_internal(&garbage.key(), Some(garbage.value()));
             }
         }
 

@@ -60,7 +60,7 @@ pub struct Context<'a> {
     /// The client's flags, as reported by the front end.
     pub(crate) client: ClientFlags,
     /// Whether a node has sent the command for a Redis client.
-    pub(crate) is_of_front_end: bool,
+    pub(crate) is_from_front_end: bool,
     /// Whether popped elements may be leased: the command is not in a transaction, and its sender acknowledges leases.
     pub(crate) notes_deliveries: bool,
     /// The ACL user whose permissions restrict the commands of a script, if there is one.

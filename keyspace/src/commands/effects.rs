@@ -74,7 +74,7 @@ impl Effects {
     }
 
     /// Whether the unit behaved like a queue consumer: it took elements, or removed a range without adding data.
-    pub(crate) fn is_of_consumer(&self) -> bool {
+    pub(crate) fn acts_as_consumer(&self) -> bool {
         self.has_taken || (self.has_swept && !self.has_added)
     }
 

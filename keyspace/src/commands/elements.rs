@@ -15,7 +15,7 @@ use crate::commands::waiting::row::Wait;
 use crate::database::Database;
 use crate::glob::Pattern;
 use crate::key::hash;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::level::sizes;
 use crate::operation::{OpError, PATTERN_BYTES_MAX};
 use crate::reply::Reply;
@@ -129,13 +129,13 @@ impl<'a, End> MultiPop<'a, End> {
 
 impl Wait {
     /// Parses the blocking arguments of `command key [key …] timeout`.
-    pub(crate) fn of_pop(arguments: &[Bytes]) -> Option<Self> {
+    pub(crate) fn parse_pop(arguments: &[Bytes]) -> Option<Self> {
         let timeout = parse_timeout(arguments.last()?).ok()?;
         Some(Self { timeout, keys: 1..arguments.len() - 1, takes: 1, group: None })
     }
 
     /// Parses the blocking arguments of `command timeout key-count key [key …] end [COUNT count]`.
-    pub(crate) fn of_multi_pop<End>(
+    pub(crate) fn parse_multi_pop<End>(
         arguments: &[Bytes],
         parse_end: fn(&[u8]) -> CommandResult<End>,
     ) -> Option<Self> {

@@ -41,7 +41,7 @@ impl CommandError {
     }
 
     /// Rewords the error for the feature level's `rules` and the configured size `limits`.
-    pub(crate) fn worded_by(self, rules: &Rules, limits: &SizeLimits) -> Self {
+    pub(crate) fn reworded_for(self, rules: &Rules, limits: &SizeLimits) -> Self {
         match (self, rules.value_too_long) {
             (Self::Store(OpError::ValueTooLong), Some(message)) => Self::new(message),
             (Self::Store(error), _) => Self::at_limit(error, limits),

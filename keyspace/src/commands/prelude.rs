@@ -15,6 +15,6 @@ pub(crate) use crate::database::Database;
 pub(crate) use crate::events::EventClass;
 pub(crate) use crate::key::Kind;
 pub(crate) use crate::level::Level;
-pub(crate) use crate::level::prices::Work;
+pub(crate) use crate::level::costs::Work;
 pub(crate) use crate::operation::{Condition, Expiry, Op, OpError};
 pub(crate) use crate::reply::{Items, Reply};

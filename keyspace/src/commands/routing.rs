@@ -59,7 +59,7 @@ impl Scope {
     }
 
     /// The scope of an operation on these keys.
-    pub(crate) fn of_keys(
+    pub(crate) fn from_keys(
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Self, OpError> {
         let mut scopes = keys.into_iter().map(|key| Self::Slot(key_slot(key.as_ref())));

@@ -217,8 +217,8 @@ impl<H> Spec<H> {
 
     /// Whether a store at this feature `level` rejects the command when it is full.
     ///
-    /// At levels with the rule `can_be_emptied`, `LMOVE` and its variants are exempt, because a queue worker must still
-    /// be able to move a job to its list of active jobs.
+    /// At levels with the rule `can_drain_when_full`, `LMOVE` and its variants are exempt, because a queue worker must
+    /// still be able to move a job to its list of active jobs.
     #[doc(hidden)]
     pub fn needs_room_at(&self, level: Level, arguments: &[impl AsRef<[u8]>]) -> bool {
         /// Each move may create the destination key, so the exemption applies only if its name is short.
@@ -228,7 +228,7 @@ impl<H> Spec<H> {
             matches!(self.name, "lmove" | "blmove" | "rpoplpush" | "brpoplpush")
                 && arguments.get(2).is_some_and(|key| key.as_ref().len() <= DESTINATION_BYTES_MAX)
         };
-        self.has(Flag::DenyOom) && !(level.rules().can_be_emptied && only_moves())
+        self.has(Flag::DenyOom) && !(level.rules().can_drain_when_full && only_moves())
     }
 
     /// How the call with these `arguments` blocks, or `None` if it does not block.
@@ -345,10 +345,10 @@ impl<H> Spec<H> {
                 Err(OpError::NeedsOneGroup)
             }
             Routing::ByKeys | Routing::OneGroupOnlyWithOption(_) => {
-                Scope::of_keys(self.keys_in(arguments))
+                Scope::from_keys(self.keys_in(arguments))
             }
             Routing::ByKeysAndPatterns => {
-                let scope = Scope::of_keys(self.keys_in(arguments))?;
+                let scope = Scope::from_keys(self.keys_in(arguments))?;
                 let mut patterns = self.key_patterns_in(arguments).map(|(at, _)| &arguments[at]);
                 patterns.try_for_each(|pattern| scope.check_pattern(pattern)).map(|()| scope)
             }

@@ -18,7 +18,7 @@ pub(crate) enum TimeForm {
 
 impl TimeForm {
     /// The form that an option of `SET` or `GETEX` announces. The option is in upper case.
-    pub(crate) fn of_option(option: &[u8]) -> Option<Self> {
+    pub(crate) fn from_option(option: &[u8]) -> Option<Self> {
         match option {
             b"EX" => Some(Self::Seconds),
             b"PX" => Some(Self::Millis),

@@ -20,15 +20,15 @@
 //!
 //! - `record`: the keys and values of these records.
 //! - `pending`: writes, settles and finds them.
-//! - `room`: limits them, and wakes the blocked pops when there is capacity again.
-//! - `note`: records the lease for a pop.
+//! - `capacity`: limits them, and wakes the blocked pops when there is capacity again.
+//! - `create`: records the lease for a pop.
 //! - `put_back`: returns the elements of expired leases.
 
-mod note;
+mod capacity;
+mod create;
 mod pending;
 mod put_back;
 pub(crate) mod record;
-mod room;
 
 #[cfg(test)]
 mod tests;

@@ -16,7 +16,7 @@ const HANDED_BACK: u64 = 0;
 ///
 /// A node that crashes leaves leases of slightly different ages, and their elements keep their order only if they are
 /// returned together.
-const TAKEN_ALONG_MILLIS: u64 = 1000;
+const EXPIRE_TOGETHER_MILLIS: u64 = 1000;
 
 impl Keyspace {
     /// Sets or deletes the record of a delivery.
@@ -24,7 +24,7 @@ impl Keyspace {
         if let Some(deadline) = value.as_ref().and_then(|value| value.deadline) {
             self.first_delivery_deadline = self.first_delivery_deadline.min(deadline);
         }
-        self.write_own(key, value);
+        self.write_internal(key, value);
     }
 
     /// Restarts the timeout of all pending leases, because no node can confirm a lease while the reply to its pop waits
@@ -110,7 +110,7 @@ impl Keyspace {
             return Vec::new();
         }
 
-        let is_due = |deadline: u64| deadline < now + TAKEN_ALONG_MILLIS;
+        let is_due = |deadline: u64| deadline < now + EXPIRE_TOGETHER_MILLIS;
         let due = self.deliveries().filter(|record| deadline_of(record).is_some_and(is_due));
         due.map(|record| record.key.to_key()).collect()
     }

@@ -32,7 +32,7 @@ const MARK_TAG: u8 = 3;
 
 /// Whether the command that is being executed notes a delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Noting {
+pub(crate) enum DeliveryRecording {
     #[default]
     Off,
     /// It does if it pops.

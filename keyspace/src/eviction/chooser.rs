@@ -107,7 +107,7 @@ impl Chooser {
             let own_count = totals[if policy.is_volatile { DEADLINES + db } else { db }].records;
             let share = (wanted * own_count).div_ceil(keyspace.evictable_count());
             if policy.order != Order::EarliestDeadline {
-                records.extend(self.turn_hand(keyspace, db, SAMPLES_PER_VICTIM * share));
+                records.extend(self.advance_hand(keyspace, db, SAMPLES_PER_VICTIM * share));
                 records.extend(self.random_runs(keyspace, db, SAMPLES_PER_VICTIM * share / 2));
             }
             if policy.is_volatile {
@@ -116,7 +116,8 @@ impl Chooser {
                 let is_of_db = |it: &Record<'_>| it.key.position as u8 % DATABASES == db;
                 let earliest =
                     first_of(DEADLINES + db).chain(first_of(ABSOLUTE_DEADLINES).filter(is_of_db));
-                for listed in earliest.chain(self.turn_hand(keyspace, DEADLINES + db, 2 * share)) {
+                for listed in earliest.chain(self.advance_hand(keyspace, DEADLINES + db, 2 * share))
+                {
                     let key = KeyRef::of(db, listed.key.bytes);
                     records.push(Record { key, value: keyspace.tree.get(&key.to_key()) });
                 }
@@ -148,7 +149,12 @@ impl Chooser {
     }
 
     /// The next `count` records of `space`, wrapping around at its end.
-    fn turn_hand<'a>(&mut self, keyspace: &'a Keyspace, space: u8, count: u64) -> Vec<Record<'a>> {
+    fn advance_hand<'a>(
+        &mut self,
+        keyspace: &'a Keyspace,
+        space: u8,
+        count: u64,
+    ) -> Vec<Record<'a>> {
         let hand = self.hands.entry(space).or_insert(space_begin(space));
         let round =
             [*hand, space_begin(space)].into_iter().flat_map(|from| keyspace.tree.iter_from(from));

@@ -107,7 +107,7 @@ impl Usage {
     }
 
     /// Gives the `new` name of a key, whose write was just noted, the frequency of its `old` one.
-    pub(crate) fn pass_on(&self, old: &Key, new: &Key) {
+    pub(crate) fn transfer_frequency(&self, old: &Key, new: &Key) {
         let hash = hash_of(new.position());
         if let Some(cell) = self.cell_of(hash) {
             let frequency = self.of(old.position()).frequency.max(1) * u64::from(self.counts);

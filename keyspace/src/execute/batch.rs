@@ -47,7 +47,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     };
 
     let mut rest = ops;
-    run.context.is_of_front_end = true;
+    run.context.is_from_front_end = true;
     let has_links = run.context.data.level() >= Batch::LEVEL_OF_LINKS;
     for LinkedPart { positions, is_transaction, follows, flags } in batch.linked_parts() {
         let Some((part, later)) = rest.split_at_checked(positions.len()) else { break };
@@ -62,7 +62,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     }
     // Operations that the batch does not describe must stay atomic.
     run.context.notes_deliveries = false;
-    run.context.is_of_front_end = false;
+    run.context.is_from_front_end = false;
     run.set_client(ClientFlags::default());
     run.execute_part(rest, true);
     run.answers
@@ -101,7 +101,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
                 return;
             }
             if !is_transaction {
-                self.name_present_limit();
+                self.put_current_limit_in_error();
             }
         }
     }
@@ -125,7 +125,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
     /// limit.
     ///
     /// The fixed message of a typed error can only state the limit's minimum.
-    fn name_present_limit(&mut self) {
+    fn put_current_limit_in_error(&mut self) {
         if let Some(answer) = self.answers.last_mut()
             && let Answer::Error(error) = *answer
             && let Some(message) = self.context.data.budget.limits.reword(error)
@@ -144,7 +144,7 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
             keyspace.activity.changes.begin_unit(first);
         }
         let limits = data.budget.limits;
-        data.budget = Budget::of_unit(allowance, data.rules(), limits, first).after(&self.spent);
+        data.budget = Budget::for_unit(allowance, data.rules(), limits, first).after(&self.spent);
         let long = (self.takes_turn && allowance == Allowance::Full).then(|| data.begin_long(unit));
 
         // A single command charges its budget before it writes, and a script has its own savepoint.

@@ -2,15 +2,15 @@
 //!
 //! The unit is executed first, and the sizes before and after are compared, which requires reading no value. If the
 //! unit has made the data larger, the data must stay within the limit, plus the part of the reserve that the unit's
-//! [`Claim`] allows, or the unit is rolled back. Any other unit succeeds, with one exception: far above the disk limit,
-//! a producer's write is refused unless it shrinks the data. Pops and deletions are never checked, so they always work
-//! in a full store.
+//! [`WriterRole`] allows, or the unit is rolled back. Any other unit succeeds, with one exception: far above the disk
+//! limit, a producer's write is refused unless it shrinks the data. Pops and deletions are never checked, so they
+//! always work in a full store.
 
 use crate::bytes::Bytes;
 use crate::commands::effects::{Effects, may_grow};
 use crate::commands::{Context, DataCommand, Group, scripting};
 use crate::keyspace::Savepoint;
-use crate::keyspace::fullness::{Claim, Fullness, Sizes};
+use crate::keyspace::fullness::{Fullness, Sizes, WriterRole};
 use crate::operation::{Op, OpError};
 
 /// The most bytes that the store adds to an argument when it stores it, for example as a member of a sorted set.
@@ -20,14 +20,14 @@ const ARGUMENT_OVERHEAD_BYTES: u64 = 32;
 const ARGUMENT_COPIES_MAX: u64 = 3;
 
 /// The state kept while a unit is executed that may have to be rolled back because the store is full.
-#[must_use = "a probation has a savepoint"]
-pub(super) struct Probation {
+#[must_use = "a growth check holds a savepoint, which `end` must commit or roll back"]
+pub(super) struct GrowthCheck {
     fullness: Fullness,
     before: Sizes,
     savepoint: Option<Savepoint>,
 }
 
-impl Probation {
+impl GrowthCheck {
     /// Prepares `context` for `unit`. Returns `None` if the unit cannot need a rollback, and so needs no check.
     pub(super) fn begin<B: AsRef<[u8]>>(context: &mut Context<'_>, unit: &[Op<B>]) -> Option<Self> {
         context.data.padding_room = None;
@@ -37,7 +37,7 @@ impl Probation {
 
         let fullness = fullness?;
         let before = context.data.keyspace().sizes();
-        let room = fullness.room_of_producers(before);
+        let room = fullness.producer_headroom(before);
         let growth_max =
             unit.iter().map(|op| growth_bytes_max(context, op)).fold(0, u64::saturating_add);
 
@@ -58,11 +58,11 @@ impl Probation {
         context: &mut Context<'_>,
         unit: &[Op<B>],
     ) -> Option<OpError> {
-        let claim = claim_of(context, unit);
+        let role = role_of(context, unit);
         let written_chunks = context.data.garbage_work;
         let keyspace = context.data.keyspace_mut();
-        let Some(error) = claim
-            .and_then(|claim| keyspace.refusal(self.fullness, claim, self.before, written_chunks))
+        let Some(error) = role
+            .and_then(|role| keyspace.refusal(self.fullness, role, self.before, written_chunks))
         else {
             context.data.commit(self.savepoint);
             return None;
@@ -73,7 +73,7 @@ impl Probation {
             scripting::keep_evaluated(&mut context.data, &hash, &source);
         }
         // A clerk may be of a release that knows `OutOfMemory` but not `DisksAreFull`.
-        Some(if context.is_of_front_end { error } else { OpError::OutOfMemory })
+        Some(if context.is_from_front_end { error } else { OpError::OutOfMemory })
     }
 }
 
@@ -103,10 +103,10 @@ fn adds_more_than_its_arguments(command: &DataCommand, arguments: &[Bytes]) -> b
 }
 
 /// The share of the reserve that `unit` may use, judged by its effects. `None` if it has only removed data.
-fn claim_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Claim> {
+fn role_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<WriterRole> {
     let effects = context.effects.as_ref()?;
     if !effects.has_added {
-        return effects.has_moved.then_some(Claim::Mover);
+        return effects.has_moved.then_some(WriterRole::Mover);
     }
 
     let allows_oom = |op| {
@@ -119,16 +119,16 @@ fn claim_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Cla
     // their size is unknown. So any unit may use the consumers' reserve while there is garbage.
     let may_be_garbage = context.data.keyspace().has_garbage();
 
-    Some(if effects.is_of_consumer() {
-        Claim::Taker
+    Some(if effects.acts_as_consumer() {
+        WriterRole::Taker
     } else if context.client.is_consumer
         || is_on_listed_keys
         || may_be_garbage
         || unit.iter().any(allows_oom)
     {
-        Claim::Consumer
+        WriterRole::Consumer
     } else {
-        Claim::Producer
+        WriterRole::Producer
     })
 }
 

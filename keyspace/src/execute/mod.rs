@@ -16,7 +16,7 @@ pub use scope::{keys_of, merge_rule_of, scope_of};
 
 use std::mem;
 
-use self::growth::Probation;
+use self::growth::GrowthCheck;
 use crate::budget::credit::Amount;
 use crate::bytes::Bytes;
 use crate::commands::effects::Effects;
@@ -25,7 +25,7 @@ use crate::commands::{
     CommandError, CommandResult, Context, DATA_COMMANDS, DataCommand, Flag, Group, RunningArguments,
 };
 use crate::database::Database;
-use crate::deliveries::record::Noting;
+use crate::deliveries::record::DeliveryRecording;
 use crate::key::DATABASES;
 use crate::level::UnknownLevel;
 use crate::level::three::refusal::refusal;
@@ -103,7 +103,7 @@ pub fn execute_in_batch<B: AsRef<[u8]>>(
         effects: None,
         full: None,
         client: ClientFlags::default(),
-        is_of_front_end: false,
+        is_from_front_end: false,
         notes_deliveries: false,
         user: None,
     };
@@ -120,7 +120,7 @@ fn execute_all<B: AsRef<[u8]>>(context: &mut Context<'_>, ops: &[Op<B>]) -> Vec<
     let long = has_commands.then(|| context.data.begin_long(ops));
 
     let mut answers = Vec::with_capacity(ops.len());
-    execute_unit(context, ops, &mut answers, OverBudget::GoesOn);
+    execute_unit(context, ops, &mut answers, OverBudget::Continues);
     if let Some(long) = long {
         long.end(context.data.budget.is_out_of_steps);
     }
@@ -130,7 +130,7 @@ fn execute_all<B: AsRef<[u8]>>(context: &mut Context<'_>, ops: &[Op<B>]) -> Vec<
 /// What a unit does after an operation has exceeded its budget.
 #[derive(Clone, Copy, PartialEq)]
 enum OverBudget {
-    GoesOn,
+    Continues,
     Stops,
 }
 
@@ -142,19 +142,20 @@ fn execute_unit<B: AsRef<[u8]>>(
     over_budget: OverBudget,
 ) -> bool {
     let first = answers.len();
-    let judges_by_effect = context.data.rules().judges_by_effect;
-    let probation = judges_by_effect.then(|| Probation::begin(context, unit)).flatten();
-    let mut error = (!judges_by_effect).then(|| refusal(context, unit)).flatten();
+    let checks_growth_afterwards = context.data.rules().checks_growth_afterwards;
+    let growth_check =
+        checks_growth_afterwards.then(|| GrowthCheck::begin(context, unit)).flatten();
+    let mut error = (!checks_growth_afterwards).then(|| refusal(context, unit)).flatten();
 
     let is_whole = error.is_some() || execute_in_order(context, unit, answers, over_budget);
-    if let Some(probation) = probation {
-        error = probation.end(context, unit).filter(|_| is_whole);
+    if let Some(growth_check) = growth_check {
+        error = growth_check.end(context, unit).filter(|_| is_whole);
     }
     if let Some(error) = error {
         answers.truncate(first);
         answers.resize(first + unit.len(), Answer::Error(error));
-    } else if context.client.hears_of_takes
-        && context.effects.as_ref().is_some_and(Effects::is_of_consumer)
+    } else if context.client.wants_taken_answers
+        && context.effects.as_ref().is_some_and(Effects::acts_as_consumer)
     {
         mark_as_taken(&mut answers[first..]);
     }
@@ -238,8 +239,8 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     context.data.db = 0;
     context.user = None;
 
-    match (answer, mem::take(&mut context.data.noting)) {
-        (Ok(Answer::Reply(reply)), Noting::Done(receipt)) => {
+    match (answer, mem::take(&mut context.data.delivery_recording)) {
+        (Ok(Answer::Reply(reply)), DeliveryRecording::Done(receipt)) => {
             Ok(Answer::Delivered(Box::new(Delivered { reply, receipt })))
         }
         (answer, _) => answer,
@@ -294,7 +295,7 @@ fn answer_command(
         // These errors stay typed, so that a batch can postpone the command. The front end can also retry a read if the
         // results of other operations left no space for its reply.
         Err(CommandError::Store(error)) if error.is_over_budget() => return Err(error),
-        Err(error) => error.worded_by(context.data.rules(), &context.data.budget.limits).into(),
+        Err(error) => error.reworded_for(context.data.rules(), &context.data.budget.limits).into(),
     };
     let encoded = reply.encode(context.protocol);
 
@@ -337,14 +338,14 @@ fn run_command(
         return Err(CommandError::new(format!("'{name}' may write, but was sent as a read")));
     }
     if context.notes_deliveries && is_redelivered(&context.data, command) {
-        context.data.noting = Noting::Wanted;
+        context.data.delivery_recording = DeliveryRecording::Wanted;
     }
     let result = context.run(command, arguments);
     if let Err(CommandError::Store(OpError::TooManyDeliveries)) = result
         && let Some(wait) = command.wait_of(arguments)
     {
-        context.data.await_room_for_delivery(&arguments[wait.keys]);
-        if context.data.rules().names_lack_of_room {
+        context.data.await_delivery_capacity(&arguments[wait.keys]);
+        if context.data.rules().reports_no_delivery_capacity {
             return Ok(Outcome::Probe(Probe::NoRoom));
         }
         return Ok(Outcome::Reply(Reply::NullArray));

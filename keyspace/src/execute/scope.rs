@@ -67,8 +67,8 @@ pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
         Op::Watch { db: 1.., .. } | Op::Sharded { .. } => Err(OpError::NeedsOneGroup),
         Op::Settle { receipt, .. } => Ok(Scope::Slot(receipt.slot())),
         Op::RaiseLevel { .. } => Err(OpError::LeaderOnly),
-        Op::Get { key } | Op::Put { key, .. } => Scope::of_keys([&**key]),
-        _ => Scope::of_keys(keys_of(op)),
+        Op::Get { key } | Op::Put { key, .. } => Scope::from_keys([&**key]),
+        _ => Scope::from_keys(keys_of(op)),
     }
 }
 

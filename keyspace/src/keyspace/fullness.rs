@@ -24,7 +24,7 @@ const BASE_BYTES_MIN: u64 = 1 << 20;
 
 /// The role of a command or transaction, which determines how much of the reserve it may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum WriterRole {
     /// May add no data to a full store. If it starts below a limit, it may end slightly above it.
     Producer,
     Consumer,
@@ -35,9 +35,9 @@ pub(crate) enum Claim {
     Mover,
 }
 
-impl Claim {
+impl WriterRole {
     /// The size up to which this role may grow the data, if the reserve above `maxmemory` begins at `bytes`.
-    fn end_above(self, bytes: u64) -> u64 {
+    fn bytes_max_above(self, bytes: u64) -> u64 {
         let percent = match self {
             Self::Producer => 2,
             Self::Consumer => 15,
@@ -47,10 +47,11 @@ impl Claim {
         plus_percent(bytes, percent)
     }
 
-    /// Like `end_above`, for the disk limit. This reserve is smaller, because compaction needs the rest of the disk.
-    fn end_on_disks_above(self, bytes: u64) -> u64 {
+    /// Like `bytes_max_above`, for the disk limit. This reserve is smaller, because compaction needs the rest of the
+    /// disk.
+    fn disk_bytes_max_above(self, bytes: u64) -> u64 {
         match self {
-            Self::Producer | Self::Consumer => self.end_above(bytes),
+            Self::Producer | Self::Consumer => self.bytes_max_above(bytes),
             Self::Taker => plus_percent(bytes, 16),
             Self::Mover => plus_percent(bytes, 17),
         }
@@ -67,7 +68,7 @@ fn plus_percent(bytes: u64, percent: u64) -> u64 {
 /// limit than a producer could have taken it, the reserve begins at `bytes`.
 fn base_of(limit: u64, bytes: u64) -> u64 {
     let crossed_bytes =
-        Claim::Producer.end_above(limit).max(limit.saturating_add(CROSSING_BYTES_MIN));
+        WriterRole::Producer.bytes_max_above(limit).max(limit.saturating_add(CROSSING_BYTES_MIN));
     if bytes > crossed_bytes { bytes } else { limit }
 }
 
@@ -95,9 +96,10 @@ pub(crate) struct Fullness {
 
 impl Fullness {
     /// How many bytes a producer may add to a store of these `sizes`, and the error that it gets if it adds more.
-    pub(crate) fn room_of_producers(self, sizes: Sizes) -> (u64, OpError) {
-        let on_disks = self.state_end(Claim::Producer).saturating_sub(sizes.state_bytes);
-        let in_memory = self.data_end(Claim::Producer).saturating_sub(sizes.content_bytes);
+    pub(crate) fn producer_headroom(self, sizes: Sizes) -> (u64, OpError) {
+        let on_disks = self.state_bytes_max(WriterRole::Producer).saturating_sub(sizes.state_bytes);
+        let in_memory =
+            self.data_bytes_max(WriterRole::Producer).saturating_sub(sizes.content_bytes);
         match self.exceeded {
             Some(error) => (0, error),
             None if on_disks < in_memory => (on_disks, OpError::DisksAreFull),
@@ -105,13 +107,13 @@ impl Fullness {
         }
     }
 
-    fn state_end(self, claim: Claim) -> u64 {
-        self.state_base.map_or(u64::MAX, |base| claim.end_on_disks_above(base))
+    fn state_bytes_max(self, role: WriterRole) -> u64 {
+        self.state_base.map_or(u64::MAX, |base| role.disk_bytes_max_above(base))
     }
 
-    fn data_end(self, claim: Claim) -> u64 {
+    fn data_bytes_max(self, role: WriterRole) -> u64 {
         let crossing_bytes = if self.exceeded.is_some() { 0 } else { CROSSING_BYTES_MIN };
-        let end = |base: u64| claim.end_above(base).max(base.saturating_add(crossing_bytes));
+        let end = |base: u64| role.bytes_max_above(base).max(base.saturating_add(crossing_bytes));
         self.data_base.map_or(u64::MAX, end)
     }
 }
@@ -177,7 +179,7 @@ impl Keyspace {
         state_base.or(data_base).map(|_| Fullness { exceeded, state_base, data_base })
     }
 
-    /// Checks a unit that has just been executed, and returns an error if it has added more data than its `claim`
+    /// Checks a unit that has just been executed, and returns an error if it has added more data than its `role`
     /// allows.
     ///
     /// `fullness` and `before` are the limits and sizes from before the unit. The chunks that it wrote may replace
@@ -185,41 +187,41 @@ impl Keyspace {
     pub(crate) fn refusal(
         &mut self,
         fullness: Fullness,
-        claim: Claim,
+        role: WriterRole,
         before: Sizes,
         written_chunks: usize,
     ) -> Option<OpError> {
-        let mut error = self.judge(fullness, claim, before);
+        let mut error = self.growth_error(fullness, role, before);
         if error.is_some() && self.collect_garbage(FREED_CHUNKS + written_chunks) > 0 {
-            error = self.judge(fullness, claim, before);
+            error = self.growth_error(fullness, role, before);
         }
 
         // A consumer that crosses a limit is already using the reserve. Record the sizes from before it ran, so that
         // its growth does not raise the start of the reserve.
         let may_have_crossed = error.is_none() && fullness.exceeded.is_none();
-        if may_have_crossed && claim != Claim::Producer && self.exceeded_limit().is_some() {
+        if may_have_crossed && role != WriterRole::Producer && self.exceeded_limit().is_some() {
             self.note_sizes_when_full(Some((before.state_bytes, before.content_bytes)));
         }
         error
     }
 
-    fn judge(&self, fullness: Fullness, claim: Claim, before: Sizes) -> Option<OpError> {
+    fn growth_error(&self, fullness: Fullness, role: WriterRole, before: Sizes) -> Option<OpError> {
         let after = self.sizes();
         let has_more_content = after.content_bytes > before.content_bytes;
         let has_more_state =
             after.state_bytes - after.scripts_bytes > before.state_bytes - before.scripts_bytes;
         // A unit that grows the records but not the content, for example by setting an expiry, adds no new data.
-        let state_claim = if has_more_content { claim } else { Claim::Mover };
+        let state_role = if has_more_content { role } else { WriterRole::Mover };
         // Overwritten values stay on disk, and lower the disk limit, until compaction drops them. Far above the limit,
         // a producer may therefore not even overwrite a value: deletions need the remaining space.
         let is_far_above = self
             .disk_limit()
-            .is_some_and(|limit| after.state_bytes > Claim::Mover.end_on_disks_above(limit));
+            .is_some_and(|limit| after.state_bytes > WriterRole::Mover.disk_bytes_max_above(limit));
 
-        if claim == Claim::Producer && fullness.exceeded.is_some() && has_more_content {
+        if role == WriterRole::Producer && fullness.exceeded.is_some() && has_more_content {
             fullness.exceeded
-        } else if (has_more_state && after.state_bytes > fullness.state_end(state_claim))
-            || (claim == Claim::Producer
+        } else if (has_more_state && after.state_bytes > fullness.state_bytes_max(state_role))
+            || (role == WriterRole::Producer
                 && is_far_above
                 && after.content_bytes >= before.content_bytes)
         {
@@ -230,7 +232,7 @@ impl Keyspace {
                 fullness.exceeded.is_none() && share.is_some_and(|it| self.will_make_room(it))
             };
             let is_beyond = has_more_content
-                && after.content_bytes > fullness.data_end(claim)
+                && after.content_bytes > fullness.data_bytes_max(role)
                 && !is_evictable();
             is_beyond.then_some(OpError::OutOfMemory)
         }

@@ -21,7 +21,7 @@ const LISTS: [u8; 2] = [FIELD_DEADLINES, ABSOLUTE_DEADLINES];
 const CHECKED_RECORDS_MAX: usize = 512;
 
 impl Keyspace {
-    /// The lists that have records. The counts are exact, because `write_own` turns counting on.
+    /// The lists that have records. The counts are exact, because `write_internal` turns counting on.
     fn used_lists(&self) -> impl Iterator<Item = u8> {
         LISTS.into_iter().filter(|list| self.tree.counted()[*list].records > 0)
     }
@@ -36,7 +36,7 @@ impl Keyspace {
     #[inline]
     pub(crate) fn relist(&mut self, key: &Key, old: Listing, new: Listing) {
         if old != new {
-            self.move_in_list(key, old.of_field, new.of_field);
+            self.move_in_list(key, old.field_relative, new.field_relative);
             self.move_in_list(key, old.absolute, new.absolute);
         }
     }
@@ -46,10 +46,10 @@ impl Keyspace {
             return;
         }
         if let Some(deadline) = old {
-            self.write_own(&key.listing_record(deadline), None);
+            self.write_internal(&key.listing_record(deadline), None);
         }
         if let Some(deadline) = new {
-            self.write_own(&key.listing_record(deadline), Some(Value::default()));
+            self.write_internal(&key.listing_record(deadline), Some(Value::default()));
         }
     }
 
@@ -84,7 +84,7 @@ impl Keyspace {
             let key = record.listed_key();
             let listing = self.tree.get(&key).map(Listing::of).unwrap_or_default();
             if !listing.deadlines().any(|deadline| key.listing_record(deadline) == record) {
-                self.write_own(&record, None);
+                self.write_internal(&record, None);
             }
         }
         self.set_number_in(FLUSHED_LISTINGS, next_position);

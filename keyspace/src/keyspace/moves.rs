@@ -129,7 +129,7 @@ impl Keyspace {
 
     /// The form in which a record migrates, or `None` if it stays behind.
     ///
-    /// An expired string is left to the sweep, unless its expiry is deferred (see `expiry_waits`). An expired
+    /// An expired string is left to the sweep, unless its expiry is deferred (see `is_expiry_deferred`). An expired
     /// collection migrates like a live one, because its key and its chunks must stay together.
     fn as_moving<'a>(
         &self,
@@ -141,7 +141,7 @@ impl Keyspace {
             0 => {
                 kind == Kind::String
                     && !self.is_alive(&value)
-                    && !self.expiry_waits(key.slot(), kind)
+                    && !self.is_expiry_deferred(key.slot(), kind)
             }
             // The list may still have collections from before there were several groups.
             GARBAGE => Garbage::database_of(key) != 0,
@@ -192,7 +192,7 @@ impl Keyspace {
         } else if key.space() == DELIVERIES {
             self.write_delivery(&key, value);
         } else {
-            self.write_own(&key, value);
+            self.write_internal(&key, value);
         }
     }
 
@@ -279,13 +279,13 @@ impl Keyspace {
     }
 
     /// Whether deleting an expired key of this `kind` in `slot` is deferred until the migration is over.
-    fn expiry_waits(&self, slot: u16, kind: Kind) -> bool {
+    fn is_expiry_deferred(&self, slot: u16, kind: Kind) -> bool {
         self.is_foreign(slot) && (kind != Kind::String || self.level.rules().expires_only_at_owner)
     }
 
     /// The first record of one of the store's own spaces that is not in a foreign slot.
     pub(super) fn first_outside_foreign_slots(&self, space: u8) -> Option<Record<'_>> {
-        // This count is exact, because `write_own` turns counting on.
+        // This count is exact, because `write_internal` turns counting on.
         if self.tree.counted()[space].records == 0 {
             return None;
         }
@@ -303,7 +303,10 @@ impl Keyspace {
     /// Adds the expired `key` to the overdue list if its deletion is deferred, and returns whether it is.
     pub(crate) fn postpone_expiry(&mut self, key: &Key) -> bool {
         let is_postponed = self.is_foreign(key.slot())
-            && self.tree.get(key).is_some_and(|value| self.expiry_waits(key.slot(), value.kind));
+            && self
+                .tree
+                .get(key)
+                .is_some_and(|value| self.is_expiry_deferred(key.slot(), value.kind));
         if is_postponed {
             self.list_as_overdue(key);
         }
@@ -312,7 +315,7 @@ impl Keyspace {
 
     /// Lets a sweep look at `key`, and at its fields, once its slot is no longer foreign.
     pub(crate) fn list_as_overdue(&mut self, key: &Key) {
-        self.write_own(&key.in_space(OVERDUE), Some(Value::default()));
+        self.write_internal(&key.in_space(OVERDUE), Some(Value::default()));
     }
 
     /// Takes up to `limit` keys off the list of overdue keys, and removes those that are still
@@ -324,7 +327,7 @@ impl Keyspace {
             && let Some(record) = self.first_outside_foreign_slots(OVERDUE)
         {
             let listed = record.key.to_key();
-            self.write_own(&listed, None);
+            self.write_internal(&listed, None);
 
             let key = listed.in_space(0);
             self.relist(

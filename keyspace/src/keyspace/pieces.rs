@@ -23,7 +23,7 @@ impl Keyspace {
             return false;
         }
         let bytes = Bytes::in_entry(bytes, entry);
-        self.write_own(&key_of(nth), Some(Value::new(Kind::String, bytes, None)));
+        self.write_internal(&key_of(nth), Some(Value::new(Kind::String, bytes, None)));
         true
     }
 

@@ -11,8 +11,8 @@
 //! A level never changes after its release. The tests in `kvserver/tests/replay` check that, and those in
 //! `shards/src/node/tests` check it for clusters with several groups.
 
+pub(crate) mod costs;
 mod one;
-pub(crate) mod prices;
 mod rules;
 pub(crate) mod sizes;
 pub(crate) mod three;

@@ -3,7 +3,7 @@
 //! Replaying a log of that release must reproduce the results that its clients received, so no value here may change.
 //! `kvserver/tests/replay` checks the results, costs and states of this level.
 
-use super::prices::{Call, Cost, Work};
+use super::costs::{Call, Cost, Work};
 use super::rules::Rules;
 
 pub(super) const RULES: Rules = Rules {
@@ -20,10 +20,10 @@ pub(super) const RULES: Rules = Rules {
     scan_begin_steps_max: (1 << 20) * STEPS_PER_KEY,
     rolls_back_watches: false,
     expires_only_at_owner: false,
-    names_lack_of_room: false,
-    has_terms_of_delivery: false,
-    can_be_emptied: false,
-    judges_by_effect: false,
+    reports_no_delivery_capacity: false,
+    has_delivery_terms: false,
+    can_drain_when_full: false,
+    checks_growth_afterwards: false,
     keeps_absolute_times: false,
     keeps_shares_in_motion: false,
     gives_credit: false,
@@ -31,12 +31,12 @@ pub(super) const RULES: Rules = Rules {
     reads_streams_in_portions: false,
     refreshes_consumers: false,
     wakes_at_every_write: true,
-    names_exceeded_work: false,
+    has_work_limit_errors: false,
     names_unknown_command: false,
     restores_only_strings: true,
     restores_all_dialects: false,
     has_options_of_redis_7_4: false,
-    checks_rights_by_options: false,
+    checks_permissions_by_options: false,
     restores_expiring_fields: false,
     can_evict: false,
     has_functions: false,

@@ -4,7 +4,7 @@
 //! Code reads a field of `Rules` instead of comparing level numbers. To change what a log entry does, add a field, and
 //! set it to the old value in the file of each released level.
 
-use super::prices::{self, Call, Cost, Work};
+use super::costs::{self, Call, Cost, Work};
 use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 
 /// The costs, limits and behaviours of one [`Level`](super::Level).
@@ -47,15 +47,15 @@ pub struct Rules {
     pub expires_only_at_owner: bool,
     /// Whether a blocking pop reports that there was no capacity for its lease. If not, it replies as if it had found
     /// no element.
-    pub(crate) names_lack_of_room: bool,
+    pub(crate) reports_no_delivery_capacity: bool,
     /// Whether a receipt includes the `Terms` of its lease. A node reports a connection reset only if it does.
-    pub(crate) has_terms_of_delivery: bool,
+    pub(crate) has_delivery_terms: bool,
     /// Whether a full store can be drained: it still moves elements between keys, keeps a reserve for queue workers,
     /// and does not count garbage towards its size.
-    pub(crate) can_be_emptied: bool,
+    pub(crate) can_drain_when_full: bool,
     /// Whether a full store executes a command, and rolls it back if the data grew too much. If not, it decides in
     /// advance, from the command's name and arguments.
-    pub(crate) judges_by_effect: bool,
+    pub(crate) checks_growth_afterwards: bool,
     /// Whether an expiry given as a Unix time is stored as one. If not, it is converted to a time on the replicated
     /// clock, which stops during an outage.
     pub(crate) keeps_absolute_times: bool,
@@ -73,7 +73,7 @@ pub struct Rules {
     /// wake the next consumer.
     pub(crate) wakes_at_every_write: bool,
     /// Whether exceeding the work limit has its own errors. If not, it is reported as `AnswerTooLarge`.
-    pub(crate) names_exceeded_work: bool,
+    pub(crate) has_work_limit_errors: bool,
     /// Whether the error for an unknown command within a script names the command.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
     pub(crate) names_unknown_command: bool,
@@ -86,7 +86,7 @@ pub struct Rules {
     pub(crate) has_options_of_redis_7_4: bool,
     /// Whether a `BITFIELD` with only `GET` operations needs no write permission, and the error for a denied `SORT`
     /// names the option that was denied.
-    pub(crate) checks_rights_by_options: bool,
+    pub(crate) checks_permissions_by_options: bool,
     /// Whether `RESTORE` takes hashes with expiring fields.
     pub(crate) restores_expiring_fields: bool,
     /// Whether `maxmemory-policy` may name a policy that evicts.
@@ -107,17 +107,17 @@ pub(super) const RULES: Rules = Rules {
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Four,
     session_bytes_max: 16 << 20,
-    cost_of: prices::cost_of,
-    steps_of: prices::steps_of,
+    cost_of: costs::cost_of,
+    steps_of: costs::steps_of,
     work_max: Cost { steps: UNIT_WORK_STEPS_MAX, bytes: 2 * UNIT_WORK_BYTES_MAX },
     scan_steps_max: UNIT_WORK_STEPS_MAX,
     scan_begin_steps_max: UNIT_WORK_STEPS_MAX,
     rolls_back_watches: true,
     expires_only_at_owner: true,
-    names_lack_of_room: true,
-    has_terms_of_delivery: true,
-    can_be_emptied: true,
-    judges_by_effect: true,
+    reports_no_delivery_capacity: true,
+    has_delivery_terms: true,
+    can_drain_when_full: true,
+    checks_growth_afterwards: true,
     keeps_absolute_times: true,
     keeps_shares_in_motion: true,
     gives_credit: true,
@@ -125,12 +125,12 @@ pub(super) const RULES: Rules = Rules {
     reads_streams_in_portions: true,
     refreshes_consumers: true,
     wakes_at_every_write: false,
-    names_exceeded_work: true,
+    has_work_limit_errors: true,
     names_unknown_command: true,
     restores_only_strings: false,
     restores_all_dialects: true,
     has_options_of_redis_7_4: true,
-    checks_rights_by_options: true,
+    checks_permissions_by_options: true,
     restores_expiring_fields: true,
     can_evict: true,
     has_functions: true,

@@ -16,7 +16,7 @@ use super::rules::{self, Rules};
 pub(super) const RULES: Rules = Rules {
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Three,
-    judges_by_effect: false,
+    checks_growth_afterwards: false,
     keeps_absolute_times: false,
     keeps_shares_in_motion: false,
     ..rules::RULES

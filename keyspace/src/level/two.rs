@@ -4,7 +4,7 @@
 //! rule that is not listed here has its level 3 value. `kvserver/tests/replay` checks the results, costs and states of
 //! this level.
 
-use super::prices::{self, Cost};
+use super::costs::{self, Cost};
 use super::rules::Rules;
 use super::three;
 
@@ -13,12 +13,12 @@ pub(super) const RULES: Rules = Rules {
     writes_blocks: false,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Two,
-    steps_of: prices::steps_beyond_prepaid,
+    steps_of: costs::steps_beyond_prepaid,
     work_max: Cost { steps: 100_000_000, bytes: 128 << 20 },
     expires_only_at_owner: false,
-    names_lack_of_room: false,
-    has_terms_of_delivery: false,
-    can_be_emptied: false,
+    reports_no_delivery_capacity: false,
+    has_delivery_terms: false,
+    can_drain_when_full: false,
     gives_credit: false,
     works_in_bulk: false,
     reads_streams_in_portions: false,
@@ -26,7 +26,7 @@ pub(super) const RULES: Rules = Rules {
     wakes_at_every_write: true,
     restores_all_dialects: false,
     has_options_of_redis_7_4: false,
-    checks_rights_by_options: false,
+    checks_permissions_by_options: false,
     restores_expiring_fields: false,
     can_evict: false,
     has_functions: false,

@@ -44,7 +44,7 @@ const FLAGS_SHIFT: u32 = 29;
 #[non_exhaustive]
 pub struct ClientFlags {
     /// Whether it gets [`Answer::Taken`].
-    pub hears_of_takes: bool,
+    pub wants_taken_answers: bool,
     /// Whether it has recently removed, moved or claimed elements, and so may use the reserve of a full store.
     pub is_consumer: bool,
     /// Whether it has sent `CLIENT NO-TOUCH ON`.
@@ -55,13 +55,14 @@ impl ClientFlags {
     pub const LEVEL: Level = Level::FOUR;
 
     fn to_bits(self) -> u32 {
-        let bits = [self.hears_of_takes, self.is_consumer, self.touches_no_keys].map(u32::from);
+        let bits =
+            [self.wants_taken_answers, self.is_consumer, self.touches_no_keys].map(u32::from);
         (bits[0] | bits[1] << 1 | bits[2] << 2) << FLAGS_SHIFT
     }
 
-    fn of_bits(bits: u32) -> Self {
+    fn from_bits(bits: u32) -> Self {
         let has = |nth: u32| bits >> (FLAGS_SHIFT + nth) & 1 == 1;
-        Self { hears_of_takes: has(0), is_consumer: has(1), touches_no_keys: has(2) }
+        Self { wants_taken_answers: has(0), is_consumer: has(1), touches_no_keys: has(2) }
     }
 }
 
@@ -163,7 +164,7 @@ impl Batch {
         let mut follows = false;
         self.parts().zip(&self.parts).filter_map(move |((positions, is_transaction), part)| {
             let follows = std::mem::replace(&mut follows, *part == LINK);
-            let flags = ClientFlags::of_bits(part.ops);
+            let flags = ClientFlags::from_bits(part.ops);
             (*part != LINK).then_some(LinkedPart { positions, is_transaction, follows, flags })
         })
     }

@@ -106,16 +106,16 @@ impl Callers {
 
     /// The name of each operation's user.
     pub fn names(&self) -> impl Iterator<Item = Option<&[u8]>> {
-        self.of_each().map(|caller| Some(caller?.name.as_ref()))
+        self.per_operation().map(|caller| Some(caller?.name.as_ref()))
     }
 
     /// The tracker that has sent each operation.
     pub fn trackers(&self) -> impl Iterator<Item = Option<TrackerId>> {
-        self.of_each().map(|caller| caller?.tracker)
+        self.per_operation().map(|caller| caller?.tracker)
     }
 
     /// The caller of each operation.
-    pub(crate) fn of_each(&self) -> impl Iterator<Item = Option<&Caller>> {
+    pub(crate) fn per_operation(&self) -> impl Iterator<Item = Option<&Caller>> {
         self.runs.iter().flat_map(|run| repeat_n(run.caller.as_ref(), run.ops as usize))
     }
 }

@@ -67,7 +67,7 @@ impl Confirmation {
         }
     }
 
-    fn of_bits(bits: u32) -> Self {
+    fn from_bits(bits: u32) -> Self {
         bits.checked_sub(1).map_or(Self::Arrival, |seconds| Self::NextCommand {
             timeout: (seconds > 0).then(|| Duration::from_secs(seconds.into())),
         })
@@ -90,7 +90,7 @@ impl Receipt {
     /// The terms of the delivery; `None` if a store of level 2 has noted it.
     #[doc(hidden)]
     pub fn terms(self) -> Option<Terms> {
-        let confirmation = Confirmation::of_bits(self.records >> RECORDS_BITS);
+        let confirmation = Confirmation::from_bits(self.records >> RECORDS_BITS);
         let follows_reset = self.slot & FOLLOWS_RESET != 0;
         (self.slot & HAS_TERMS != 0).then_some(Terms { confirmation, follows_reset })
     }

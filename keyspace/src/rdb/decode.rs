@@ -16,7 +16,7 @@ use crate::commands::set::value::Set;
 use crate::commands::sorted_set::value::{Scored, SortedSet};
 use crate::database::Database;
 use crate::key::Kind;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 
 /// A value that is not in the keyspace yet.
 pub(crate) enum Decoded<'a> {

@@ -20,7 +20,7 @@ pub(super) enum ExpiringFields {
 
 impl Dialect {
     /// The dialect of `DUMP` payloads, which matches the Redis version that `INFO` reports.
-    pub(super) const OF_DUMP: Self = Self {
+    pub(super) const FOR_DUMP: Self = Self {
         has_active_times: true,
         back_length: BackLength::Padded,
         expiring_fields: ExpiringFields::OfRedis,
@@ -42,12 +42,12 @@ pub(super) enum BackLength {
 impl BackLength {
     /// How many bytes follow an item of `len` bytes.
     pub(super) fn bytes_for(self, len: usize) -> usize {
-        let is_padded = self == Self::Padded && Self::is_disputed(len);
+        let is_padded = self == Self::Padded && Self::differs_by_version(len);
         (len.max(1).ilog2() / 7) as usize + 1 + usize::from(is_padded)
     }
 
     /// Whether the forms differ for an item of `len` bytes.
-    pub(super) fn is_disputed(len: usize) -> bool {
+    pub(super) fn differs_by_version(len: usize) -> bool {
         matches!(len, 0x3fff | 0x1f_ffff | 0xfff_ffff)
     }
 }

@@ -12,7 +12,7 @@ use super::format::{DecodeError, require};
 use super::item::{Block, Item};
 use super::reader::Reader;
 use crate::budget::Budget;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 
 const HEADER_BYTES: usize = 6;
 const END: u8 = 0xff;
@@ -86,8 +86,8 @@ impl<'a> Block<'a> for Listpack<'a> {
 }
 
 /// Whether the encoding of the back-length after `string` differs between server versions.
-pub(super) fn is_disputed(string: &[u8]) -> bool {
-    BackLength::is_disputed(size_of_val(&STRING_32_BITS) + size_of::<u32>() + string.len())
+pub(super) fn differs_by_version(string: &[u8]) -> bool {
+    BackLength::differs_by_version(size_of_val(&STRING_32_BITS) + size_of::<u32>() + string.len())
 }
 
 /// Items for a new listpack.

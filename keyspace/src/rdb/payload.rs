@@ -20,7 +20,7 @@ use crate::commands::context::CommandResult;
 use crate::commands::error::CommandError;
 use crate::database::Database;
 use crate::key::Kind;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::level::sizes;
 use crate::operation::OpError;
 

@@ -11,7 +11,7 @@ use super::format::{
 };
 use super::lzf;
 use crate::budget::Budget;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::{ELEMENT_BYTES_MAX, OpError};
 
 /// The longest string after decompression. It may be a block that has one of the longest elements.

@@ -23,10 +23,10 @@ use super::writer::Writer;
 use crate::collection::Closed;
 use crate::commands::stream::groups::{ConsumerGroup, Pending};
 use crate::commands::stream::id::StreamId;
-use crate::commands::stream::lag::Extent;
+use crate::commands::stream::lag::StreamSummary;
 use crate::commands::stream::value::{History, Stream};
 use crate::database::Database;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::level::sizes;
 use crate::operation::OpError;
 
@@ -90,7 +90,7 @@ fn decode_group(
     let name = std::mem::take(&mut head.name);
     stream.chunks.budget().check_lengths(&[], name.len())?;
     if version == value_type::STREAM_1 {
-        head.entries_read = Extent::of(stream)?.added_up_to(head.last_id);
+        head.entries_read = StreamSummary::of(stream)?.added_up_to(head.last_id);
     }
     require(stream.group(&name)?.is_none())?;
     let group = stream.create_group(&name, head.last_id, head.entries_read)?;

@@ -20,7 +20,7 @@ use super::writer::{Sink, Writer};
 use crate::budget::Budget;
 use crate::commands::stream::id::StreamId;
 use crate::commands::stream::value::{Entry, Stream};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::OpError;
 
 const IS_DELETED: i64 = 1;

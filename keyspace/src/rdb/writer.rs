@@ -3,7 +3,7 @@
 use super::dialect::Dialect;
 use super::format::{LENGTH_14_BITS, LENGTH_32_BITS, LENGTH_64_BITS};
 use crate::budget::Budget;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::OpError;
 
 /// A callback that receives the bytes of a file.
@@ -20,7 +20,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
-        Self { out: Vec::new(), budget, sink: None, dialect: Dialect::OF_DUMP }
+        Self { out: Vec::new(), budget, sink: None, dialect: Dialect::FOR_DUMP }
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), OpError> {

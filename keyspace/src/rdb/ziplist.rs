@@ -12,7 +12,7 @@ use super::format::{DecodeError, require};
 use super::item::{Block, Item};
 use super::reader::Reader;
 use crate::budget::Budget;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 
 const END: u8 = 0xff;
 

@@ -12,7 +12,7 @@
 //!
 //! No merge produces a part larger than 4 % of the group's disk space (its snapshot plus its share of the free space),
 //! so a larger state is never rewritten as a whole. Instead, the parts with the most replaced records are rewritten
-//! without them (*sifted*), a few at a time. Compaction therefore needs free space for only one part, and the data can
+//! without them (*purged*), a few at a time. Compaction therefore needs free space for only one part, and the data can
 //! fill more than half of the disk.
 
 use std::ops::Range;
@@ -50,13 +50,13 @@ const OUTGROWN_PERCENT: u64 = 150;
 const PARTS_PER_DISK: u64 = 25;
 const PART_LIMIT_BYTES_MIN: u64 = 1 << 20;
 
-/// Parts are sifted once the replaced records take more than the free space divided by this number.
+/// Parts are purged once the replaced records take more than the free space divided by this number.
 const FREE_PER_DEAD_BYTE: u64 = 8;
 
-/// Sifting is worthwhile only if it writes at most this many bytes for each byte that it frees.
+/// Purging is worthwhile only if it writes at most this many bytes for each byte that it frees.
 const WRITTEN_PER_FREED_BYTE_MAX: u64 = 8;
 
-/// From this many parts on, sifting also joins short parts that lie between long ones.
+/// From this many parts on, purging also joins short parts that lie between long ones.
 const CROWDED_PARTS: usize = 36;
 
 /// If the free space holds fewer than this many parts of the maximum size, merges run `TIGHT_SPEED` times as fast. They
@@ -114,7 +114,7 @@ pub type Policy = fn(parts: &[u64], new: u64, whole: u64) -> usize;
 /// The [`Policy`] of a store whose parts are merged in the background.
 ///
 /// It keeps all parts, unless merging them at once takes little longer than writing the changes.
-pub fn parts_kept_beside_merges(parts: &[u64], new: u64, whole: u64) -> usize {
+pub fn parts_kept_with_background_merges(parts: &[u64], new: u64, whole: u64) -> usize {
     let is_quick = whole < ALWAYS_WHOLE_BYTES.max(new.saturating_mul(WHOLE_PER_NEW_BYTE_MIN));
     let is_neglected = parts.len() >= UNMERGED_PARTS_MAX;
     if is_quick || is_neglected { parts_kept(parts, new, whole) } else { parts.len() }
@@ -136,38 +136,38 @@ pub(crate) struct PartSize {
 
 /// A merge that is due, with the positions of its parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Plan {
+pub(crate) enum MergePlan {
     /// Merges the newest parts, or all parts. Only a merge of all parts may replace merges that are running.
     Join(Range<usize>),
     /// Rewrites the parts without the records that later parts have replaced.
-    Sift(Range<usize>),
+    Purge(Range<usize>),
 }
 
 /// Chooses the next merge among `parts`, if one is due. `whole` is the size of the state as a single part.
 ///
-/// `needed_bytes` estimates the live bytes in each part. That is expensive, so it is called only if sifting is due.
+/// `needed_bytes` estimates the live bytes in each part. That is expensive, so it is called only if purging is due.
 pub(crate) fn plan(
     parts: &[PartSize],
     whole: u64,
     room: DiskRoom,
     needed_bytes: impl FnOnce() -> Vec<u64>,
-) -> Option<Plan> {
+) -> Option<MergePlan> {
     let first = parts.first()?;
     let all_bytes = bytes_of(parts);
     let busy_bytes: u64 = parts.iter().filter(|it| it.is_busy).map(|it| it.bytes).sum();
     let fitting_bytes = room.merged_bytes_max().saturating_sub(busy_bytes.min(room.part_bytes_max));
 
     if whole <= room.part_bytes_max.min(room.merged_bytes_max()) {
-        let needs_all = wastes_room(all_bytes, whole) || first.sections >= MANY_SECTIONS;
+        let needs_all = wastes_space(all_bytes, whole) || first.sections >= MANY_SECTIONS;
         if needs_all && !first.is_busy {
             return join(parts, 0);
         }
     } else if busy_bytes < room.part_bytes_max / 4 {
         let tolerated_bytes = (whole / 2).min(room.free_bytes / FREE_PER_DEAD_BYTE);
         let is_due = all_bytes > whole + tolerated_bytes || parts.len() >= CROWDED_PARTS;
-        let sifted = is_due.then(|| best_to_sift(parts, &needed_bytes(), room, fitting_bytes));
-        if let Some(place) = sifted.flatten() {
-            return Some(Plan::Sift(place));
+        let purged = is_due.then(|| best_to_purge(parts, &needed_bytes(), room, fitting_bytes));
+        if let Some(range) = purged.flatten() {
+            return Some(MergePlan::Purge(range));
         }
     }
 
@@ -181,34 +181,34 @@ pub(crate) fn plan(
 }
 
 /// The merge of the `first` of `parts` with all later ones, unless that is a single section.
-fn join(parts: &[PartSize], first: usize) -> Option<Plan> {
+fn join(parts: &[PartSize], first: usize) -> Option<MergePlan> {
     let sections: usize = parts[first..].iter().map(|part| part.sections).sum();
-    (sections > 1).then_some(Plan::Join(first..parts.len()))
+    (sections > 1).then_some(MergePlan::Join(first..parts.len()))
 }
 
-/// The consecutive parts that are most worth sifting, if any are. The output must fit into `fitting_bytes`.
-fn best_to_sift(
+/// The consecutive parts that are most worth purging, if any are. The output must fit into `fitting_bytes`.
+fn best_to_purge(
     parts: &[PartSize],
     needed_bytes: &[u64],
     room: DiskRoom,
     fitting_bytes: u64,
 ) -> Option<Range<usize>> {
-    let worth_of_a_part = if parts.len() >= CROWDED_PARTS { room.part_bytes_max / 4 } else { 0 };
-    let gain_of = |place: &Range<usize>| {
-        let written: u64 = needed_bytes[place.clone()].iter().sum();
-        // A received or restored snapshot is a single part that may exceed the limit. Sifting it alone is allowed,
+    let gain_per_part = if parts.len() >= CROWDED_PARTS { room.part_bytes_max / 4 } else { 0 };
+    let gain_of = |range: &Range<usize>| {
+        let written: u64 = needed_bytes[range.clone()].iter().sum();
+        // A received or restored snapshot is a single part that may exceed the limit. Purging it alone is allowed,
         // because it can only shrink.
-        let is_short = written <= room.part_bytes_max || place.len() == 1;
-        let is_free = parts[place.clone()].iter().all(|part| !part.is_busy);
-        let freed = bytes_of(&parts[place.clone()]).saturating_sub(written);
-        let gain = (freed + worth_of_a_part * (place.len() as u64 - 1))
+        let is_short = written <= room.part_bytes_max || range.len() == 1;
+        let is_free = parts[range.clone()].iter().all(|part| !part.is_busy);
+        let freed = bytes_of(&parts[range.clone()]).saturating_sub(written);
+        let gain = (freed + gain_per_part * (range.len() as u64 - 1))
             .checked_sub(written.max(room.part_bytes_max / 4) / WRITTEN_PER_FREED_BYTE_MAX);
         gain.filter(|_| is_short && is_free && written <= fitting_bytes)
     };
 
-    let places = (1..=parts.len()).flat_map(|end| (0..end).map(move |start| start..end));
-    let gains = places.filter_map(|place| Some((gain_of(&place)?, place)));
-    gains.max_by_key(|(gain, _)| *gain).map(|(_, place)| place)
+    let ranges = (1..=parts.len()).flat_map(|end| (0..end).map(move |start| start..end));
+    let gains = ranges.filter_map(|range| Some((gain_of(&range)?, range)));
+    gains.max_by_key(|(gain, _)| *gain).map(|(_, range)| range)
 }
 
 fn bytes_of(parts: &[PartSize]) -> u64 {
@@ -216,7 +216,7 @@ fn bytes_of(parts: &[PartSize]) -> u64 {
 }
 
 /// Whether a snapshot is so much longer than the `whole` state that all its parts should be merged.
-pub fn wastes_room(snapshot_bytes: u64, whole: u64) -> bool {
+pub fn wastes_space(snapshot_bytes: u64, whole: u64) -> bool {
     snapshot_bytes > whole.saturating_add(whole / 2)
 }
 
@@ -237,7 +237,7 @@ pub fn parts_kept(parts: &[u64], new: u64, whole: u64) -> usize {
     }
 
     let snapshot_bytes = parts[..kept].iter().fold(written, |sum, part| sum.saturating_add(*part));
-    if wastes_room(snapshot_bytes, whole) { 0 } else { kept }
+    if wastes_space(snapshot_bytes, whole) { 0 } else { kept }
 }
 
 #[cfg(test)]

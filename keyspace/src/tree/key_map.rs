@@ -17,10 +17,10 @@ const TABLES: usize = 32;
 const PAGE_ENTRIES: usize = 512;
 
 /// The index of an entry in the list.
-type Place = u32;
+type EntryIndex = u32;
 
 #[expect(clippy::disallowed_types, reason = "it is only searched, and never read in its order")]
-type Table = hash_map::HashMap<u64, Place, PositionHasher>;
+type Table = hash_map::HashMap<u64, EntryIndex, PositionHasher>;
 
 #[derive(Clone, Debug)]
 pub(super) struct KeyMap<V> {
@@ -28,7 +28,7 @@ pub(super) struct KeyMap<V> {
     pages: Vec<Vec<(Key, V)>>,
     /// The hash index. It is allocated when the first entry is added.
     tables: Vec<Table>,
-    order: BTreeMap<u64, Place>,
+    order: BTreeMap<u64, EntryIndex>,
     /// The entries whose position already belonged to another key when they were added.
     colliding: BTreeMap<Key, V>,
 }
@@ -58,12 +58,12 @@ impl<V> KeyMap<V> {
     /// The entry in the list that has this position. It ignores the entries in `colliding`.
     #[inline]
     pub(super) fn listed_at(&self, position: u64) -> Option<(&Key, &V)> {
-        self.place_at(position).map(|place| self.at(place))
+        self.index_at(position).map(|index| self.at(index))
     }
 
     pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
-        match self.place_of(key) {
-            Some(place) => Some(&mut self.at_mut(place).1),
+        match self.index_of(key) {
+            Some(index) => Some(&mut self.at_mut(index).1),
             None => self.colliding.get_mut(key),
         }
     }
@@ -81,8 +81,10 @@ impl<V> KeyMap<V> {
             return;
         };
         let len = self.order.len();
-        let place = *free.insert(Place::try_from(len).expect("memory ends before the places do"));
-        self.order.insert(position, place);
+        let index = *free.insert(
+            EntryIndex::try_from(len).expect("memory runs out before the entry index overflows"),
+        );
+        self.order.insert(position, index);
         if self.pages.len() == len / PAGE_ENTRIES {
             self.pages.push(Vec::with_capacity(len.min(PAGE_ENTRIES)));
         }
@@ -90,7 +92,7 @@ impl<V> KeyMap<V> {
     }
 
     pub(super) fn remove(&mut self, key: &Key) -> Option<(Key, V)> {
-        let Some(place) = self.place_of(key) else { return self.colliding.remove_entry(key) };
+        let Some(index) = self.index_of(key) else { return self.colliding.remove_entry(key) };
         let table = &mut self.tables[table_of(key.position())];
         table.remove(&key.position());
         if table.capacity() > PAGE_ENTRIES + 8 * table.len() {
@@ -99,21 +101,21 @@ impl<V> KeyMap<V> {
         self.order.remove(&key.position());
 
         // The last entry fills the gap.
-        let last_place = self.order.len();
-        self.pages.truncate(last_place / PAGE_ENTRIES + 1);
-        let last = self.pages[last_place / PAGE_ENTRIES].pop().expect("each place has an entry");
-        if place as usize == last_place {
+        let last_index = self.order.len();
+        self.pages.truncate(last_index / PAGE_ENTRIES + 1);
+        let last = self.pages[last_index / PAGE_ENTRIES].pop().expect("each index has an entry");
+        if index as usize == last_index {
             return Some(last);
         }
         let position = last.0.position();
-        self.tables[table_of(position)].insert(position, place);
-        self.order.insert(position, place);
-        Some(replace(self.at_mut(place), last))
+        self.tables[table_of(position)].insert(position, index);
+        self.order.insert(position, index);
+        Some(replace(self.at_mut(index), last))
     }
 
     /// The entries from this position on, in order.
     pub(super) fn iter_from(&self, position: u64) -> impl Iterator<Item = (&Key, &V)> + Clone {
-        let mut listed = self.order.range(position..).map(|(_, place)| self.at(*place)).peekable();
+        let mut listed = self.order.range(position..).map(|(_, index)| self.at(*index)).peekable();
         let mut colliding = self.colliding.range(Key::lowest_at(position)..).peekable();
         iter::from_fn(move || {
             let comes_first =
@@ -128,23 +130,23 @@ impl<V> KeyMap<V> {
     }
 
     #[inline]
-    fn place_of(&self, key: &Key) -> Option<Place> {
-        self.place_at(key.position()).filter(|place| self.at(*place).0 == key)
+    fn index_of(&self, key: &Key) -> Option<EntryIndex> {
+        self.index_at(key.position()).filter(|index| self.at(*index).0 == key)
     }
 
     #[inline]
-    fn place_at(&self, position: u64) -> Option<Place> {
+    fn index_at(&self, position: u64) -> Option<EntryIndex> {
         self.tables.get(table_of(position))?.get(&position).copied()
     }
 
-    fn at(&self, place: Place) -> (&Key, &V) {
+    fn at(&self, index: EntryIndex) -> (&Key, &V) {
         let (key, value) =
-            &self.pages[place as usize / PAGE_ENTRIES][place as usize % PAGE_ENTRIES];
+            &self.pages[index as usize / PAGE_ENTRIES][index as usize % PAGE_ENTRIES];
         (key, value)
     }
 
-    fn at_mut(&mut self, place: Place) -> &mut (Key, V) {
-        &mut self.pages[place as usize / PAGE_ENTRIES][place as usize % PAGE_ENTRIES]
+    fn at_mut(&mut self, index: EntryIndex) -> &mut (Key, V) {
+        &mut self.pages[index as usize / PAGE_ENTRIES][index as usize % PAGE_ENTRIES]
     }
 }
 

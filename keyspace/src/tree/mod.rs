@@ -19,9 +19,10 @@
 //! - [`totals`]: the counts of records and bytes.
 //! - [`compaction`]: decides which parts of a snapshot are rewritten.
 //! - `part_merge`: merges those parts in the background.
-//! - `sieve`: finds the records that later parts have replaced.
+//! - `compaction_filter`: finds the records that later parts have replaced.
 
 pub mod compaction;
+mod compaction_filter;
 pub(crate) mod fetch_ahead;
 mod gaps;
 mod index;
@@ -32,7 +33,6 @@ mod merge;
 mod older;
 mod part_merge;
 pub mod section;
-mod sieve;
 pub mod totals;
 #[doc(hidden)]
 pub mod view;

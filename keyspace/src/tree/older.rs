@@ -12,12 +12,12 @@ use oarlock_storage::{Part, PartMerge, Snapshot};
 
 use crate::bytes::Bytes;
 use crate::key::{Key, Record, Value, has_space, space_of};
-use crate::tree::compaction::{self, DiskRoom, PartSize, Plan, Policy};
+use crate::tree::compaction::{self, DiskRoom, MergePlan, PartSize, Policy};
+use crate::tree::compaction_filter::{self, CompactionFilter};
 use crate::tree::memtable::{MemTable, Space};
 use crate::tree::merge::{Merged, Source};
 use crate::tree::part_merge::SectionMerge;
 use crate::tree::section::{Cursor, Section};
-use crate::tree::sieve::{self, Sieve};
 use crate::tree::totals::Totals;
 
 /// The tables that do not change until the next snapshot.
@@ -141,23 +141,28 @@ impl OlderTables {
         let size = |(nth, it): (usize, &Vec<Section>)| PartSize {
             bytes: it[0].part.len() as u64,
             sections: it.len(),
-            is_busy: busy.iter().any(|place| place.contains(&nth)),
+            is_busy: busy.iter().any(|range| range.contains(&nth)),
         };
         let sizes: Vec<PartSize> = sections.iter().enumerate().map(size).collect();
         let plan =
             compaction::plan(&sizes, whole_bytes, self.room(), || needed_bytes_of(&sections))?;
 
-        let (Plan::Join(place) | Plan::Sift(place)) = plan.clone();
+        let (MergePlan::Join(range) | MergePlan::Purge(range)) = plan.clone();
         let older = match plan {
-            _ if place.start == 0 => Some(Vec::new()),
-            Plan::Join(_) => None,
-            Plan::Sift(_) => self.sections_before(&parts[place.start]),
+            _ if range.start == 0 => Some(Vec::new()),
+            MergePlan::Join(_) => None,
+            MergePlan::Purge(_) => self.sections_before(&parts[range.start]),
         };
-        let sieve = Sieve { older, newer: sections[place.end..].concat() };
-        let merged = sections[place.clone()].concat();
+        let compaction_filter = CompactionFilter { older, newer: sections[range.end..].concat() };
+        let merged = sections[range.clone()].concat();
         Some((
-            place,
-            Box::new(SectionMerge::new(merged, newest, sieve, self.room().speed_of_merges())),
+            range,
+            Box::new(SectionMerge::new(
+                merged,
+                newest,
+                compaction_filter,
+                self.room().speed_of_merges(),
+            )),
         ))
     }
 
@@ -233,6 +238,6 @@ impl OlderTables {
 /// For each part, about how many bytes of its `sections` are still needed.
 fn needed_bytes_of(sections: &[Vec<Section>]) -> Vec<u64> {
     let all = sections.concat();
-    let mut of_sections = (0..all.len()).map(|nth| sieve::needed_bytes(&all, nth));
+    let mut of_sections = (0..all.len()).map(|nth| compaction_filter::needed_bytes(&all, nth));
     sections.iter().map(|of_part| of_sections.by_ref().take(of_part.len()).sum()).collect()
 }

@@ -9,9 +9,9 @@ use std::iter;
 
 use oarlock_storage::PartMerge;
 
+use crate::tree::compaction_filter::CompactionFilter;
 use crate::tree::merge::Merged;
 use crate::tree::section::{Cursor, Section, SectionWriter};
-use crate::tree::sieve::Sieve;
 
 /// A merge that is under way.
 pub(super) struct SectionMerge {
@@ -19,7 +19,7 @@ pub(super) struct SectionMerge {
     inputs: Vec<Input>,
     /// The snapshot's newest section, whose head the result gets.
     newest: Section,
-    sieve: Sieve,
+    compaction_filter: CompactionFilter,
     /// Each step reads this many times as many bytes as it is asked to.
     speed: u64,
     cleared_spaces: u64,
@@ -37,7 +37,12 @@ struct Input {
 
 impl SectionMerge {
     /// A merge of `sections`, which come oldest first.
-    pub(super) fn new(sections: Vec<Section>, newest: Section, sieve: Sieve, speed: u64) -> Self {
+    pub(super) fn new(
+        sections: Vec<Section>,
+        newest: Section,
+        compaction_filter: CompactionFilter,
+        speed: u64,
+    ) -> Self {
         let mut cleared_spaces = 0;
         let input = |section: Section| {
             let hidden_spaces = cleared_spaces;
@@ -45,7 +50,7 @@ impl SectionMerge {
             Input { section, hidden_spaces, cursor: Cell::default() }
         };
         let inputs = sections.into_iter().rev().map(input).collect();
-        Self { inputs, newest, sieve, speed, cleared_spaces, writer: None }
+        Self { inputs, newest, compaction_filter, speed, cleared_spaces, writer: None }
     }
 
     /// Writes a copy of the newest section's head. Its content does not matter: only the head of a snapshot's last
@@ -54,7 +59,7 @@ impl SectionMerge {
         let newest = &self.newest;
         newest.verify_ends()?;
         self.inputs.iter().try_for_each(|input| input.section.verify_ends())?;
-        self.sieve.verify()?;
+        self.compaction_filter.verify()?;
         out.write_all(newest.head())?;
         Ok(SectionWriter::after_head(newest.head().len()))
     }
@@ -83,7 +88,7 @@ impl PartMerge for SectionMerge {
 
         let is_done = loop {
             let Some(record) = records.next() else { break true };
-            if self.sieve.keeps(record) {
+            if self.compaction_filter.keeps(record) {
                 writer.push(out, record)?;
             }
             if read_bytes.get() >= bytes.saturating_mul(self.speed) {
@@ -94,7 +99,10 @@ impl PartMerge for SectionMerge {
         damage.into_inner().map_or(Ok(()), Err)?;
 
         if is_done {
-            writer.finish(out, if self.sieve.is_bottom() { 0 } else { self.cleared_spaces })?;
+            writer.finish(
+                out,
+                if self.compaction_filter.is_bottom() { 0 } else { self.cleared_spaces },
+            )?;
         } else {
             self.writer = Some(writer);
         }

@@ -61,7 +61,7 @@ impl Keyspace {
         }
 
         let mut ops: Vec<&mut Op> = ops.collect();
-        for (op, caller) in ops.iter_mut().zip(callers.of_each()) {
+        for (op, caller) in ops.iter_mut().zip(callers.per_operation()) {
             if let Some(Err(error)) = caller.map(|caller| self.check_caller(caller, op)) {
                 **op = Op::Denied(error);
             }

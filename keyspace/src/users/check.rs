@@ -17,15 +17,15 @@ pub struct Denial {
     pub denied: Denied,
     /// Its name.
     pub object: Bytes,
-    place: Place,
+    denied_at: DeniedAt,
 }
 
 /// The location of the denied object in the command. If several selectors deny the same kind of object, the
-/// greatest `Place` is reported, because it is the most informative.
+/// greatest `DeniedAt` is reported, because it is the most informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum DeniedAt {
     /// At this position among the command's keys or channels.
-    At(usize),
+    Position(usize),
     /// After this option of `SORT`.
     SortOption(&'static str),
 }
@@ -58,7 +58,7 @@ impl Denied {
 impl Denial {
     /// The denial of the command with this name.
     pub fn of_command(name: &str) -> Self {
-        Self { denied: Denied::Command, object: name.into(), place: Place::At(0) }
+        Self { denied: Denied::Command, object: name.into(), denied_at: DeniedAt::Position(0) }
     }
 
     /// A sentence that names `user` and the object.
@@ -72,7 +72,7 @@ impl Denial {
     /// The error for the client. Its text is the same as in Redis, because client libraries use the text to distinguish
     /// the kinds of denial.
     pub fn to_error(&self, user: &User) -> CommandError {
-        if let Place::SortOption(option) = self.place {
+        if let DeniedAt::SortOption(option) = self.denied_at {
             return CommandError::new(format!(
                 "{option} option of SORT denied due to insufficient ACL permissions."
             ));
@@ -107,17 +107,17 @@ impl User {
             return Ok(());
         }
 
-        let mut telling: Option<Denial> = None;
+        let mut most_informative: Option<Denial> = None;
         for selector in self.selectors() {
             let Err(denial) = selector.check(level, command, arguments, comparisons) else {
                 return Ok(());
             };
-            let rank = |denial: &Denial| (denial.denied, denial.place);
-            if telling.as_ref().is_none_or(|earlier| rank(&denial) > rank(earlier)) {
-                telling = Some(denial);
+            let rank = |denial: &Denial| (denial.denied, denial.denied_at);
+            if most_informative.as_ref().is_none_or(|earlier| rank(&denial) > rank(earlier)) {
+                most_informative = Some(denial);
             }
         }
-        Err(telling.expect("a user has a selector"))
+        Err(most_informative.expect("a user has a selector"))
     }
 
     /// Whether the user may read `key` with some command.
@@ -157,18 +157,21 @@ impl Selector {
         comparisons: &mut usize,
     ) -> Result<(), Denial> {
         *comparisons += self.commands.len();
-        let last_rule = self.commands.iter().rfind(|rule| rule.is_about(command, arguments));
+        let last_rule = self.commands.iter().rfind(|rule| rule.applies_to(command, arguments));
         if !last_rule.map_or(self.allows_other_commands, |rule| rule.allows) {
             return Err(Denial::of_command(command.name));
         }
 
-        let deny =
-            |denied, object: &Bytes, place| Err(Denial { denied, object: object.clone(), place });
+        let deny = |denied, object: &Bytes, denied_at| {
+            Err(Denial { denied, object: object.clone(), denied_at })
+        };
         if command.group == Group::PubSub {
             let (channels, are_patterns) = channels_in(command, arguments);
             let lacks = |name: &Bytes| !self.has_channel(name, are_patterns, comparisons);
             return match channels.iter().position(lacks) {
-                Some(position) => deny(Denied::Channel, &channels[position], Place::At(position)),
+                Some(position) => {
+                    deny(Denied::Channel, &channels[position], DeniedAt::Position(position))
+                }
                 None => Ok(()),
             };
         }
@@ -177,7 +180,7 @@ impl Selector {
             let needed = access_of(level, command, position, arguments);
             let mut globs = self.keys.iter().filter(|(access, _)| access.includes(needed));
             if !globs.any(|(_, glob)| glob.matches(key, comparisons)) {
-                return deny(Denied::Key, key, Place::At(position));
+                return deny(Denied::Key, key, DeniedAt::Position(position));
             }
         }
 
@@ -185,9 +188,13 @@ impl Selector {
         let patterns = command.key_patterns_in(arguments);
         match patterns.filter(|&(at, _)| arguments[at].contains(&b'*')).min() {
             Some((at, option)) if !self.has_all_keys(KeyAccess::READ) => {
-                let names_option = level.rules().checks_rights_by_options;
-                let place = if names_option { Place::SortOption(option) } else { Place::At(at) };
-                deny(Denied::Key, &arguments[at], place)
+                let names_option = level.rules().checks_permissions_by_options;
+                let denied_at = if names_option {
+                    DeniedAt::SortOption(option)
+                } else {
+                    DeniedAt::Position(at)
+                };
+                deny(Denied::Key, &arguments[at], denied_at)
             }
             _ => Ok(()),
         }
@@ -207,7 +214,7 @@ impl Selector {
 }
 
 impl CommandRule {
-    fn is_about<H>(&self, command: &Spec<H>, arguments: &[Bytes]) -> bool {
+    fn applies_to<H>(&self, command: &Spec<H>, arguments: &[Bytes]) -> bool {
         let name = match &self.subject {
             Subject::Category(category) => return command.is_in(*category),
             Subject::Name(name) => name.as_str(),
@@ -235,7 +242,7 @@ fn access_of<H>(
 ) -> KeyAccess {
     let only_gets_bits = command.name == "bitfield"
         && !["SET", "INCRBY"].iter().any(|step| command.has_option(arguments, step));
-    if only_gets_bits && level.rules().checks_rights_by_options {
+    if only_gets_bits && level.rules().checks_permissions_by_options {
         return KeyAccess::READ;
     }
 

@@ -21,9 +21,9 @@ pub(crate) enum Rule {
     /// Makes the user like a new one.
     Reset,
     /// A change to the user's first selector.
-    Right(Right),
+    Permission(Permission),
     /// An additional selector, in parentheses.
-    AddSelector(Vec<Right>),
+    AddSelector(Vec<Permission>),
     ClearSelectors,
     /// An empty rule, or one that controls Redis's validation of `RESTORE` payloads, which is always on here.
     Ignored,
@@ -31,7 +31,7 @@ pub(crate) enum Rule {
 
 /// One change to a selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Right {
+pub(crate) enum Permission {
     AllCommands(bool),
     Command(CommandRule),
     Keys(KeyAccess, String),
@@ -86,7 +86,7 @@ impl Rule {
             (_, Some(("#", digits))) => Self::AddPassword(hash(digits)?),
             (_, Some(("!", digits))) => Self::RemovePassword(hash(digits)?),
             (_, Some(("(", rest))) => Self::parse_selector(rest)?,
-            _ => Self::Right(Right::parse(text)?),
+            _ => Self::Permission(Permission::parse(text)?),
         })
     }
 
@@ -94,13 +94,14 @@ impl Rule {
     fn parse_selector(text: &str) -> Result<Self, &'static str> {
         let words = text.strip_suffix(')').ok_or("Unmatched parenthesis in acl selector")?;
         // When the stored user is parsed again, a word that ends with a parenthesis would end the selector early.
-        let parse =
-            |word: &str| if word.ends_with(')') { Err(SYNTAX_ERROR) } else { Right::parse(word) };
+        let parse = |word: &str| {
+            if word.ends_with(')') { Err(SYNTAX_ERROR) } else { Permission::parse(word) }
+        };
         words.split_whitespace().map(parse).collect::<Result<_, _>>().map(Self::AddSelector)
     }
 }
 
-impl Right {
+impl Permission {
     fn parse(text: &str) -> Result<Self, &'static str> {
         if !is_word(text) {
             return Err(SYNTAX_ERROR);

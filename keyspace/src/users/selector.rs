@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::rule::{CommandRule, KeyAccess, Right, Subject};
+use super::rule::{CommandRule, KeyAccess, Permission, Subject};
 use crate::glob::Pattern;
 
 /// The commands, keys and channels that may be used together.
@@ -52,20 +52,20 @@ impl Eq for Glob {}
 
 impl Selector {
     /// Applies one rule. Errors use Redis's wording.
-    pub(super) fn apply(&mut self, right: Right) -> Result<(), &'static str> {
-        match right {
-            Right::AllCommands(allows) => {
+    pub(super) fn apply(&mut self, permission: Permission) -> Result<(), &'static str> {
+        match permission {
+            Permission::AllCommands(allows) => {
                 self.allows_other_commands = allows;
                 self.commands.clear();
             }
-            Right::Command(rule) => {
+            Permission::Command(rule) => {
                 self.commands.retain(|earlier| earlier.subject != rule.subject);
                 self.commands.push(rule);
             }
-            Right::Keys(access, text) => self.add_keys(access, Glob::new(text))?,
-            Right::ResetKeys => self.keys.clear(),
-            Right::Channels(text) => self.add_channels(Glob::new(text))?,
-            Right::ResetChannels => self.channels.clear(),
+            Permission::Keys(access, text) => self.add_keys(access, Glob::new(text))?,
+            Permission::ResetKeys => self.keys.clear(),
+            Permission::Channels(text) => self.add_channels(Glob::new(text))?,
+            Permission::ResetChannels => self.channels.clear(),
         }
         Ok(())
     }

@@ -124,10 +124,10 @@ impl User {
             Rule::AnyPassword => self.passwords = None,
             Rule::ResetPasswords => self.passwords = Some(Vec::new()),
             Rule::Reset => *self = Self::new(&self.name, self.made_at),
-            Rule::Right(right) => self.selectors[0].apply(right)?,
-            Rule::AddSelector(rights) => {
+            Rule::Permission(permission) => self.selectors[0].apply(permission)?,
+            Rule::AddSelector(permissions) => {
                 let mut selector = Selector::default();
-                rights.into_iter().try_for_each(|right| selector.apply(right))?;
+                permissions.into_iter().try_for_each(|permission| selector.apply(permission))?;
                 self.selectors.push(selector);
             }
             Rule::ClearSelectors => self.selectors.truncate(1),

@@ -1,5 +1,5 @@
 //! Dialects: the versions of script behaviour. A dialect determines a script's results, its cost in
-//! steps (which the code calls *price*), and its limits.
+//! steps, and its limits.
 //!
 //! `rules.rs` has the values of the newest dialect. Each older dialect has a file with its own.
 
@@ -8,7 +8,7 @@ mod rules;
 mod three;
 mod two;
 
-pub(crate) use self::rules::{Memory, Numbers, Rules, Start};
+pub(crate) use self::rules::{Memory, Numbers, Rules, RunStart};
 
 /// A version of script behaviour. When a log is replayed, each script must run in the dialect in
 /// which it first ran, so a released dialect never changes.
@@ -31,7 +31,7 @@ impl Dialect {
         /// The cost of restoring the heap with the libraries, and of saving the script's image.
         const BASE_STEPS: u64 = 2000;
 
-        BASE_STEPS + (self.rules().prices.compile)(source) as u64
+        BASE_STEPS + (self.rules().costs.compile)(source) as u64
     }
 
     pub(crate) fn rules(self) -> &'static Rules {

@@ -3,7 +3,7 @@
 //! Existing logs contain scripts of this dialect, and must replay with the same results, so nothing
 //! here may change. Its allocator is `vm/heap/size_classes.rs`.
 
-use super::rules::{Memory, Numbers, Prices, Rules};
+use super::rules::{Costs, Memory, Numbers, Rules};
 use crate::elementary;
 use crate::number::{self, LUA_DIGITS};
 
@@ -14,8 +14,8 @@ pub(super) static RULES: Rules = Rules {
     memory: Memory::SizeClasses,
     hashes_all_bytes: false,
     edits_arrays_in_place: false,
-    follows_redis_in_corners: false,
-    has_names_of_valkey: false,
+    follows_redis_in_edge_cases: false,
+    has_valkey_names: false,
     vararg_parameters_max: 5,
     numbers: Numbers {
         argument_text: |number| number::print(number, EXACT_DIGITS),
@@ -27,13 +27,13 @@ pub(super) static RULES: Rules = Rules {
         log: elementary::log,
         log10: elementary::log10,
     },
-    prices: Prices {
+    costs: Costs {
         compile: compile_steps,
         start: |start| start.compile_steps,
         code_scan: |source_bytes, _| source_bytes / 4,
         bytes_allocated_per_step: 32,
         bytes_joined_per_step: 64,
-        foresees_resize: false,
+        predicts_resize: false,
         far_access: 0,
         power: 10,
         power_function: 0,

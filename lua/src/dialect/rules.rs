@@ -14,13 +14,13 @@ pub(crate) struct Rules {
     /// Whether `table.sort`, `insert` and `remove` work on a table's array part directly.
     pub(crate) edits_arrays_in_place: bool,
     /// Whether the libraries handle edge cases as Redis 7.2 does. See each use for the case.
-    pub(crate) follows_redis_in_corners: bool,
+    pub(crate) follows_redis_in_edge_cases: bool,
     /// Whether the library `redis` is also called `server`, and has the constants of Valkey.
-    pub(crate) has_names_of_valkey: bool,
+    pub(crate) has_valkey_names: bool,
     /// The most parameters that a function may have before `...`.
     pub(crate) vararg_parameters_max: u8,
     pub(crate) numbers: Numbers,
-    pub(crate) prices: Prices,
+    pub(crate) costs: Costs,
 }
 
 /// Which allocator manages the heap, and what triggers garbage collection.
@@ -49,11 +49,11 @@ pub(crate) struct Numbers {
 }
 
 /// The costs that differ between dialects, in steps.
-pub(crate) struct Prices {
+pub(crate) struct Costs {
     /// Compiling a source.
     pub(crate) compile: fn(&[u8]) -> usize,
     /// Beginning a run.
-    pub(crate) start: fn(&Start) -> u64,
+    pub(crate) start: fn(&RunStart) -> u64,
     /// One pass over a function's bytecode. The arguments are the length of the source, and the
     /// number of instructions in its longest function.
     pub(crate) code_scan: fn(usize, usize) -> usize,
@@ -63,7 +63,7 @@ pub(crate) struct Prices {
     pub(crate) bytes_joined_per_step: usize,
     /// Whether an insertion is charged for resizing its table only if it really causes a resize
     /// (`vm/resize.rs`).
-    pub(crate) foresees_resize: bool,
+    pub(crate) predicts_resize: bool,
     /// An access to a large table that is far from the previous one, and so misses the processor's
     /// cache.
     pub(crate) far_access: usize,
@@ -83,7 +83,7 @@ pub(crate) struct Prices {
 }
 
 /// The inputs for computing the cost of starting a run.
-pub(crate) struct Start {
+pub(crate) struct RunStart {
     pub(crate) compile_steps: u64,
     pub(crate) image_bytes: usize,
     /// See [`ScriptInput::is_cached`](crate::ScriptInput::is_cached).
@@ -99,8 +99,8 @@ pub(super) const LATEST: Rules = Rules {
     memory: Memory::Blocks,
     hashes_all_bytes: true,
     edits_arrays_in_place: true,
-    follows_redis_in_corners: true,
-    has_names_of_valkey: true,
+    follows_redis_in_edge_cases: true,
+    has_valkey_names: true,
     vararg_parameters_max: u8::MAX,
     numbers: Numbers {
         argument_text: number::argument_text,
@@ -112,13 +112,13 @@ pub(super) const LATEST: Rules = Rules {
         log: power::log,
         log10: power::log10,
     },
-    prices: Prices {
+    costs: Costs {
         compile: source::compile_steps,
         start: start_steps,
         code_scan: |_, instructions| instructions / 2,
         bytes_allocated_per_step: 256,
         bytes_joined_per_step: 256,
-        foresees_resize: true,
+        predicts_resize: true,
         far_access: 16,
         power: power::POWER_STEPS,
         power_function: power::POWER_STEPS,
@@ -134,7 +134,7 @@ pub(super) const LATEST: Rules = Rules {
 /// still charged a sixteenth of the compile cost, so that its cost bounds its running time even if
 /// every run has to recompile it. The discount is capped at about the cost of compiling the longest
 /// script, or the longest library.
-fn start_steps(start: &Start) -> u64 {
+fn start_steps(start: &RunStart) -> u64 {
     const BYTES_RESTORED_PER_STEP: usize = 256;
     const CACHED_SHARE: u64 = 16;
     const DISCOUNT_STEPS_MAX: u64 = 500_000;
@@ -142,8 +142,8 @@ fn start_steps(start: &Start) -> u64 {
 
     let discount = start.compile_steps - start.compile_steps / CACHED_SHARE;
     let discount = match start {
-        Start { is_cached: false, .. } => 0,
-        Start { is_function: true, .. } => discount.min(FUNCTION_DISCOUNT_STEPS_MAX),
+        RunStart { is_cached: false, .. } => 0,
+        RunStart { is_function: true, .. } => discount.min(FUNCTION_DISCOUNT_STEPS_MAX),
         _ => discount.min(DISCOUNT_STEPS_MAX),
     };
     (start.image_bytes / BYTES_RESTORED_PER_STEP) as u64 + start.compile_steps - discount

@@ -3,12 +3,12 @@
 //! Existing logs contain scripts of this dialect. If you change a value in `rules.rs`, add its old
 //! value here.
 
-use super::rules::{LATEST, Prices, Rules};
+use super::rules::{Costs, LATEST, Rules};
 
 pub(super) static RULES: Rules = THREE;
 
 pub(super) const THREE: Rules = Rules {
-    has_names_of_valkey: false,
-    prices: Prices { string_argument: 30, ..LATEST.prices },
+    has_valkey_names: false,
+    costs: Costs { string_argument: 30, ..LATEST.costs },
     ..LATEST
 };

@@ -185,8 +185,8 @@ fn push_environment_metatable(lua: &mut Stack<'_>) -> stack::Result {
     (0..3).try_for_each(|_| lua.push(Item::Table))?;
 
     lua.push_field(GLOBALS, Item::String(b"redis"))?;
-    let has_names_of_valkey = lua.rules().has_names_of_valkey;
-    let of_valkey = VALKEY_CONSTANTS.iter().filter(|_| has_names_of_valkey).map(|(name, _)| *name);
+    let has_valkey_names = lua.rules().has_valkey_names;
+    let of_valkey = VALKEY_CONSTANTS.iter().filter(|_| has_valkey_names).map(|(name, _)| *name);
     for name in
         VISIBLE_FIELDS.into_iter().chain(of_valkey).map(|name| Item::String(name.as_bytes()))
     {
@@ -200,7 +200,7 @@ fn push_environment_metatable(lua: &mut Stack<'_>) -> stack::Result {
 
     wrap_as_metatable(lua)?;
     lua.set_metatable(-2)?;
-    if has_names_of_valkey {
+    if has_valkey_names {
         lua.push_copy(-1)?;
         lua.set_field(-3, Item::String(b"server"))?;
     }

@@ -31,7 +31,7 @@ impl Binary {
 
 /// The position at which a number is rounded.
 #[derive(Clone, Copy)]
-pub(super) enum Cut {
+pub(super) enum RoundAt {
     /// After this many significant digits.
     Significant(usize),
     /// After this many digits following the decimal point.
@@ -48,8 +48,8 @@ pub(super) struct Decimal {
 }
 
 impl Decimal {
-    /// Computes the digits of `number`, including at least the first digit after `cut`.
-    pub(super) fn expand(number: Binary, cut: Cut) -> Self {
+    /// Computes the digits of `number`, including at least the first digit after `round_at`.
+    pub(super) fn expand(number: Binary, round_at: RoundAt) -> Self {
         let mut decimal = Self { digits: Vec::new(), point: 0, has_more: false };
         if number.mantissa == 0 {
             return Self { point: 1, ..decimal };
@@ -65,7 +65,7 @@ impl Decimal {
         let (fraction, whole) = words.split_at_mut(fraction_words);
 
         decimal.push_whole(whole);
-        decimal.push_fraction(fraction, cut);
+        decimal.push_fraction(fraction, round_at);
         decimal.trim();
         decimal
     }
@@ -86,9 +86,9 @@ impl Decimal {
         self.point = self.digits.len() as i64;
     }
 
-    fn push_fraction(&mut self, mut words: &mut [u32], cut: Cut) {
+    fn push_fraction(&mut self, mut words: &mut [u32], round_at: RoundAt) {
         while let Some(lowest) = words.iter().position(|word| *word != 0) {
-            if self.digits.len() as i64 > self.digits_before(cut) {
+            if self.digits.len() as i64 > self.digits_before(round_at) {
                 self.has_more = true;
                 return;
             }
@@ -109,9 +109,9 @@ impl Decimal {
         }
     }
 
-    /// Rounds to nearest at `cut`, with ties to even.
-    pub(super) fn round(&mut self, cut: Cut) {
-        let kept = self.digits_before(cut);
+    /// Rounds to nearest at `round_at`, with ties to even.
+    pub(super) fn round(&mut self, round_at: RoundAt) {
+        let kept = self.digits_before(round_at);
         let is_beyond_middle = self.has_more || self.digits.len() as i64 > kept + 1;
         let is_up = match self.digit(kept) {
             b'5' => is_beyond_middle || self.digit(kept - 1) % 2 == 1,
@@ -138,10 +138,10 @@ impl Decimal {
         digit.copied().unwrap_or(b'0')
     }
 
-    fn digits_before(&self, cut: Cut) -> i64 {
-        match cut {
-            Cut::Significant(count) => count as i64,
-            Cut::Decimals(count) => self.point + count as i64,
+    fn digits_before(&self, round_at: RoundAt) -> i64 {
+        match round_at {
+            RoundAt::Significant(count) => count as i64,
+            RoundAt::Decimals(count) => self.point + count as i64,
         }
     }
 

@@ -5,7 +5,7 @@
 use std::iter;
 use std::ops::Range;
 
-use super::decimal::{Binary, Cut, Decimal};
+use super::decimal::{Binary, Decimal, RoundAt};
 
 const FLAGS: &[u8] = b"-+ #0";
 
@@ -110,14 +110,14 @@ impl<'a> Conversion<'a> {
         }
 
         let precision = self.precision.unwrap_or(DEFAULT_PRECISION);
-        let cut = match self.letter {
-            b'f' => Cut::Decimals(precision),
-            b'e' | b'E' => Cut::Significant(precision + 1),
-            _ => Cut::Significant(precision.max(1)),
+        let round_at = match self.letter {
+            b'f' => RoundAt::Decimals(precision),
+            b'e' | b'E' => RoundAt::Significant(precision + 1),
+            _ => RoundAt::Significant(precision.max(1)),
         };
-        let mut decimal = Decimal::expand(Binary::of(number), cut);
+        let mut decimal = Decimal::expand(Binary::of(number), round_at);
         let unrounded_point = decimal.point;
-        decimal.round(cut);
+        decimal.round(round_at);
 
         let text = match self.letter {
             b'f' => self.plain(&decimal, precision as i64),

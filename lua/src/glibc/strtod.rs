@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use super::decimal::{Binary, Cut, Decimal, EXPONENT_MIN};
+use super::decimal::{Binary, Decimal, EXPONENT_MIN, RoundAt};
 use crate::nan;
 
 /// The standard library parses a number of up to this many digits in a short time.
@@ -188,7 +188,7 @@ fn round_long(decimal: &Decimal) -> f64 {
     // their midpoint.
     let Binary { mantissa, exponent } = Binary::of(lower);
     let middle = Binary { mantissa: 2 * mantissa + 1, exponent: exponent - 1 };
-    let middle = Decimal::expand(middle, Cut::Significant(decimal.digits.len()));
+    let middle = Decimal::expand(middle, RoundAt::Significant(decimal.digits.len()));
     let is_up = match decimal.point.cmp(&middle.point).then(decimal.digits.cmp(&middle.digits)) {
         Ordering::Equal => !middle.has_more && mantissa % 2 == 1,
         order => order.is_gt(),

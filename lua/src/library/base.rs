@@ -20,20 +20,20 @@ const SCAN_STEPS: usize = 8;
 
 /// The wrapper for a built-in function that takes constant time. It charges nothing beyond the cost
 /// of any call.
-const FLAT_PRICE: Native = |_| Ok(Builtin);
+const FLAT_COST: Native = |_| Ok(Builtin);
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("assert", |lua| if lua.is_true(1) { Ok(Values(lua.len())) } else { charge_scan(lua) }),
     ("collectgarbage", collect_garbage),
     ("error", |lua| charge_levels(lua, 2)),
-    ("gcinfo", FLAT_PRICE),
+    ("gcinfo", FLAT_COST),
     ("getfenv", |lua| charge_levels(lua, 1)),
-    ("getmetatable", FLAT_PRICE),
+    ("getmetatable", FLAT_COST),
     ("load", load),
     ("loadstring", |lua| compile(lua, lua.string(1)?.to_vec())),
     ("next", next),
     ("pcall", pcall),
-    ("rawequal", FLAT_PRICE),
+    ("rawequal", FLAT_COST),
     ("rawget", rawget),
     ("rawset", rawset),
     ("select", |lua| charge_scan_of(lua, 1..=1)),
@@ -41,7 +41,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("setmetatable", |lua| lua.check_writable(1).map(|()| Builtin)),
     ("tonumber", charge_scan),
     ("tostring", tostring),
-    ("type", FLAT_PRICE),
+    ("type", FLAT_COST),
     ("unpack", unpack),
     ("xpcall", xpcall),
 ];
@@ -54,12 +54,12 @@ pub(super) const ITERATORS: [(&str, Native, Native); 2] = [
 ];
 
 pub(super) const COROUTINE: &[(&str, Native)] = &[
-    ("create", FLAT_PRICE),
+    ("create", FLAT_COST),
     ("resume", |lua| lua.charge_code_scan().map(|()| Builtin)),
-    ("running", FLAT_PRICE),
-    ("status", FLAT_PRICE),
-    ("wrap", FLAT_PRICE),
-    ("yield", FLAT_PRICE),
+    ("running", FLAT_COST),
+    ("status", FLAT_COST),
+    ("wrap", FLAT_COST),
+    ("yield", FLAT_COST),
 ];
 
 /// Charges for a built-in function that reads each of its string arguments once.

@@ -29,8 +29,8 @@ fn bits(lua: &Stack<'_>, at: i32) -> Result<u32> {
     // Above 2^51, the bias trick that Redis uses gives different bits than a cast. Hash functions
     // in scripts compute products that large, and rely on those bits.
     let number = lua.number(at)?;
-    if lua.rules().follows_redis_in_corners {
-        return Ok(nan::settle(number + BIAS, number).to_bits() as u32);
+    if lua.rules().follows_redis_in_edge_cases {
+        return Ok(nan::normalize(number + BIAS, number).to_bits() as u32);
     }
     Ok(number.round_ties_even() as i64 as u32)
 }

@@ -217,7 +217,7 @@ impl Encoder {
 
         // In Redis, a key above `i32::MAX`, such as a timestamp in milliseconds, makes the table an
         // object.
-        if len > i32::MAX.into() && lua.rules().follows_redis_in_corners {
+        if len > i32::MAX.into() && lua.rules().follows_redis_in_edge_cases {
             return Ok(None);
         }
 

@@ -20,8 +20,8 @@ pub(super) fn decode(lua: &mut Stack<'_>) -> Result<Return> {
         return bad_argument(1, "expected 1 argument");
     }
     let text = lua.string(1)?;
-    let prices = &lua.rules().prices;
-    lua.spend(DECODE_STEPS + text.len() / prices.json_bytes_per_step)?;
+    let costs = &lua.rules().costs;
+    lua.spend(DECODE_STEPS + text.len() / costs.json_bytes_per_step)?;
 
     // The parser has a copy of the text, and one of its current string.
     let _copies = lua.hold(2 * text.len())?;
@@ -34,7 +34,7 @@ pub(super) fn decode(lua: &mut Stack<'_>) -> Result<Return> {
     let result = parser.push_value(lua, 0).and_then(|()| parser.expect(Token::End, "the end"));
 
     // The error can be ignored here: the meter remembers it, and fails the next charge.
-    let _ = lua.spend(parser.details * prices.json_detail);
+    let _ = lua.spend(parser.details * costs.json_detail);
     result.map(|()| Return::Values(1))
 }
 

@@ -55,7 +55,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
 /// Charges for one call of `pow`, `exp`, `log` or `log10`, and returns the dialect's
 /// implementations. If that exceeds the limit, the meter fails the next charge.
 fn charge_power(lua: &Stack<'_>) -> &'static Numbers {
-    let _ = lua.spend(lua.rules().prices.power_function);
+    let _ = lua.spend(lua.rules().costs.power_function);
     &lua.rules().numbers
 }
 
@@ -83,7 +83,7 @@ fn random(lua: &mut Stack<'_>) -> Result<Return> {
     let fraction = next_fraction(lua);
     // Bounds are clamped to 53 bits, so that ranges beyond 32 bits work too. The first dialect
     // clamps them to 32 bits.
-    let bound_max = if lua.rules().follows_redis_in_corners { 1 << 53 } else { i32::MAX.into() };
+    let bound_max = if lua.rules().follows_redis_in_edge_cases { 1 << 53 } else { i32::MAX.into() };
     let bound = |at| lua.number(at).map(|bound| (bound as i64).clamp(-bound_max - 1, bound_max));
     let (low, high) = match lua.len() {
         0 => return lua.return_one(Item::Number(fraction)),

@@ -49,7 +49,7 @@ pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
     open(lua, "cjson", json::FUNCTIONS)?;
     lua.push(Item::Null)?;
     set(lua, "null")?;
-    if lua.rules().follows_redis_in_corners {
+    if lua.rules().follows_redis_in_edge_cases {
         // `cjson.new()` returns the library itself, whose options last for one run.
         lua.push_copy(LIBRARY)?;
         lua.push_function(|lua| lua.push_upvalue(0).map(|()| Return::Values(1)), 1)?;
@@ -62,7 +62,7 @@ pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
         set(lua, name)?;
     }
 
-    if lua.rules().has_names_of_valkey {
+    if lua.rules().has_valkey_names {
         for (name, value) in redis::VALKEY_CONSTANTS {
             lua.push(*value)?;
             set(lua, name)?;
@@ -129,7 +129,7 @@ fn clock(lua: &mut Stack<'_>) -> Result<Return> {
 
     // The clock starts at zero even if the run's budget is not `STEPS_MAX`, except in the first
     // dialect.
-    let steps_taken = if lua.rules().follows_redis_in_corners {
+    let steps_taken = if lua.rules().follows_redis_in_edge_cases {
         lua.meter().steps_taken() as f64
     } else {
         STEPS_MAX as f64 - lua.meter().steps_left() as f64

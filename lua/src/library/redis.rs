@@ -94,14 +94,14 @@ fn execute(lua: &Stack<'_>) -> Result<Reply> {
             _ => return reject("Lua redis lib command arguments must be strings or integers"),
         };
         let is_string = matches!(argument, Cow::Borrowed(_));
-        let steps = if is_string { lua.rules().prices.string_argument } else { PRINT_STEPS };
+        let steps = if is_string { lua.rules().costs.string_argument } else { PRINT_STEPS };
         lua.spend(steps + argument.len() / ARGUMENT_BYTES_PER_STEP)?;
         arguments.push(argument);
     }
 
     let command: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
     let (reply, steps) = lua.with_host(|host| host.call(&command));
-    lua.review_limits(steps);
+    lua.refresh_limits(steps);
     lua.spend(steps as usize)?;
     Ok(reply)
 }

@@ -104,7 +104,7 @@ fn rep(lua: &mut Stack<'_>) -> Result<Return> {
 
 /// The cost of assembling a string of `bytes` from pieces, which is charged as four copies.
 pub(super) fn build_steps(lua: &Stack<'_>, bytes: usize) -> usize {
-    4 * bytes / lua.rules().prices.bytes_joined_per_step
+    4 * bytes / lua.rules().costs.bytes_joined_per_step
 }
 
 /// The offset in `text` at which a search begins. The third argument gives it as a position that

@@ -202,7 +202,7 @@ impl Stack<'_> {
         if source.starts_with(BYTECODE_MARK) {
             return fail("bytecode is not accepted");
         }
-        self.spend(COMPILE_STEPS + (self.rules().prices.compile)(source))?;
+        self.spend(COMPILE_STEPS + (self.rules().costs.compile)(source))?;
         super::portable::FOLDED_POW.set(self.rules().numbers.folded_pow);
         self.note_code(source.len(), 0);
 
@@ -260,7 +260,7 @@ impl Stack<'_> {
     /// Raises the cost of a pass over bytecode, if a newly compiled function makes it more
     /// expensive.
     fn note_code(&self, source_bytes: usize, instructions: usize) {
-        let steps = (self.rules().prices.code_scan)(source_bytes, instructions);
+        let steps = (self.rules().costs.code_scan)(source_bytes, instructions);
         self.shared.code_scan_steps.update(|old| old.max(steps));
     }
 }

@@ -59,10 +59,10 @@ pub(super) unsafe extern "C-unwind" fn before_instruction(
         if shared.meter.spend(1).is_ok() {
             let frame = Frame { state: state.cast(), shared };
             let previous_steps = frame.finish_previous() + shared.rehash_frame(state);
-            if shared.pace.is_due.get() {
+            if shared.gc_trigger.is_due.get() {
                 frame.make_room(0);
             }
-            let Some(steps) = frame.price() else {
+            let Some(steps) = frame.cost() else {
                 ffi::luaL_where(state, 0);
                 ffi::lua_pushlstring(state, READ_ONLY.as_ptr().cast(), READ_ONLY.len());
                 ffi::lua_concat(state, 2);
@@ -178,7 +178,7 @@ impl Frame<'_> {
 
     /// The cost of the next instruction, in addition to the one step that every instruction costs.
     /// Returns `None` if the instruction would change a library.
-    fn price(&self) -> Option<usize> {
+    fn cost(&self) -> Option<usize> {
         // SAFETY: Lua has fetched the instruction and moved its program counter past it.
         let code = unsafe { *(*self.state).next_instruction.sub(1) };
         let Instruction { opcode, a, b, c, bx } = Instruction::decode(code);
@@ -250,7 +250,7 @@ impl Frame<'_> {
         }
 
         // A string operand is parsed twice by `number`, and once by Lua.
-        self.shared.rules.prices.power + 3 * (self.parse_steps(base) + self.parse_steps(exponent))
+        self.shared.rules.costs.power + 3 * (self.parse_steps(base) + self.parse_steps(exponent))
     }
 
     /// The operand as a number, if it is a number or a string that Lua can parse as one.
@@ -318,7 +318,7 @@ impl Frame<'_> {
         match search.slot {
             Some((position, _)) if table.capacity() > LARGE_SLOTS => {
                 let distance = self.shared.last_position.replace(position).abs_diff(position);
-                if distance > NEAR_SLOTS { self.shared.rules.prices.far_access } else { 0 }
+                if distance > NEAR_SLOTS { self.shared.rules.costs.far_access } else { 0 }
             }
             _ => 0,
         }
@@ -342,7 +342,7 @@ impl Frame<'_> {
                 }
             }
         }
-        let copy_steps = bytes / self.shared.rules.prices.bytes_joined_per_step;
+        let copy_steps = bytes / self.shared.rules.costs.bytes_joined_per_step;
 
         // Lua joins the operands in a buffer, and copies that into the new string.
         self.make_room(2 * bytes);

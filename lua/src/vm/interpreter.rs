@@ -29,7 +29,7 @@ impl Vm {
         install: fn(&mut Stack<'_>) -> Result,
     ) -> (Self, Image) {
         let shared = Rc::new(Shared::new(rules));
-        shared.pace.reset(&shared.heap);
+        shared.gc_trigger.reset(&shared.heap);
         shared.meter.reset(STEPS_MAX);
 
         // SAFETY: `shared` lives as long as the state, and an empty heap has room for the
@@ -107,7 +107,7 @@ impl Vm {
             let host = mem::transmute::<Option<&mut dyn Host>, Option<NonNull<dyn Host>>>(host);
             shared.host.set(host);
             shared.heap.restore(image);
-            shared.pace.reset(&shared.heap);
+            shared.gc_trigger.reset(&shared.heap);
             let result = action(&mut Stack { state: self.state, shared });
             shared.heap.release();
             result

@@ -18,7 +18,7 @@ use std::ffi::c_void;
 use super::ffi::{self, lua_State};
 use super::heap::Heap;
 use super::meter::{Exceeded, MEMORY_BYTES_MAX};
-use super::shared::{Pace, Shared};
+use super::shared::{GcTrigger, Shared};
 use crate::context::Limits;
 
 /// A margin below the maximum heap size.
@@ -44,18 +44,18 @@ const STEPS_PER_COLLECTED_BLOCK: usize = 5;
 const BYTES_COLLECTED_PER_STEP: usize = 256;
 
 /// A guard that counts a buffer outside the heap as memory of the run until it is dropped.
-pub(crate) struct Held<'a> {
+pub(crate) struct BufferGuard<'a> {
     held_bytes: &'a Cell<usize>,
     before: usize,
 }
 
-impl Drop for Held<'_> {
+impl Drop for BufferGuard<'_> {
     fn drop(&mut self) {
         self.held_bytes.set(self.before);
     }
 }
 
-impl Pace {
+impl GcTrigger {
     /// Begins a run in a heap that has just been restored.
     pub(super) fn reset(&self, heap: &Heap) {
         self.peak_bytes.set(heap.len());
@@ -117,7 +117,7 @@ impl Shared {
         let Some(blocks) = self.heap.blocks() else { return Ok(()) };
 
         let fits = || bytes == 0 || blocks.has_room(bytes, self.crowded_bytes());
-        if self.pace.is_due.get()
+        if self.gc_trigger.is_due.get()
             || blocks.usage().bytes + bytes > self.meter.memory_bytes_max()
             || !fits()
         {
@@ -156,7 +156,7 @@ impl Shared {
             ffi::lua_gc(state, ffi::LUA_GCSTEP, 0);
             ffi::lua_gc(state, ffi::LUA_GCSTOP, 0);
         }
-        self.pace.schedule(blocks.usage().bytes, self.meter.memory_bytes_max());
+        self.gc_trigger.schedule(blocks.usage().bytes, self.meter.memory_bytes_max());
         Ok(())
     }
 
@@ -168,15 +168,15 @@ impl Shared {
     }
 
     /// Counts `bytes` outside the heap until the result is dropped.
-    pub(super) fn hold(&self, bytes: usize) -> Result<Held<'_>, Exceeded> {
+    pub(super) fn hold(&self, bytes: usize) -> Result<BufferGuard<'_>, Exceeded> {
         self.check_outside(bytes)?;
         let before = self.held_bytes.replace(self.held_bytes.get() + bytes);
-        Ok(Held { held_bytes: &self.held_bytes, before })
+        Ok(BufferGuard { held_bytes: &self.held_bytes, before })
     }
 
     #[inline]
     fn check_outside(&self, bytes: usize) -> Result<(), Exceeded> {
-        let total = self.pace.peak_bytes.get() + self.held_bytes.get() + bytes;
+        let total = self.gc_trigger.peak_bytes.get() + self.held_bytes.get() + bytes;
         if self.heap.blocks().is_some() {
             self.meter
                 .require(total <= RUN_FACTOR * self.meter.memory_bytes_max(), Exceeded::Memory)?;
@@ -198,13 +198,13 @@ impl Shared {
         };
 
         let is_crowded = top > old_top.max(self.crowded_bytes());
-        if is_crowded || blocks.usage().bytes > self.pace.used_bytes_max.get() {
-            self.pace.is_due.set(true);
+        if is_crowded || blocks.usage().bytes > self.gc_trigger.used_bytes_max.get() {
+            self.gc_trigger.is_due.set(true);
             let _ = self.meter.require(top <= self.heap_bytes_max(), Exceeded::Memory);
         }
 
-        let old_peak = self.pace.peak_bytes.get();
-        self.pace.peak_bytes.set(old_peak.max(top));
+        let old_peak = self.gc_trigger.peak_bytes.get();
+        self.gc_trigger.peak_bytes.set(old_peak.max(top));
         top.saturating_sub(old_peak) / FRESH_BYTES_PER_STEP
     }
 }
@@ -227,7 +227,7 @@ pub(super) unsafe extern "C" fn allocate(
     if len > 0 {
         let _ = shared.meter.require(!new.is_null(), Exceeded::Memory);
         let growth_steps = shared.note_growth(old_top);
-        let byte_steps = len >> shared.rules.prices.bytes_allocated_per_step.ilog2();
+        let byte_steps = len >> shared.rules.costs.bytes_allocated_per_step.ilog2();
         let _ = shared.meter.spend(ALLOCATION_STEPS + byte_steps + growth_steps);
     }
     new.cast()

@@ -52,7 +52,7 @@ pub(crate) struct Meter {
     steps_max: Cell<u64>,
     steps_left: Cell<u64>,
     /// What the host has allowed beyond [`MEMORY_BYTES_MAX`].
-    further_bytes: Cell<usize>,
+    extra_bytes: Cell<usize>,
     /// The first limit that the run exceeded. It stays set until the next run.
     exceeded: Cell<Option<Exceeded>>,
 }
@@ -62,7 +62,7 @@ impl Meter {
     pub(super) fn reset(&self, steps: u64) {
         self.steps_max.set(steps);
         self.steps_left.set(steps);
-        self.further_bytes.set(0);
+        self.extra_bytes.set(0);
         self.exceeded.set(None);
     }
 
@@ -71,13 +71,13 @@ impl Meter {
         let further_steps = steps.saturating_sub(self.steps_max.get());
         self.steps_max.update(|it| it + further_steps);
         self.steps_left.update(|it| it + further_steps);
-        self.further_bytes.update(|it| it.max(memory_bytes.saturating_sub(MEMORY_BYTES_MAX)));
+        self.extra_bytes.update(|it| it.max(memory_bytes.saturating_sub(MEMORY_BYTES_MAX)));
     }
 
     /// The most memory for live values.
     #[inline]
     pub(super) fn memory_bytes_max(&self) -> usize {
-        MEMORY_BYTES_MAX + self.further_bytes.get()
+        MEMORY_BYTES_MAX + self.extra_bytes.get()
     }
 
     pub(crate) fn steps_left(&self) -> u64 {

@@ -126,7 +126,7 @@ static __inline__ int oarlock_iscntrl(int c) { return (c >= 0 && c < ' ') || c =
 #define localeconv() ((struct lconv *)NULL)
 
 
-/* Allocations. Scripts see their number and their order, in prices and in addresses. */
+/* Allocations. Scripts see their number and their order, in costs and in addresses. */
 
 /* Lua builds a long string from pieces of `BUFSIZ` bytes. This is the GNU C library's value. */
 #undef LUAL_BUFFERSIZE

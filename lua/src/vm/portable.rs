@@ -31,20 +31,20 @@ unsafe extern "C" fn oarlock_frexp(number: f64, exponent: *mut c_int) -> f64 {
     let (fraction, twos) = libm::frexp(number);
     // SAFETY: the caller vouches for the pointer.
     unsafe { exponent.write(twos) };
-    nan::settle(fraction, number)
+    nan::normalize(fraction, number)
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn oarlock_ldexp(number: f64, exponent: c_int) -> f64 {
-    nan::settle(libm::ldexp(number, exponent), number)
+    nan::normalize(libm::ldexp(number, exponent), number)
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn oarlock_modf(number: f64, whole: *mut f64) -> f64 {
     let (fraction, whole_part) = libm::modf(number);
     // SAFETY: the caller vouches for the pointer.
-    unsafe { whole.write(nan::settle(whole_part, number)) };
-    nan::settle(fraction, number)
+    unsafe { whole.write(nan::normalize(whole_part, number)) };
+    nan::normalize(fraction, number)
 }
 
 #[unsafe(no_mangle)]

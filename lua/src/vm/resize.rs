@@ -28,7 +28,7 @@ pub(super) struct Insertion {
 impl Shared {
     /// Predicts the cost of inserting `key`, which has no slot in `table` yet.
     pub(super) fn insertion(&self, table: &Table, key: &Value) -> Insertion {
-        let is_exact = self.rules.prices.foresees_resize;
+        let is_exact = self.rules.costs.predicts_resize;
         if is_exact && table.has_node_for(key) {
             return Insertion::default();
         }

@@ -16,7 +16,7 @@ pub(super) const READ_ONLY: &str = "Attempt to modify a readonly table";
 
 /// Decides when the next collection is due.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct GcTrigger {
     pub(super) is_due: Cell<bool>,
     /// A collection is due when more bytes than these are in use.
     pub(super) used_bytes_max: Cell<usize>,
@@ -27,7 +27,7 @@ pub(super) struct Pace {
 pub(super) struct Shared {
     pub(super) rules: &'static Rules,
     pub(super) heap: Heap,
-    pub(super) pace: Pace,
+    pub(super) gc_trigger: GcTrigger,
     /// The bytes outside the heap that running library functions hold.
     pub(super) held_bytes: Cell<usize>,
     pub(super) meter: Meter,
@@ -66,7 +66,7 @@ impl Shared {
         Self {
             rules,
             heap: Heap::new(rules.memory),
-            pace: Pace::default(),
+            gc_trigger: GcTrigger::default(),
             held_bytes: Cell::default(),
             meter: Meter::default(),
             settings: Cell::new(Settings::new(0)),

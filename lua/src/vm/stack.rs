@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::ptr;
 
 use super::ffi::{self, lua_State};
-use super::memory::Held;
+use super::memory::BufferGuard;
 use super::meter::{BYTES_SCANNED_PER_STEP, Exceeded, Meter};
 use super::objects::{State, Value};
 use super::shared::Shared;
@@ -99,7 +99,7 @@ impl<'a> Stack<'a> {
     }
 
     /// Counts `bytes` outside Lua's heap as memory of the run until the result is dropped.
-    pub(crate) fn hold(&self, bytes: usize) -> Result<Held<'a>> {
+    pub(crate) fn hold(&self, bytes: usize) -> Result<BufferGuard<'a>> {
         Ok(self.shared.hold(bytes)?)
     }
 
@@ -136,7 +136,7 @@ impl<'a> Stack<'a> {
     }
 
     /// Asks the host for higher limits, before the run is charged `steps_due`.
-    pub(crate) fn review_limits(&self, steps_due: u64) {
+    pub(crate) fn refresh_limits(&self, steps_due: u64) {
         let steps_taken = self.meter().steps_taken().saturating_add(steps_due);
         if let Some(limits) = self.with_host(|host| host.limits(steps_taken)) {
             self.shared.raise_limits(limits);

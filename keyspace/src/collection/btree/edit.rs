@@ -10,12 +10,12 @@
 
 use std::ops::Range;
 
-use super::search::{Path, Place};
+use super::search::{Location, Path};
 use crate::collection::chunks::{Chunks, Found};
 use crate::collection::node::{
     self, Child, Element, Elements, LEAF_BYTES_MAX, Located, element_at,
 };
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 
 /// A change to adjacent elements of one leaf, or a *cut*, which removes adjacent whole leaves from one branch.
 pub(super) struct Edit<'e, 'c> {
@@ -33,23 +33,23 @@ pub(super) struct Edit<'e, 'c> {
 }
 
 impl<'e, 'c> Edit<'e, 'c> {
-    pub(super) fn inserting(place: Place<'_, 'c>, element: Element<'e>) -> Self {
-        let bytes_max = node::bytes_max(place.leaf, 0);
-        let overflows = place.leaf.len() + element.node_bytes() > bytes_max;
+    pub(super) fn inserting(location: Location<'_, 'c>, element: Element<'e>) -> Self {
+        let bytes_max = node::bytes_max(location.leaf, 0);
+        let overflows = location.leaf.len() + element.node_bytes() > bytes_max;
         Self {
-            span: place.offset..place.offset,
+            span: location.offset..location.offset,
             removed: 0,
             inserted: Some(element),
-            begins_leaf: (overflows && place.is_at_edge) || place.leaf.len() > bytes_max,
+            begins_leaf: (overflows && location.is_at_edge) || location.leaf.len() > bytes_max,
             only_chunk: None,
-            path: place.path,
+            path: location.path,
             height: 0,
         }
     }
 
-    pub(super) fn replacing(place: Place<'_, 'c>, element: Element<'e>) -> Self {
-        let Place { leaf, chunk, .. } = place;
-        let removing = Self::removing(place, 1);
+    pub(super) fn replacing(location: Location<'_, 'c>, element: Element<'e>) -> Self {
+        let Location { leaf, chunk, .. } = location;
+        let removing = Self::removing(location, 1);
 
         let bytes_max = node::bytes_max(leaf, 0);
         let new_len = leaf.len() - removing.span.len() + element.node_bytes();
@@ -57,14 +57,15 @@ impl<'e, 'c> Edit<'e, 'c> {
         Self { inserted: Some(element), only_chunk: chunk.filter(|_| is_in_shape), ..removing }
     }
 
-    /// Removes `count` elements from `place` on, or as many as its leaf has.
-    pub(super) fn removing(place: Place<'_, 'c>, count: usize) -> Self {
-        let elements = Elements::at(place.leaf, place.offset).take(count);
-        let (last, located) = elements.enumerate().last().expect("the place has an element");
+    /// Removes `count` elements from `location` on, or as many as its leaf has.
+    pub(super) fn removing(location: Location<'_, 'c>, count: usize) -> Self {
+        let elements = Elements::at(location.leaf, location.offset).take(count);
+        let (last, located) =
+            elements.enumerate().last().expect("there is an element at this location");
         Self {
-            path: place.path,
+            path: location.path,
             height: 0,
-            span: place.offset..located.span.end,
+            span: location.offset..located.span.end,
             removed: last + 1,
             inserted: None,
             begins_leaf: false,
@@ -72,12 +73,12 @@ impl<'e, 'c> Edit<'e, 'c> {
         }
     }
 
-    /// Removes whole leaves from `place` on, with at most `count` elements in total and from one branch only. Also
+    /// Removes whole leaves from `location` on, with at most `count` elements in total and from one branch only. Also
     /// returns their chunk numbers.
     ///
-    /// Returns `None` unless `place` is at the start of a leaf that is not the root, and that is removed entirely.
-    pub(super) fn cutting(place: &Place<'_, 'c>, count: usize) -> Option<(Self, Vec<u64>)> {
-        let (&(offset, _), path) = place.path.split_last().filter(|_| place.offset == 0)?;
+    /// Returns `None` unless `location` is at the start of a leaf that is not the root, and that is removed entirely.
+    pub(super) fn cutting(location: &Location<'_, 'c>, count: usize) -> Option<(Self, Vec<u64>)> {
+        let (&(offset, _), path) = location.path.split_last().filter(|_| location.offset == 0)?;
         let mut cut = Self {
             path: path.into(),
             height: 1,
@@ -89,7 +90,7 @@ impl<'e, 'c> Edit<'e, 'c> {
         };
 
         let mut leaves = Vec::new();
-        for located in Elements::at(place.branch, offset) {
+        for located in Elements::at(location.branch, offset) {
             let Child { chunk, len } = located.child();
             if cut.removed + len > count {
                 break;

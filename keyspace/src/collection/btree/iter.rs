@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::search::{Root, Target};
 use crate::collection::chunks::Chunks;
 use crate::collection::node::{Element, Elements};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::OpError;
 
 /// An iterator over a range of ranks. Once the command's budget is spent, each item is an error.
@@ -31,8 +31,8 @@ impl<'s> Iter<'s> {
             if let Some(located) = self.front.next() {
                 return Ok(located.element);
             }
-            let place = self.root.find(self.chunks, Target::Rank(rank))?;
-            self.front = Elements::at(place.leaf, place.offset);
+            let location = self.root.find(self.chunks, Target::Rank(rank))?;
+            self.front = Elements::at(location.leaf, location.offset);
         }
     }
 
@@ -42,11 +42,11 @@ impl<'s> Iter<'s> {
             if let Some(element) = self.back.pop() {
                 return Ok(element);
             }
-            let place = self.root.find(self.chunks, Target::Rank(rank))?;
-            self.chunks.budget().count(Work::SearchNode { elements: place.rank_in_leaf });
+            let location = self.root.find(self.chunks, Target::Rank(rank))?;
+            self.chunks.budget().count(Work::SearchNode { elements: location.rank_in_leaf });
 
-            let up_to_rank = Elements::of(place.leaf).take(place.rank_in_leaf + 1);
-            let unwanted = place.rank_in_leaf.saturating_sub(self.ranks.len());
+            let up_to_rank = Elements::of(location.leaf).take(location.rank_in_leaf + 1);
+            let unwanted = location.rank_in_leaf.saturating_sub(self.ranks.len());
             self.back.extend(up_to_rank.skip(unwanted).map(|located| located.element));
         }
     }

@@ -25,7 +25,7 @@ use crate::collection::chunks::Chunks;
 use crate::collection::node::{Element, Elements, element_at};
 use crate::database::SPARE_ROOM_DIVISOR;
 use crate::encoding::{put_varint, take_varint};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::OpError;
 use edit::Edit;
 pub(crate) use iter::Iter;
@@ -228,10 +228,11 @@ impl BTree<'_> {
         let len_after = self.len - ranks.end.min(self.len).saturating_sub(ranks.start);
         let cuts = self.len - len_after >= CUT_LEN_MIN && chunks.budget().rules.works_in_bulk;
         while self.len > len_after {
-            let place = self.root().find(chunks, Target::Rank(ranks.start))?;
+            let location = self.root().find(chunks, Target::Rank(ranks.start))?;
             let count = self.len - len_after;
-            let cut = cuts.then(|| Edit::cutting(&place, count)).flatten();
-            let (edit, leaves) = cut.unwrap_or_else(|| (Edit::removing(place, count), Vec::new()));
+            let cut = cuts.then(|| Edit::cutting(&location, count)).flatten();
+            let (edit, leaves) =
+                cut.unwrap_or_else(|| (Edit::removing(location, count), Vec::new()));
             for leaf in leaves {
                 chunks.cut_off(leaf);
             }
@@ -264,22 +265,25 @@ impl BTree<'_> {
         element: Element<'_>,
     ) -> Result<bool, OpError> {
         charge_element(chunks, element)?;
-        let place = self.root().find(chunks, Target::Key(element.key))?;
-        let is_new = place.found.is_none();
+        let location = self.root().find(chunks, Target::Key(element.key))?;
+        let is_new = location.found.is_none();
 
-        let edit =
-            if is_new { Edit::inserting(place, element) } else { Edit::replacing(place, element) };
+        let edit = if is_new {
+            Edit::inserting(location, element)
+        } else {
+            Edit::replacing(location, element)
+        };
         self.apply(chunks, &edit);
         Ok(is_new)
     }
 
     /// Removes the element with this key. Returns whether there was one.
     pub(crate) fn remove(&mut self, chunks: &mut Chunks<'_>, key: &[u8]) -> Result<bool, OpError> {
-        let place = self.root().find(chunks, Target::Key(key))?;
-        if place.found.is_none() {
+        let location = self.root().find(chunks, Target::Key(key))?;
+        if location.found.is_none() {
             return Ok(false);
         }
-        let edit = Edit::removing(place, 1);
+        let edit = Edit::removing(location, 1);
         self.apply(chunks, &edit);
         Ok(true)
     }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::bytes::warm;
 use crate::collection::chunks::{Chunks, Found};
 use crate::collection::node::{Elements, Located, SEPARATOR_BYTES_MAX, element_at, head_of};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::OpError;
 
 /// The path from the root to a leaf. For each branch, it has the offset of the chosen child, and the `Found` handle
@@ -33,7 +33,7 @@ pub(super) struct Root<'s> {
 }
 
 /// The result of a search.
-pub(super) struct Place<'s, 'c> {
+pub(super) struct Location<'s, 'c> {
     pub(super) path: Path<'c>,
     pub(super) leaf: &'s [u8],
     /// The branch above the leaf; empty if the leaf is the root.
@@ -43,11 +43,11 @@ pub(super) struct Place<'s, 'c> {
     /// Where in the leaf the target is, or belongs.
     pub(super) offset: usize,
     pub(super) found: Option<Located<'s>>,
-    /// How many elements of the tree come before the place.
+    /// How many elements of the tree come before this location.
     pub(super) rank: usize,
     /// How many of them are in the same leaf.
     pub(super) rank_in_leaf: usize,
-    /// Whether the place is before the first element of the tree, or after the last.
+    /// Whether this location is before the first element of the tree, or after the last.
     pub(super) is_at_edge: bool,
 }
 
@@ -56,7 +56,7 @@ impl<'s> Root<'s> {
         self,
         chunks: &'s Chunks<'c>,
         target: Target<'_>,
-    ) -> Result<Place<'s, 'c>, OpError> {
+    ) -> Result<Location<'s, 'c>, OpError> {
         chunks.budget().check_spent()?;
 
         let mut path = Path::new();
@@ -65,7 +65,7 @@ impl<'s> Root<'s> {
         let mut branch = &[][..];
         let mut rank = 0;
         while subtree.height > 0 {
-            let (located, passed) = match target {
+            let (located, skipped) = match target {
                 Target::Rank(wanted) => subtree.child_with_rank(chunks, wanted - rank),
                 Target::Key(key) => subtree.child_with_key(chunks, key),
             };
@@ -73,7 +73,7 @@ impl<'s> Root<'s> {
             let (node, found) = chunks.find(child.chunk);
             path.push((located.span.start, found));
             chunk = Some(child.chunk);
-            rank += passed;
+            rank += skipped;
             branch = subtree.node;
             subtree = Self { node, height: subtree.height - 1, len: child.len };
         }
@@ -92,7 +92,7 @@ impl<'s> Root<'s> {
             Target::Key(key) => next.element.key == key,
         });
         let is_at_edge = rank == 0 || rank == self.len;
-        Ok(Place {
+        Ok(Location {
             path,
             leaf: subtree.node,
             branch,
@@ -113,20 +113,20 @@ impl<'s> Root<'s> {
     /// The child that contains this rank, or else the last child, and the number of elements before it.
     fn child_with_rank(self, chunks: &Chunks<'_>, rank: usize) -> (Located<'s>, usize) {
         let mut children = Elements::of(self.node);
-        let mut passed = 0;
+        let mut skipped = 0;
         let mut elements = 0;
         loop {
-            let run = children.pass_children_within(rank - passed);
-            passed += run.len;
+            let run = children.skip_children_within(rank - skipped);
+            skipped += run.len;
             elements += run.children;
 
             let located = children.next().expect("a branch has a child");
             let len = located.child().len;
-            if rank < passed + len || located.span.end == self.node.len() {
+            if rank < skipped + len || located.span.end == self.node.len() {
                 chunks.budget().count(Work::SearchNode { elements });
-                return (located, passed);
+                return (located, skipped);
             }
-            passed += len;
+            skipped += len;
             elements += 1;
         }
     }
@@ -135,25 +135,25 @@ impl<'s> Root<'s> {
     fn child_with_key(self, chunks: &'s Chunks<'_>, key: &[u8]) -> (Located<'s>, usize) {
         // The first child holds all keys below the second child's separator, so its own separator is ignored.
         let mut children = Elements::of(self.node);
-        let mut passed = 0;
+        let mut skipped = 0;
         let mut elements = 1;
         loop {
             let run =
-                head_of(key).map(|head| children.pass_children_before(head)).unwrap_or_default();
-            passed += run.len;
+                head_of(key).map(|head| children.skip_children_before(head)).unwrap_or_default();
+            skipped += run.len;
             elements += run.children;
 
             let child = children.next().expect("a branch has a child");
             let separator = children.clone().next().map(|next| next.element.key);
             let Some(separator) = separator.filter(|it| compare(it, key).is_le()) else {
                 chunks.budget().count(Work::SearchNode { elements });
-                return (child, passed);
+                return (child, skipped);
             };
             if may_be_cut_from(separator, key) {
                 let (child, more) = self.child_among_cut(chunks, child.span.start, key);
-                return (child, passed + more);
+                return (child, skipped + more);
             }
-            passed += child.child().len;
+            skipped += child.child().len;
             elements += 1;
         }
     }
@@ -175,8 +175,8 @@ impl<'s> Root<'s> {
         let nth = children[1..].partition_point(|child| {
             may_be_cut_from(child.element.key, key) && self.begins_at_or_below(chunks, child, key)
         });
-        let passed = children[..nth].iter().map(|located| located.child().len).sum();
-        (children[nth].clone(), passed)
+        let skipped = children[..nth].iter().map(|located| located.child().len).sum();
+        (children[nth].clone(), skipped)
     }
 
     /// Whether the first element below `child` is not above `key`.
@@ -199,10 +199,10 @@ impl<'s> Root<'s> {
     fn first_element_from(self, key: &[u8]) -> (usize, Option<Located<'s>>) {
         warm(self.node);
         let mut elements = Elements::of(self.node);
-        let first = head_of(key).map_or(0, |head| elements.pass_keys_below(head));
+        let first = head_of(key).map_or(0, |head| elements.skip_keys_below(head));
         match (first..).zip(elements).find(|(_, located)| compare(located.element.key, key).is_ge())
         {
-            Some((passed, located)) => (passed, Some(located)),
+            Some((skipped, located)) => (skipped, Some(located)),
             None => (self.len, None),
         }
     }

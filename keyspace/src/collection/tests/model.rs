@@ -30,7 +30,7 @@ impl<'a> Body<'a> for Trees<'a> {
         self.dict.write(out);
     }
 
-    fn is_gone(&self) -> bool {
+    fn deletes_key(&self) -> bool {
         false
     }
 }

@@ -245,7 +245,7 @@ fn pttl(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// In how many milliseconds `key` expires; or [`NO_EXPIRY`], or [`NO_SUCH_KEY`].
 pub(crate) fn millis_to_live(data: &mut Database<'_>, key: &[u8]) -> Result<i64, OpError> {
     data.budget.charge_operation()?;
-    Ok(tell_deadline(data, key, |deadline| data.clock.millis_until(deadline)))
+    Ok(report_deadline(data, key, |deadline| data.clock.millis_until(deadline)))
 }
 
 /// `EXPIRETIME key`
@@ -255,18 +255,18 @@ fn expiretime(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         let unix_millis = context.data.clock.unix_millis_of(deadline);
         unix_millis.saturating_add(HALF_SECOND_MILLIS.into()) / 1000
     };
-    Ok(Reply::Integer(tell_deadline(&context.data, key, unix_seconds)))
+    Ok(Reply::Integer(report_deadline(&context.data, key, unix_seconds)))
 }
 
 /// `PEXPIRETIME key`
 fn pexpiretime(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let unix_millis = |deadline| context.data.clock.unix_millis_of(deadline);
-    Ok(Reply::Integer(tell_deadline(&context.data, key, unix_millis)))
+    Ok(Reply::Integer(report_deadline(&context.data, key, unix_millis)))
 }
 
 /// The deadline of `key` as `convert` expresses it; or [`NO_EXPIRY`], or [`NO_SUCH_KEY`].
-fn tell_deadline(data: &Database<'_>, key: &[u8], convert: impl FnOnce(u64) -> u64) -> i64 {
+fn report_deadline(data: &Database<'_>, key: &[u8], convert: impl FnOnce(u64) -> u64) -> i64 {
     let Some(value) = data.value(key) else { return NO_SUCH_KEY };
     let Some(deadline) = value.deadline else { return NO_EXPIRY };
     convert(deadline).try_into().unwrap_or(i64::MAX)

@@ -187,7 +187,7 @@ fn rename_key(
     let is_renamed = (destination.is_free(data) && data.rename_in_slot(source, destination.key)?)
         || (copy_key(data, source, &destination)? && data.remove(source));
     if is_renamed {
-        data.keyspace().usage.pass_on(&data.key(source), &data.key(destination.key));
+        data.keyspace().usage.transfer_frequency(&data.key(source), &data.key(destination.key));
         data.notify(EventClass::Generic, "rename_from", source);
         destination.notify(data, "rename_to");
     }

@@ -21,7 +21,7 @@ pub(super) struct Deadlines<'a> {
 
 impl Default for Deadlines<'_> {
     fn default() -> Self {
-        let times = FieldTimes { origin: 0, first: NEVER, last: i64::MIN, seam: None };
+        let times = FieldTimes { origin: 0, first: NEVER, last: i64::MIN, kind_boundary: None };
         Self { times, by_field: Dict::default(), by_time: BTree::default() }
     }
 }
@@ -94,13 +94,13 @@ impl<'a> Deadlines<'a> {
         self.by_time.rank_of(chunks, &encode(ABSOLUTE_TIMES))
     }
 
-    /// Updates the `seam`: the last relative time and the first absolute time, if the hash has both kinds.
-    fn find_seam(&mut self, chunks: &Chunks<'_>) -> Result<(), OpError> {
-        self.times.seam = None;
+    /// Updates the `kind_boundary`: the last relative time and the first absolute time, if the hash has both kinds.
+    fn update_kind_boundary(&mut self, chunks: &Chunks<'_>) -> Result<(), OpError> {
+        self.times.kind_boundary = None;
         if self.times.first < ABSOLUTE_TIMES && ABSOLUTE_TIMES <= self.times.last {
             let rank = self.count_relative(chunks)?;
             let times = self.time_at(chunks, rank - 1)?.zip(self.time_at(chunks, rank)?);
-            self.times.seam = times.map(Into::into);
+            self.times.kind_boundary = times.map(Into::into);
         }
         Ok(())
     }
@@ -123,7 +123,7 @@ impl<'a> Deadlines<'a> {
             .insert(chunks, Element { key: &[&encode(time), field].concat(), value: &[] })?;
         self.times.first = self.times.first.min(time);
         self.times.last = self.times.last.max(time);
-        self.find_seam(chunks)
+        self.update_kind_boundary(chunks)
     }
 
     /// Returns the deadline that `field` had.
@@ -134,7 +134,7 @@ impl<'a> Deadlines<'a> {
     ) -> Result<Option<u64>, OpError> {
         let Some(time) = self.remove_from_order(chunks, field)? else { return Ok(None) };
         self.by_field.remove(chunks, field)?;
-        self.find_seam(chunks)?;
+        self.update_kind_boundary(chunks)?;
         Ok(Some(self.times.deadline_of(time)))
     }
 

@@ -55,25 +55,25 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
         name: "httl",
         summary: "Tells in how many seconds fields of a hash expire",
-        handler: |context, args| tell_deadlines(context, args, TimeForm::Seconds),
+        handler: |context, args| report_deadlines(context, args, TimeForm::Seconds),
         ..READING
     },
     DataCommand {
         name: "hpttl",
         summary: "Tells in how many milliseconds fields of a hash expire",
-        handler: |context, args| tell_deadlines(context, args, TimeForm::Millis),
+        handler: |context, args| report_deadlines(context, args, TimeForm::Millis),
         ..READING
     },
     DataCommand {
         name: "hexpiretime",
         summary: "Tells when fields of a hash expire, in Unix seconds",
-        handler: |context, args| tell_deadlines(context, args, TimeForm::UnixSeconds),
+        handler: |context, args| report_deadlines(context, args, TimeForm::UnixSeconds),
         ..READING
     },
     DataCommand {
         name: "hpexpiretime",
         summary: "Tells when fields of a hash expire, in Unix milliseconds",
-        handler: |context, args| tell_deadlines(context, args, TimeForm::UnixMillis),
+        handler: |context, args| report_deadlines(context, args, TimeForm::UnixMillis),
         ..READING
     },
     DataCommand {
@@ -147,7 +147,11 @@ fn set_deadlines(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) 
 }
 
 /// `HTTL key FIELDS count field [field …]`, for a time of any form. As in Redis, seconds are rounded up.
-fn tell_deadlines(context: &mut Context<'_>, mut args: Args<'_>, form: TimeForm) -> CommandResult {
+fn report_deadlines(
+    context: &mut Context<'_>,
+    mut args: Args<'_>,
+    form: TimeForm,
+) -> CommandResult {
     let data = &context.data;
     let hash = Hash::open_or_new(data, args.take()?)?;
     let millis_left = |deadline: u64| data.clock.millis_until(deadline);

@@ -74,7 +74,7 @@ impl<'a> Options<'a> {
         let mut options = Self::default();
         while let Some(word) = args.take_optional() {
             let option = word.to_ascii_uppercase();
-            match (option.as_slice(), TimeForm::of_option(&option)) {
+            match (option.as_slice(), TimeForm::from_option(&option)) {
                 (_, Some(form)) => {
                     let deadline = take_deadline(&mut args, form, data)?;
                     set_once(&mut options.lifetime, Lifetime::Until(deadline), times)?;

@@ -58,7 +58,7 @@ impl Keyspace {
 fn sweep_listed(data: &mut Database<'_>, record: &Key) -> usize {
     let key = record.listed_key();
     let keyspace = data.keyspace_mut();
-    keyspace.write_own(record, None);
+    keyspace.write_internal(record, None);
 
     let value = keyspace.tree.get(&key).unwrap_or_default();
     if keyspace.has_passed(value.deadline.filter(|deadline| unix_time_in(*deadline).is_some())) {

@@ -39,7 +39,7 @@ impl<'a> Body<'a> for HashBody<'a> {
         self.fields.write(out);
     }
 
-    fn is_gone(&self) -> bool {
+    fn deletes_key(&self) -> bool {
         self.fields.len() == 0
     }
 }

@@ -11,7 +11,7 @@
 //! ```
 
 use super::registers::{REGISTERS, Registers, Update};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 
 const HEADER_BYTES: usize = 16;
 const EMPTY_HEADER: &[u8; HEADER_BYTES] = b"HYLL\0\0\0\0\0\0\0\0\0\0\0\0";

@@ -143,15 +143,15 @@ const LISTS: Source = Source::Elements {
     len: |data, key| Ok(List::open(data, key)?.map_or(0, |list| list.len())),
 };
 
-const POP: Waiting = Waiting { parse: Wait::of_pop, source: LISTS };
+const POP: Waiting = Waiting { parse: Wait::parse_pop, source: LISTS };
 const MULTI_POP: Waiting =
-    Waiting { parse: |arguments| Wait::of_multi_pop(arguments, End::parse), source: LISTS };
+    Waiting { parse: |arguments| Wait::parse_multi_pop(arguments, End::parse), source: LISTS };
 const MOVE: Waiting = Waiting { parse: wait_of_move, source: LISTS };
 
 /// Parses the blocking arguments of `command source destination [end end] timeout`. The call waits only for the source.
 fn wait_of_move(arguments: &[Bytes]) -> Option<Wait> {
     let [_, _, _, ends @ .., _] = arguments else { return None };
-    let wait = Wait::of_pop(arguments)?;
+    let wait = Wait::parse_pop(arguments)?;
     ends.iter().all(|end| End::parse(end).is_ok()).then_some(Wait { keys: 1..2, ..wait })
 }
 
@@ -239,7 +239,7 @@ fn pop_first<'a>(
         let Some(mut list) = List::open(data, key)? else { continue };
         // The iterator is lazy, so the range is read only if the lease check needs the elements' lengths.
         let wanted = std::iter::once_with(|| list.range(list.ranks_at(end, count))).flatten();
-        data.check_room_for_delivery(wanted.map(|element| Ok(element?.len())))?;
+        data.check_delivery_capacity(wanted.map(|element| Ok(element?.len())))?;
         let mut reset_marks = std::mem::take(&mut list.body.reset_marks);
         let elements = list.pop(end, count)?;
         if count > 0 {

@@ -31,7 +31,7 @@ impl<'a> Body<'a> for ListBody<'a> {
         self.reset_marks.write(out);
     }
 
-    fn is_gone(&self) -> bool {
+    fn deletes_key(&self) -> bool {
         self.elements.is_empty()
     }
 }

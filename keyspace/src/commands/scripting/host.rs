@@ -4,12 +4,12 @@ use oarlock_lua as lua;
 use oarlock_sync::large_work;
 
 use super::connection::{CONNECTION_COMMANDS, not_allowed, wrong_arity};
-use super::replies::Handover;
+use super::replies::ReplyStream;
 use crate::commands::args::RunningArguments;
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
-use crate::level::prices::Call;
+use crate::level::costs::Call;
 use crate::level::three::reserve::Full;
 use crate::operation::Protocol;
 
@@ -26,7 +26,7 @@ pub(super) struct Host<'a, 'b> {
     pub(super) declared_scope: Option<Scope>,
     /// The budget limit that the last command exceeded, if any. The script is then aborted and rolled back.
     pub(super) exceeded: Option<OpError>,
-    pub(super) handover: Handover,
+    pub(super) reply_stream: ReplyStream,
 }
 
 impl lua::Host for Host<'_, '_> {
@@ -41,7 +41,7 @@ impl lua::Host for Host<'_, '_> {
         let written_before = self.written_bytes();
 
         let level = self.context.data.level();
-        let (allowed, check_steps) = self.check_rights(&arguments);
+        let (allowed, check_steps) = self.check_permissions(&arguments);
         let (result, command) = match (allowed, self.context.commands.resolve_at(level, &arguments))
         {
             (Err(error), _) => (Err(error), ""),
@@ -70,8 +70,8 @@ impl lua::Host for Host<'_, '_> {
         };
         let steps = if self.exceeded.is_some() { u64::MAX } else { steps as u64 + check_steps };
         let reply =
-            result.unwrap_or_else(|error| error.worded_by(level.rules(), &budget.limits).into());
-        (self.handover.begin(reply), steps)
+            result.unwrap_or_else(|error| error.reworded_for(level.rules(), &budget.limits).into());
+        (self.reply_stream.begin(reply), steps)
     }
 
     fn limits(&self, steps_taken: u64) -> Option<lua::Limits> {
@@ -82,7 +82,7 @@ impl lua::Host for Host<'_, '_> {
     }
 
     fn next_item(&mut self) -> Option<lua::Reply> {
-        self.handover.next_item()
+        self.reply_stream.next_item()
     }
 
     fn knows(&self, name: &[u8]) -> bool {
@@ -100,7 +100,7 @@ impl lua::Host for Host<'_, '_> {
         }
         let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();
         let arguments: RunningArguments = arguments.iter().copied().map(Bytes::from).collect();
-        let (allowed, steps) = self.check_rights(&arguments);
+        let (allowed, steps) = self.check_permissions(&arguments);
         (allowed.is_ok(), steps + (arguments.len() + bytes / COMPARISONS_PER_STEP) as u64)
     }
 
@@ -119,7 +119,7 @@ impl Host<'_, '_> {
     }
 
     /// Fails if the script's user may not run this command. Also returns the steps of the check.
-    fn check_rights(&self, arguments: &[Bytes]) -> (CommandResult<()>, u64) {
+    fn check_permissions(&self, arguments: &[Bytes]) -> (CommandResult<()>, u64) {
         let Some(user) = &self.context.user else { return (Ok(()), 0) };
         let level = self.context.data.level();
         let on_data = self.context.commands.resolve_at(level, arguments).ok();

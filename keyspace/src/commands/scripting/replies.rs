@@ -7,12 +7,12 @@ use crate::reply::{Reply, Shape};
 /// Hands the reply of a command to the script that called it. A list goes item by item, so that a
 /// long one is never unpacked as a whole.
 #[derive(Default)]
-pub(super) struct Handover {
+pub(super) struct ReplyStream {
     /// The remaining items of each list that has begun, the innermost last.
     lists: Vec<Box<dyn Iterator<Item = Reply>>>,
 }
 
-impl Handover {
+impl ReplyStream {
     /// The reply for the script. A list is empty, and [`next_item`](Self::next_item) gives its items.
     pub(super) fn begin(&mut self, reply: Reply) -> LuaReply {
         self.lists.clear();

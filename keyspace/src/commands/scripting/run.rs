@@ -4,7 +4,7 @@ use oarlock_lua::{self as lua, Script};
 
 use super::cache;
 use super::host::Host;
-use super::replies::{self, Handover};
+use super::replies::{self, ReplyStream};
 use crate::budget::{Allowance, Budget};
 use crate::commands::context::SCRIPT_REPLY_BYTES;
 use crate::commands::prelude::*;
@@ -234,12 +234,12 @@ fn run_and_encode(
     // A script with a shebang line has passed the check of `maxmemory` before it began.
     let full = context.full.filter(|_| script.declares_writes().is_none());
     let is_sharded = context.data.keyspace().sharding.is_on;
-    let declared_scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
+    let declared_scope = is_sharded.then(|| Scope::from_keys(input.keys).unwrap_or(Scope::Any));
 
     // Replies to `redis.call` go to the script, which selects its protocol version independently of the client.
     let client_protocol = std::mem::replace(&mut context.protocol, Protocol::Resp2);
-    let handover = Handover::default();
-    let mut host = Host { context, may_write, full, declared_scope, exceeded: None, handover };
+    let reply_stream = ReplyStream::default();
+    let mut host = Host { context, may_write, full, declared_scope, exceeded: None, reply_stream };
     let finished = script.run(input, &mut host);
     let exceeded = host.exceeded;
     context.protocol = client_protocol;

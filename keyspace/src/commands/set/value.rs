@@ -29,7 +29,7 @@ impl<'a> Body<'a> for SetBody<'a> {
         self.0.write(out);
     }
 
-    fn is_gone(&self) -> bool {
+    fn deletes_key(&self) -> bool {
         self.0.len() == 0
     }
 }

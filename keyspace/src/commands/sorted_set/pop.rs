@@ -90,9 +90,9 @@ const SORTED_SETS: Source = Source::Elements {
     len: |data, key| Ok(SortedSet::open(data, key)?.map_or(0, |set| set.len())),
 };
 
-const POP: Waiting = Waiting { parse: Wait::of_pop, source: SORTED_SETS };
+const POP: Waiting = Waiting { parse: Wait::parse_pop, source: SORTED_SETS };
 const MULTI_POP: Waiting =
-    Waiting { parse: |arguments| Wait::of_multi_pop(arguments, parse_end), source: SORTED_SETS };
+    Waiting { parse: |arguments| Wait::parse_multi_pop(arguments, parse_end), source: SORTED_SETS };
 
 /// `ZPOPMIN key [count]`
 fn zpopmin(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
@@ -183,7 +183,7 @@ fn pop_first<'a>(
         let ranks = end.within(0..set.len(), 0, count);
         // The iterator is lazy, so the range is read only if the lease check needs the members' lengths.
         let wanted = std::iter::once_with(|| set.range(ranks.clone(), end)).flatten();
-        data.check_room_for_delivery(wanted.map(|it| Ok(size_of::<f64>() + it?.member.len())))?;
+        data.check_delivery_capacity(wanted.map(|it| Ok(size_of::<f64>() + it?.member.len())))?;
         let items = layout.items(data, set.range(ranks.clone(), end))?;
 
         if count > 0 {

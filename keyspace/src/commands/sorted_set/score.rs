@@ -48,7 +48,7 @@ pub(super) fn to_text(score: f64) -> String {
     }
 
     let (digits, scale) = shortest_digits(size);
-    lay_out(sign, itoa::Buffer::new().format(digits), scale)
+    format_digits(sign, itoa::Buffer::new().format(digits), scale)
 }
 
 /// The shortest decimal digits of a positive number, without trailing zeros, and the power of ten of the last digit.
@@ -70,7 +70,7 @@ fn shortest_digits(number: f64) -> (u64, isize) {
 }
 
 /// Formats `digits` times ten to the power of `scale`. It uses exponent notation in the same cases as Redis.
-fn lay_out(sign: &str, digits: &str, scale: isize) -> String {
+fn format_digits(sign: &str, digits: &str, scale: isize) -> String {
     const ZEROS: &str = "0000000";
     const DECIMALS_MAX: usize = 6;
     const PLAIN_EXPONENT_MAX: isize = 3;

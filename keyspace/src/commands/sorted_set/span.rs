@@ -22,13 +22,13 @@ pub(super) enum By {
 pub(super) enum Span<'a> {
     /// The indexes of the first and of the last member.
     Indexes(i64, i64),
-    /// The members after the first cut and before the second.
-    Between(Cut<'a>, Cut<'a>),
+    /// The members after the first boundary and before the second.
+    Between(Boundary<'a>, Boundary<'a>),
 }
 
 /// A boundary between two adjacent members, or at an end of the set.
 #[derive(Clone, Copy)]
-pub(super) enum Cut<'a> {
+pub(super) enum Boundary<'a> {
     Start,
     End,
     /// Before the members whose score has at least this [ordinal](score::to_ordinal).
@@ -50,12 +50,12 @@ impl<'a> Span<'a> {
                 budget.charge(Work::ParseDouble { len: min.len() })?;
                 budget.charge(Work::ParseDouble { len: max.len() })?;
                 (
-                    Cut::at_score(min, false).zip(Cut::at_score(max, true)),
+                    Boundary::at_score(min, false).zip(Boundary::at_score(max, true)),
                     "min or max is not a float",
                 )
             }
             By::Lex => (
-                Cut::at_member(min, false).zip(Cut::at_member(max, true)),
+                Boundary::at_member(min, false).zip(Boundary::at_member(max, true)),
                 "min or max not valid string range item",
             ),
         };
@@ -74,7 +74,7 @@ impl<'a> Span<'a> {
     }
 }
 
-impl<'a> Cut<'a> {
+impl<'a> Boundary<'a> {
     /// Parses a score bound, which is inclusive unless it begins with `(`.
     fn at_score(argument: &[u8], is_max: bool) -> Option<Self> {
         let excluded = argument.strip_prefix(b"(");

@@ -54,7 +54,7 @@ impl<'a> Body<'a> for SortedSetBody<'a> {
         self.reset_marks.write(out);
     }
 
-    fn is_gone(&self) -> bool {
+    fn deletes_key(&self) -> bool {
         self.order.is_empty()
     }
 }

@@ -43,7 +43,7 @@ const ATTEMPTS_PER_CLAIM: usize = 10;
 
 /// Which entries a command claims, and what becomes of them.
 #[derive(Default)]
-struct Terms {
+struct ClaimParameters {
     idle_millis_min: u64,
     /// The delivery time to record, instead of the current time.
     delivered_millis: Option<u64>,
@@ -58,7 +58,7 @@ struct Claimer<'a> {
     stream: Stream<'a>,
     group: ConsumerGroup<'a>,
     consumer: Consumer<'a>,
-    terms: Terms,
+    parameters: ClaimParameters,
     /// The items of the reply.
     claimed: Items,
 }
@@ -80,12 +80,12 @@ impl Claimer<'_> {
             return Ok(Outcome::Dropped);
         };
         let now_millis = self.consumer.seen_millis;
-        if pending.idle_millis(now_millis) < self.terms.idle_millis_min {
+        if pending.idle_millis(now_millis) < self.parameters.idle_millis_min {
             return Ok(Outcome::Left);
         }
 
         let budget = self.stream.chunks.budget();
-        let is_id_only = self.terms.is_id_only;
+        let is_id_only = self.parameters.is_id_only;
         let item = if is_id_only { charged(budget, entry.id.into()) } else { entry.reply(budget) };
         self.claimed.push(item?);
 
@@ -93,8 +93,8 @@ impl Claimer<'_> {
         let claimed = Pending {
             id: pending.id,
             owner: self.consumer.number,
-            delivered_millis: self.terms.delivered_millis.unwrap_or(now_millis),
-            delivery_count: self.terms.delivery_count.unwrap_or(counted),
+            delivered_millis: self.parameters.delivered_millis.unwrap_or(now_millis),
+            delivery_count: self.parameters.delivery_count.unwrap_or(counted),
         };
         self.stream.put_pending(&self.group, claimed)?;
         self.consumer.active_millis = Some(now_millis);
@@ -117,7 +117,7 @@ fn take_idle_millis_min(args: &mut Args<'_>) -> CommandResult<u64> {
 /// The options of `XCLAIM`.
 #[derive(Default)]
 struct ClaimOptions {
-    terms: Terms,
+    parameters: ClaimParameters,
     /// `FORCE`: entries that are not pending are claimed too.
     is_forced: bool,
     /// `LASTID`: the group's last id is raised to this one.
@@ -127,23 +127,24 @@ struct ClaimOptions {
 impl ClaimOptions {
     fn parse(mut args: Args<'_>, now_millis: u64) -> CommandResult<Self> {
         let mut options = Self::default();
-        let terms = &mut options.terms;
+        let parameters = &mut options.parameters;
         while let Some(option) = args.take_optional() {
             let has_value = !args.rest().is_empty();
             match option.to_ascii_uppercase().as_slice() {
                 b"FORCE" => options.is_forced = true,
-                b"JUSTID" => terms.is_id_only = true,
+                b"JUSTID" => parameters.is_id_only = true,
                 b"IDLE" if has_value => {
                     let idle = u64::try_from(take_number(&mut args, "IDLE option")?).ok();
-                    terms.delivered_millis = idle.and_then(|idle| now_millis.checked_sub(idle));
+                    parameters.delivered_millis =
+                        idle.and_then(|idle| now_millis.checked_sub(idle));
                 }
                 b"TIME" if has_value => {
                     let time = u64::try_from(take_number(&mut args, "TIME option")?).ok();
-                    terms.delivered_millis = time.filter(|time| *time <= now_millis);
+                    parameters.delivered_millis = time.filter(|time| *time <= now_millis);
                 }
                 b"RETRYCOUNT" if has_value => {
                     let count = take_number(&mut args, "RETRYCOUNT option")?;
-                    terms.delivery_count = u64::try_from(count).ok();
+                    parameters.delivery_count = u64::try_from(count).ok();
                 }
                 b"LASTID" if has_value => options.last_id = StreamId::parse(args.take()?)?,
                 _ => {
@@ -170,21 +171,21 @@ fn xclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let idle_millis_min = take_idle_millis_min(&mut args)?;
     let ids: Vec<_> = args.rest().iter().map_while(|id| StreamId::parse(id).ok()).collect();
     args.take_many(ids.len())?;
-    let ClaimOptions { terms, is_forced, last_id } = ClaimOptions::parse(args, now_millis)?;
+    let ClaimOptions { parameters, is_forced, last_id } = ClaimOptions::parse(args, now_millis)?;
 
     if last_id > group.last_id {
         group.last_id = last_id;
         stream.put_group(&group)?;
     }
-    let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis)?;
-    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Items::default() };
+    let (consumer, event) = stream.touch_consumer(&group, consumer_name, now_millis)?;
+    let mut claimer = Claimer { stream, group, consumer, parameters, claimed: Items::default() };
     for id in ids {
         let pending = claimer.stream.pending(&group, id)?;
         let forced =
             Pending { id, owner: consumer.number, delivered_millis: now_millis, delivery_count: 1 };
 
         // The minimum idle time does not apply to an entry that is not pending for any consumer.
-        claimer.terms.idle_millis_min = if pending.is_some() { idle_millis_min } else { 0 };
+        claimer.parameters.idle_millis_min = if pending.is_some() { idle_millis_min } else { 0 };
         if let Some(pending) = pending.or(is_forced.then_some(forced)) {
             claimer.claim(pending)?;
         }
@@ -201,13 +202,16 @@ fn xautoclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     const BAD_COUNT: &str = "COUNT must be > 0";
 
     let [key, group_name, consumer_name] = [args.take()?, args.take()?, args.take()?];
-    let mut terms = Terms { idle_millis_min: take_idle_millis_min(&mut args)?, ..Terms::default() };
+    let mut parameters = ClaimParameters {
+        idle_millis_min: take_idle_millis_min(&mut args)?,
+        ..ClaimParameters::default()
+    };
     let start = StreamId::parse_start(args.take()?)?;
     let mut count = AUTOCLAIM_COUNT_DEFAULT;
     while let Some(option) = args.take_keyword() {
         match option.as_slice() {
             b"COUNT" => count = parse_count(args.take()?, 1, BAD_COUNT)?,
-            b"JUSTID" => terms.is_id_only = true,
+            b"JUSTID" => parameters.is_id_only = true,
             _ => return Err(CommandError::Syntax),
         }
         if count > AUTOCLAIM_COUNT_MAX {
@@ -218,8 +222,8 @@ fn xautoclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &context.data;
     let opened = Stream::open_group(data, key, group_name)?;
     let (mut stream, group) = opened.ok_or_else(|| no_such_key_or_group(key, group_name, ""))?;
-    let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis(data))?;
-    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Items::default() };
+    let (consumer, event) = stream.touch_consumer(&group, consumer_name, now_millis(data))?;
+    let mut claimer = Claimer { stream, group, consumer, parameters, claimed: Items::default() };
 
     let mut dropped = Items::default();
     let mut next = claimer.stream.first_pending_from(&group, Some(start))?;

@@ -206,7 +206,7 @@ impl Stream<'_> {
     /// it was created.
     ///
     /// The caller must [store](Self::put_consumer) the consumer afterwards.
-    pub(super) fn see_consumer<'n>(
+    pub(super) fn touch_consumer<'n>(
         &mut self,
         group: &ConsumerGroup<'_>,
         name: &'n [u8],

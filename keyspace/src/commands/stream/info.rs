@@ -2,7 +2,7 @@
 
 use super::groups::{Consumer, ConsumerGroup, no_such_group};
 use super::id::StreamId;
-use super::lag::Extent;
+use super::lag::StreamSummary;
 use super::value::{
     Entry, STREAM, Stream, array_of, charged, charged_array, no_such_key, now_millis,
 };
@@ -91,8 +91,8 @@ fn stream(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     ];
 
     if let Some(count) = full_count {
-        let extent = Extent::of(&stream)?;
-        let describe = |group| full_group(&stream, &extent, &group, count);
+        let summary = StreamSummary::of(&stream)?;
+        let describe = |group| full_group(&stream, &summary, &group, count);
         fields.push(("entries", stream.reply_of(stream.entries(0..count))?));
         fields.push(("groups", array_of(stream.groups()?, describe)?));
     } else {
@@ -108,7 +108,7 @@ fn stream(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// A group for `FULL`, with up to `count` items in each list of pending entries.
 fn full_group(
     stream: &Stream<'_>,
-    extent: &Extent,
+    summary: &StreamSummary,
     group: &ConsumerGroup<'_>,
     count: usize,
 ) -> Result<Reply, OpError> {
@@ -126,7 +126,7 @@ fn full_group(
     let describe = |consumer| full_consumer(stream, group, &consumer, count);
 
     let mut fields = vec![("name", Reply::bulk(group.name))];
-    fields.extend(progress(extent, group));
+    fields.extend(progress(summary, group));
     fields.push(("pel-count", Reply::integer(pending_count)));
     fields.push(("pending", pending));
     fields.push(("consumers", array_of(stream.consumers(group)?, describe)?));
@@ -163,7 +163,7 @@ fn full_consumer(
 /// `XINFO GROUPS key`
 fn groups(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let stream = Stream::open(&context.data, args.take()?)?.ok_or_else(no_such_key)?;
-    let extent = Extent::of(&stream)?;
+    let summary = StreamSummary::of(&stream)?;
 
     let describe = |group: ConsumerGroup<'_>| {
         let sizes = [
@@ -171,7 +171,7 @@ fn groups(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             ("consumers", Reply::integer(stream.consumers(&group)?.len())),
             ("pending", Reply::integer(stream.all_pending(&group, None)?.len())),
         ];
-        charged_map(&stream, sizes.into_iter().chain(progress(&extent, &group)))
+        charged_map(&stream, sizes.into_iter().chain(progress(&summary, &group)))
     };
     Ok(array_of(stream.groups()?, describe)?)
 }
@@ -196,11 +196,11 @@ fn consumers(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 }
 
 /// The fields that say how far a group has read.
-fn progress(extent: &Extent, group: &ConsumerGroup<'_>) -> [(&'static str, Reply); 3] {
+fn progress(summary: &StreamSummary, group: &ConsumerGroup<'_>) -> [(&'static str, Reply); 3] {
     [
         ("last-delivered-id", group.last_id.into()),
         ("entries-read", group.entries_read.map_or(Reply::Null, Reply::integer)),
-        ("lag", extent.lag(group).map_or(Reply::Null, Reply::Integer)),
+        ("lag", summary.lag(group).map_or(Reply::Null, Reply::Integer)),
     ]
 }
 

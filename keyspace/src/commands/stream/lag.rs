@@ -9,14 +9,14 @@ use super::value::{History, Stream};
 use crate::operation::OpError;
 
 /// The facts about a stream from which the counters of its consumer groups are computed.
-pub(crate) struct Extent {
+pub(crate) struct StreamSummary {
     history: History,
     len: u64,
     /// `None` if the stream is empty.
     first_id: Option<StreamId>,
 }
 
-impl Extent {
+impl StreamSummary {
     pub(crate) fn of(stream: &Stream<'_>) -> Result<Self, OpError> {
         let first_id = stream.first_entry()?.map(|entry| entry.id);
         Ok(Self { history: stream.body.history, len: stream.len() as u64, first_id })

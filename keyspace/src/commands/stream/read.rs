@@ -6,7 +6,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 
 use super::groups::{Consumer, ConsumerGroup, Pending, no_such_key_or_group};
 use super::id::StreamId;
-use super::lag::Extent;
+use super::lag::StreamSummary;
 use super::portion::Portion;
 use super::request::{GROUP_ERROR_SUFFIX, Request, parse_pending_start, parse_read_id};
 use super::value::{STREAM, Stream, charged_array, now_millis};
@@ -122,7 +122,7 @@ fn read_for_group<'r>(
         let group = stream.group(names.group)?.ok_or_else(missing)?;
         let pending_start = parse_pending_start(id, data.rules())?;
 
-        let (consumer, event) = stream.see_consumer(&group, names.consumer, now_millis(data))?;
+        let (consumer, event) = stream.touch_consumer(&group, names.consumer, now_millis(data))?;
         events.extend(event.map(|event| (event, key)));
         let mut reader = Reader { stream, group, consumer, portion };
         let entries = match pending_start {
@@ -169,11 +169,11 @@ impl Reader<'_, '_> {
         let entries = entries.inspect(|entry| ids.extend(entry.as_ref().map(|entry| entry.id)));
         let reply = self.stream.reply_of(entries)?;
 
-        let extent = Extent::of(self.stream)?;
+        let summary = StreamSummary::of(self.stream)?;
         let now_millis = self.consumer.seen_millis;
         let owner = self.consumer.number;
         for id in ids {
-            extent.advance(&mut self.group, id);
+            summary.advance(&mut self.group, id);
             if request.needs_ack {
                 let pending =
                     Pending { id, owner, delivered_millis: now_millis, delivery_count: 1 };

@@ -79,7 +79,7 @@ impl<'a> Body<'a> for StreamBody<'a> {
     }
 
     /// An empty stream is not deleted. It keeps its last id and its consumer groups.
-    fn is_gone(&self) -> bool {
+    fn deletes_key(&self) -> bool {
         false
     }
 }

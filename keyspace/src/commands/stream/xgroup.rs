@@ -179,7 +179,7 @@ fn destroy(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// `XGROUP CREATECONSUMER key group consumer`
 fn createconsumer(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let (mut stream, group) = open_group(&context.data, args.take()?, args.take()?)?;
-    let (_, event) = stream.see_consumer(&group, args.take()?, now_millis(&context.data))?;
+    let (_, event) = stream.touch_consumer(&group, args.take()?, now_millis(&context.data))?;
 
     if event.is_some() {
         context.data.save_without_waking(stream.close(), event);

@@ -148,7 +148,7 @@ fn getex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         None => {}
         Some(b"PERSIST") => persists = true,
         Some(option) => {
-            let form = TimeForm::of_option(option).ok_or(CommandError::Syntax)?;
+            let form = TimeForm::from_option(option).ok_or(CommandError::Syntax)?;
             new_time = Some((form, args.take()?));
         }
     }

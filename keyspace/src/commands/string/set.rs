@@ -172,7 +172,7 @@ pub(crate) fn parse_options(mut args: Args<'_>) -> CommandResult<ParsedOptions<'
             b"GET" => returns_previous = true,
             b"KEEPTTL" => keeps_expiry = true,
             option => {
-                let form = TimeForm::of_option(option).ok_or(CommandError::Syntax)?;
+                let form = TimeForm::from_option(option).ok_or(CommandError::Syntax)?;
                 if time.is_some_and(|(earlier_form, _)| earlier_form != form) {
                     return Err(CommandError::Syntax);
                 }

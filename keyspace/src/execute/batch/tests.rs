@@ -175,7 +175,7 @@ mod scripts {
         &["eval", "redis.call('incr', 'n') for i = 1, 400000 do end return 7", "0"];
     const SHORT: &[&str] = &["eval", "return 1", "0"];
 
-    /// Exceeds the limit of steps by prices alone, so that the test stays quick.
+    /// Exceeds the step limit with few instructions that are each charged many steps, so that the test stays quick.
     const ENDLESS: &[&str] =
         &["eval", "local s = ('x'):rep(1e6) while true do tonumber(s) end", "0"];
 

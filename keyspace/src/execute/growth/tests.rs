@@ -6,11 +6,11 @@ use crate::{Answer, Batch, ClientFlags, Op, OpError, Protocol, execute_in_batch}
 const LIMIT: u64 = 2_000_000;
 
 const PRODUCER: ClientFlags =
-    ClientFlags { hears_of_takes: true, is_consumer: false, touches_no_keys: false };
+    ClientFlags { wants_taken_answers: true, is_consumer: false, touches_no_keys: false };
 const CONSUMER: ClientFlags = ClientFlags { is_consumer: true, ..PRODUCER };
 
-fn limit(store: &mut TestStore, is_of_disks: bool) {
-    if is_of_disks {
+fn limit(store: &mut TestStore, is_disk_limit: bool) {
+    if is_disk_limit {
         store.keyspace.set_disk_limit(Some(LIMIT));
     } else {
         store.check(&format!("CONFIG SET maxmemory {LIMIT}"));
@@ -19,10 +19,10 @@ fn limit(store: &mut TestStore, is_of_disks: bool) {
 
 /// A store that a queue has filled, under `maxmemory` and under the disk limit.
 fn full_stores() -> [TestStore; 2] {
-    [false, true].map(|is_of_disks| {
+    [false, true].map(|is_disk_limit| {
         let mut store = TestStore::new();
         store.check("SET note abc; ZADD window 1 a 2 b");
-        limit(&mut store, is_of_disks);
+        limit(&mut store, is_disk_limit);
         repeat_until_refused(&mut store, PRODUCER, "RPUSH queue BIG");
         store
     })
@@ -220,7 +220,7 @@ fn names_deadlines_and_claims_have_an_end_too() {
         "RENAME small#n #nBIG",
         "EVAL redis.call('rename',KEYS[1],KEYS[2]) 2 small#n #nBIG",
     ] {
-        for is_of_disks in [false, true] {
+        for is_disk_limit in [false, true] {
             let mut store = TestStore::new();
             store.send("XADD stream 1 a b");
             store.send("XGROUP CREATE stream group 0");
@@ -229,7 +229,7 @@ fn names_deadlines_and_claims_have_an_end_too() {
                 store.send(&format!("SADD members {nth}"));
                 store.send(&format!("SET small{nth} 1"));
             }
-            limit(&mut store, is_of_disks);
+            limit(&mut store, is_disk_limit);
             let percent = repeat_until_refused(&mut store, PRODUCER, transaction);
             assert!((100..125).contains(&percent), "{transaction}: {percent} %");
         }

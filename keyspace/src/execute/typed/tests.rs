@@ -10,7 +10,7 @@ use crate::bytes::Bytes;
 use crate::key::KeyRef;
 use crate::key::tests::TWINS;
 use crate::keyspace::Keyspace;
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::{ANSWER_ITEM_BYTES, Condition, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 fn b(text: &str) -> Bytes {

@@ -1,7 +1,7 @@
 //! Recognises the keys in which job queue workers record their progress. A full store allows writes to them from its
 //! reserve.
 //!
-//! A command that [advances a job](moves_job_on) is accepted even if the reserve is used up, because refusing it would
+//! A command that [advances a job](advances_job) is accepted even if the reserve is used up, because refusing it would
 //! lose that job.
 //!
 //! A worker registers itself, locks its job and records the result with the same commands that producers use to add
@@ -67,22 +67,22 @@ fn may_add(
     words: &[impl AsRef<[u8]>],
 ) -> bool {
     let mut keys = keys.into_iter().peekable();
-    let is_of_worker = || {
-        is_note_of_bullmq(words)
-            || is_heartbeat_of_sidekiq(words)
+    let is_from_worker = || {
+        is_bullmq_bookkeeping(words)
+            || is_sidekiq_heartbeat(words)
             || task_sent_by_celery_task(words).is_some()
     };
     (keys.peek().is_some() && keys.all(|key| may_add_to(reserve, key.as_ref())))
-        || (reserve != Reserve::Absent && names_sidekiq_queue(words))
-        || (reserve == Reserve::Left && is_of_worker())
+        || (reserve != Reserve::Absent && registers_sidekiq_queue(words))
+        || (reserve == Reserve::Left && is_from_worker())
 }
 
 /// Whether a full store with this `reserve` accepts every write to `key`.
 pub(super) fn may_add_to(reserve: Reserve, key: &[u8]) -> bool {
     let is_taken = |key: &str| match reserve {
         Reserve::Absent => false,
-        Reserve::Spent => is_vital(key),
-        Reserve::Left => is_vital(key) || is_of_books(key),
+        Reserve::Spent => is_essential_key(key),
+        Reserve::Left => is_essential_key(key) || is_bookkeeping_key(key),
     };
     key.len() <= KEY_BYTES_MAX && str::from_utf8(key).is_ok_and(is_taken)
 }
@@ -95,14 +95,14 @@ fn task_sent_by_celery_task(words: &[impl AsRef<[u8]>]) -> Option<&str> {
     (task.contains(r#""parent_id": ""#) && task.contains(r#""delivery_tag": "#)).then_some(task)
 }
 
-fn is_retry_of_celery(words: &[impl AsRef<[u8]>]) -> bool {
+fn is_celery_retry(words: &[impl AsRef<[u8]>]) -> bool {
     let retries = task_sent_by_celery_task(words).and_then(|it| it.split_once(r#""retries": "#));
     retries.is_some_and(|(_, count)| count.starts_with(|digit| matches!(digit, '1'..='9')))
 }
 
 /// Whether this is the `SADD` with which Sidekiq registers a queue before each push. If it is refused, Sidekiq enqueues
 /// no more due jobs until its next poll.
-fn names_sidekiq_queue(words: &[impl AsRef<[u8]>]) -> bool {
+fn registers_sidekiq_queue(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, queue] = words else { return false };
     name.as_ref().eq_ignore_ascii_case(b"sadd")
         && key.as_ref() == b"queues"
@@ -110,7 +110,7 @@ fn names_sidekiq_queue(words: &[impl AsRef<[u8]>]) -> bool {
 }
 
 /// Whether this is a command with which a Sidekiq process reports itself or its running jobs.
-fn is_heartbeat_of_sidekiq(words: &[impl AsRef<[u8]>]) -> bool {
+fn is_sidekiq_heartbeat(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, first, ..] = words else { return false };
     let key = key.as_ref();
     let first = first.as_ref();
@@ -127,7 +127,7 @@ fn is_heartbeat_of_sidekiq(words: &[impl AsRef<[u8]>]) -> bool {
 /// Whether this is a command with which `BullMQ` renews a lock or writes a queue's metadata.
 ///
 /// Many other programs have keys with the same endings, so the arguments are checked too.
-fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
+fn is_bullmq_bookkeeping(words: &[impl AsRef<[u8]>]) -> bool {
     let [_, key, first, rest @ ..] = words else { return false };
     let key = key.as_ref();
     let first = first.as_ref();
@@ -138,11 +138,11 @@ fn is_note_of_bullmq(words: &[impl AsRef<[u8]>]) -> bool {
 
 /// Whether the command advances a job that the store has already accepted. The rest of its transaction may enqueue that
 /// job, or the jobs that depend on it.
-pub(super) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
+pub(super) fn advances_job(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, .., element] = words else { return false };
     let key = key.as_ref();
     let element = element.as_ref();
-    let age = || key.starts_with(b"queue:").then(|| age_of_sidekiq_job(element)).flatten();
+    let age = || key.starts_with(b"queue:").then(|| sidekiq_job_age(element)).flatten();
     match &*name.as_ref().to_ascii_lowercase() {
         b"zrem" => {
             key.starts_with(b"rq:wip:")
@@ -154,10 +154,10 @@ pub(super) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
         b"zadd" if key.ends_with(b"unacked_index") => {
             words.len() == 4 && element.len() <= TOKEN_BYTES_MAX
         }
-        b"lpush" if is_retry_of_celery(words) => true,
+        b"lpush" if is_celery_retry(words) => true,
         // Sidekiq removes a due job with one command and pushes it with another, so a refusal would lose it.
         b"lpush" => words.len() == 3 && age().is_some_and(|seconds| seconds > NEW_JOB_SECONDS),
-        b"zadd" => matches!(key, b"retry" | b"dead") && age_of_sidekiq_job(element).is_some(),
+        b"zadd" => matches!(key, b"retry" | b"dead") && sidekiq_job_age(element).is_some(),
         // A worker that shuts down returns its jobs to the queue.
         b"rpush" => age().is_some(),
         _ => false,
@@ -165,7 +165,7 @@ pub(super) fn moves_job_on(words: &[impl AsRef<[u8]>]) -> bool {
 }
 
 /// The age of a Sidekiq `job` when it was pushed, in seconds.
-fn age_of_sidekiq_job(job: &[u8]) -> Option<f64> {
+fn sidekiq_job_age(job: &[u8]) -> Option<f64> {
     let job = str::from_utf8(job).ok()?;
     let seconds_after = |label: &str| {
         let (_, rest) = job.rsplit_once(label)?;
@@ -177,11 +177,11 @@ fn age_of_sidekiq_job(job: &[u8]) -> Option<f64> {
 
 /// Whether a Celery worker needs `key` to start or to send a retry. These keys do not grow with the number of jobs, so
 /// they stay writable when the reserve is used up.
-fn is_vital(key: &str) -> bool {
+fn is_essential_key(key: &str) -> bool {
     key.contains("_kombu.binding.") || key.ends_with("unacked_mutex")
 }
 
-fn is_of_books(key: &str) -> bool {
+fn is_bookkeeping_key(key: &str) -> bool {
     let holds_no_jobs = |name: &str| !RQ_QUEUES.iter().any(|it| name.starts_with(it));
     key.strip_prefix("rq:").is_some_and(holds_no_jobs)
         || ENDINGS.iter().any(|ending| key.ends_with(ending))

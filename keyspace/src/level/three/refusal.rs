@@ -3,7 +3,7 @@
 //! As in Redis, the size is checked before a command or a transaction, and never within one. So a
 //! transaction is refused or executed as a whole, and the last one may take the data beyond the limit.
 
-use super::bookkeeping::{may_add_to, moves_job_on};
+use super::bookkeeping::{advances_job, may_add_to};
 use super::reserve::{Full, Reserve};
 use crate::commands::{Context, Group, scripting};
 use crate::operation::{Op, OpError};
@@ -16,13 +16,13 @@ pub(crate) fn refusal<B: AsRef<[u8]>>(
 ) -> Option<OpError> {
     context.full = context.data.writable().and_then(Full::of);
     let full = context.full?;
-    if full.reserve != Reserve::Absent && unit.iter().filter_map(Op::words).any(moves_job_on) {
+    if full.reserve != Reserve::Absent && unit.iter().filter_map(Op::words).any(advances_job) {
         context.full = None;
         return None;
     }
 
     // A Rust client of an earlier release knows only `OutOfMemory`.
-    let error = if context.is_of_front_end { full.error } else { OpError::OutOfMemory };
+    let error = if context.is_from_front_end { full.error } else { OpError::OutOfMemory };
     unit.iter().any(|op| lacks_room(context, op, full)).then_some(error)
 }
 

@@ -36,7 +36,7 @@ impl Full {
     /// is unknown. So while there is garbage, each command frees some of it. The store does not count as full then,
     /// unless its size has doubled since it exceeded the limit, or the reserve is used up.
     pub(super) fn of(keyspace: &mut Keyspace) -> Option<Self> {
-        if !keyspace.level().rules().can_be_emptied {
+        if !keyspace.level().rules().can_drain_when_full {
             return keyspace.exceeded_limit().map(|error| Self { error, reserve: Reserve::Absent });
         }
         let error = keyspace.exceeded_limit_after_freeing();
@@ -65,6 +65,6 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn has_wide_reserve(&self) -> bool {
         let rules = self.level().rules();
-        rules.can_be_emptied && !rules.judges_by_effect
+        rules.can_drain_when_full && !rules.checks_growth_afterwards
     }
 }

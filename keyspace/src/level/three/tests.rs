@@ -16,9 +16,9 @@ fn is_refused(store: &mut TestStore, transaction: &str) -> bool {
 
 #[test]
 fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
-    for is_of_disks in [false, true] {
+    for is_disk_limit in [false, true] {
         let mut store = TestStore::at(Level::THREE);
-        if is_of_disks {
+        if is_disk_limit {
             store.keyspace.set_disk_limit(Some(1000));
         } else {
             store.check("CONFIG SET maxmemory 1000");

@@ -19,7 +19,7 @@ pub struct UnknownDestination;
 
 impl Destination {
     /// Whether a file for this server uses Valkey's own types, and therefore needs Valkey's header.
-    pub fn has_types_of_valkey(self) -> bool {
+    pub fn has_valkey_types(self) -> bool {
         self.0.expiring_fields == ExpiringFields::OfValkey
     }
 }
@@ -54,7 +54,7 @@ impl FromStr for Destination {
 /// The servers that refuse, or crash on, a file that was exported without a [`Destination`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Misfits {
+pub struct IncompatibleServers {
     /// Redis 7.0 refuses the file, because a consumer has an active time that differs from its seen time.
     pub redis_7_0: bool,
     /// Redis 8.8, Valkey 9.1 and later ones crash on a stream of the file.
@@ -63,11 +63,11 @@ pub struct Misfits {
     pub all_but_redis_7_4: bool,
 }
 
-impl Misfits {
+impl IncompatibleServers {
     /// Chooses the oldest dialect that represents `stream` without loss, and records which servers cannot use it.
     pub(super) fn choose_dialect(&mut self, stream: &Stream<'_>) -> Result<Dialect, OpError> {
         for entry in stream.entries(0..stream.len()) {
-            self.newest |= entry?.items().any(listpack::is_disputed);
+            self.newest |= entry?.items().any(listpack::differs_by_version);
         }
 
         let mut has_active_times = false;
@@ -78,6 +78,6 @@ impl Misfits {
             }
         }
         self.redis_7_0 |= has_active_times;
-        Ok(Dialect { has_active_times, ..Dialect::OF_DUMP })
+        Ok(Dialect { has_active_times, ..Dialect::FOR_DUMP })
     }
 }

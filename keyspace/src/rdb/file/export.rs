@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crc::{Digest, Table};
 
-use super::destination::{Destination, Misfits};
+use super::destination::{Destination, IncompatibleServers};
 use super::{opcode, values};
 use crate::budget::Budget;
 use crate::commands::stream::value::Stream;
@@ -28,19 +28,19 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// Writes an RDB file key by key.
 pub struct RdbWriter<W: Write> {
-    out: BufWriter<Summed<W>>,
+    out: BufWriter<ChecksumWriter<W>>,
     db: Option<u64>,
     is_valkey: bool,
     destination: Option<Destination>,
 }
 
 /// Computes the checksum of all that is written.
-struct Summed<W> {
+struct ChecksumWriter<W> {
     out: W,
     digest: Digest<'static, u64, Table<16>>,
 }
 
-impl<W: Write> Write for Summed<W> {
+impl<W: Write> Write for ChecksumWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let len = self.out.write(bytes)?;
         self.digest.update(&bytes[..len]);
@@ -55,7 +55,8 @@ impl<W: Write> Write for Summed<W> {
 impl<W: Write> RdbWriter<W> {
     /// Begins a file for values with Redis's types, or with Valkey's.
     pub fn begin(out: W, is_valkey: bool) -> io::Result<Self> {
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, Summed { out, digest: CRC.digest() });
+        let mut out =
+            BufWriter::with_capacity(BUFFER_BYTES, ChecksumWriter { out, digest: CRC.digest() });
         out.write_all(if is_valkey { VALKEY_HEADER } else { REDIS_HEADER })?;
         Ok(Self { out, db: None, is_valkey, destination: None })
     }
@@ -87,7 +88,7 @@ impl<W: Write> RdbWriter<W> {
             self.begin_key((db, key), expiry_millis, value_type[0])?;
             io::copy(&mut value, &mut self.out)?;
         } else {
-            self.begin_key((db, key), expiry_millis, values::STAND_IN)?;
+            self.begin_key((db, key), expiry_millis, values::PLACEHOLDER)?;
             self.out.write_all(&value_type)?;
             io::copy(&mut value, &mut io::sink())?;
         }
@@ -105,7 +106,7 @@ impl<W: Write> RdbWriter<W> {
     /// Ends the file, and returns its destination.
     pub fn finish(mut self) -> io::Result<W> {
         self.out.write_all(&[opcode::END])?;
-        let Summed { mut out, digest } =
+        let ChecksumWriter { mut out, digest } =
             self.out.into_inner().map_err(io::IntoInnerError::into_error)?;
         out.write_all(&digest.finalize().to_le_bytes())?;
         Ok(out)
@@ -161,7 +162,7 @@ pub struct Exported {
     /// Whether some popped elements were still under an unacknowledged lease. The file does not contain them.
     pub lacks_deliveries: bool,
     /// The servers that cannot use the file.
-    pub misfits: Misfits,
+    pub incompatible_servers: IncompatibleServers,
     has_libraries: bool,
 }
 
@@ -198,13 +199,13 @@ pub fn export(
         let dialect = match file.destination {
             Some(Destination(dialect)) => dialect,
             None if value.kind == Kind::Stream => Stream::open_or_new(&data, key)
-                .and_then(|stream| exported.misfits.choose_dialect(&stream))
+                .and_then(|stream| exported.incompatible_servers.choose_dialect(&stream))
                 .map_err(|error| io::Error::other(error.to_string()))?,
-            None => Dialect::OF_DUMP,
+            None => Dialect::FOR_DUMP,
         };
         let value_type = encode::type_of(value, dialect);
         if value_type == value_type::HASH_EXPIRING {
-            exported.misfits.all_but_redis_7_4 |= file.destination.is_none();
+            exported.incompatible_servers.all_but_redis_7_4 |= file.destination.is_none();
             if dialect.expiring_fields == ExpiringFields::Unknown {
                 return Err(io::Error::other(format!(
                     "fields of the hash \"{}\" expire, which needs Redis 7.4 or Valkey 9.0; name such a server, \

@@ -30,7 +30,7 @@ mod values;
 mod window;
 mod zipmap;
 
-pub use destination::{Destination, Misfits, UnknownDestination};
+pub use destination::{Destination, IncompatibleServers, UnknownDestination};
 pub use export::{Exported, RdbWriter, export};
 pub use part::{EntryId, Obstacle, Part};
 pub use records::{FileError, KeyRecord, RdbReader, Record};

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::opcode;
 use super::part::{Obstacle, Part};
-use super::values::{STAND_IN, is_known, kind_in_file};
+use super::values::{PLACEHOLDER, is_known, kind_in_file};
 use super::window::{Input, WINDOW_BYTES, Window};
 use crate::budget::Budget;
 use crate::key::Kind;
@@ -279,7 +279,7 @@ impl<R: Read + Seek> RdbReader<R> {
         offset: u64,
         expiry_millis: Option<u64>,
     ) -> Result<Record, DecodeError> {
-        if value_type != STAND_IN && !is_known(value_type, self.is_valkey) {
+        if value_type != PLACEHOLDER && !is_known(value_type, self.is_valkey) {
             return Err(DecodeError::UnknownType(value_type));
         }
 

@@ -24,7 +24,7 @@ const ARRAY: u8 = 28;
 
 /// A type of our own, used in files that are copied from a running server. It replaces a value of an unknown type, and
 /// consists of one byte: that type's number.
-pub(super) const STAND_IN: u8 = 200;
+pub(super) const PLACEHOLDER: u8 = 200;
 
 /// Whether the reader can find the end of a value of this type. Valkey and Redis use different numbers for the types
 /// added after Redis 7.2.
@@ -76,7 +76,7 @@ impl<R: Read + Seek> Input<'_, R> {
             }
             MODULE => self.skip_module().map(drop),
             ARRAY => self.skip_array(),
-            STAND_IN => self.window.skip(1),
+            PLACEHOLDER => self.window.skip(1),
             _ if kind_of(value_type) == Some(Kind::Stream) => {
                 self.repeat(|input| input.skip_strings(2))?;
                 self.length()?;
@@ -164,7 +164,7 @@ impl<R: Read + Seek> Input<'_, R> {
         match (value_type, kind_of(value_type), Packing::of(value_type)) {
             (MODULE, ..) => return Ok(Some(Obstacle::Module(self.skip_module()?))),
             (ARRAY, ..) => return Ok(Some(Obstacle::Array)),
-            (STAND_IN, ..) => return self.array().map(|[it]| Some(Obstacle::UnknownType(it))),
+            (PLACEHOLDER, ..) => return self.array().map(|[it]| Some(Obstacle::UnknownType(it))),
             (HASH_ZIPMAP, ..) => {
                 let budget = self.budget;
                 let block = self.string()?;

@@ -67,24 +67,24 @@ fn simulate_with_merges(mut live: u64, new: u64, growth: u64, count: u64) -> Cos
     let mut cost = Cost { mean_written_mib: 0, parts_max: 0, space_percent_max: 0 };
     for now in 0..count {
         let lens: Vec<u64> = parts.iter().map(|part| part.bytes).collect();
-        assert_eq!(parts_kept_beside_merges(&lens, new * MIB, live * MIB), parts.len());
+        assert_eq!(parts_kept_with_background_merges(&lens, new * MIB, live * MIB), parts.len());
         while let Some(nth) = merges.iter().position(|(.., end)| *end <= now) {
-            let (place, result, _) = merges.remove(nth);
+            let (range, result, _) = merges.remove(nth);
             for (later, ..) in &mut merges[nth..] {
-                *later = later.start + 1 - place.len()..later.end + 1 - place.len();
+                *later = later.start + 1 - range.len()..later.end + 1 - range.len();
             }
-            parts.splice(place, [part(result)]);
+            parts.splice(range, [part(result)]);
             cost.mean_written_mib += result;
         }
 
         for (nth, part) in parts.iter_mut().enumerate() {
-            part.is_busy = merges.iter().any(|(place, ..)| place.contains(&nth));
+            part.is_busy = merges.iter().any(|(range, ..)| range.contains(&nth));
         }
         let due =
             plan(&parts, live * MIB, DiskRoom::UNLIMITED, || unreachable!("the disk has room"));
-        if let Some(Plan::Join(Range { start: first, .. })) = due {
+        if let Some(MergePlan::Join(Range { start: first, .. })) = due {
             let read = mib_of(&parts[first..]);
-            merges.retain(|(place, ..)| place.end <= first);
+            merges.retain(|(range, ..)| range.end <= first);
             merges.push((first..parts.len(), read.min(live), now + read.div_ceil(4 * new)));
         }
         live += growth;
@@ -125,11 +125,11 @@ fn peak_mib_on_a_small_disk(live: u64) -> u64 {
         let sizes: Vec<_> = parts.iter().map(size).collect();
 
         let due = plan(&sizes, whole, room, || parts.iter().map(|(_, needed)| *needed).collect());
-        if let Some(Plan::Join(place) | Plan::Sift(place)) = due {
-            let result = parts[place.clone()].iter().map(|(_, needed)| needed).sum();
+        if let Some(MergePlan::Join(range) | MergePlan::Purge(range)) = due {
+            let result = parts[range.clone()].iter().map(|(_, needed)| needed).sum();
             assert!(result <= room.part_bytes_max(), "{result}");
             peak_bytes = peak_bytes.max(used + result);
-            parts.splice(place, [(result, result)]);
+            parts.splice(range, [(result, result)]);
         }
         for (_, needed) in parts.iter_mut().filter(|_| whole >= live * MIB) {
             *needed -= *needed * NEW_BYTES / whole;

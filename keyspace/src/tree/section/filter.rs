@@ -11,7 +11,7 @@ const BITS_PER_POSITION: u32 = 5;
 pub(super) fn of(positions: &[u64]) -> Vec<u8> {
     let mut words = vec![0_u64; positions.len().div_ceil(POSITIONS_PER_WORD)];
     for position in positions {
-        let (nth, bits) = place_of(*position, words.len());
+        let (nth, bits) = word_and_bits(*position, words.len());
         words[nth] |= bits;
     }
     words.into_iter().flat_map(u64::to_le_bytes).collect()
@@ -20,12 +20,12 @@ pub(super) fn of(positions: &[u64]) -> Vec<u8> {
 /// Whether `position` may be in `filter`. An empty filter matches every position.
 pub(super) fn may_hold(filter: &[u8], position: u64) -> bool {
     let words = filter.as_chunks().0;
-    let (nth, bits) = place_of(position, words.len());
+    let (nth, bits) = word_and_bits(position, words.len());
     words.get(nth).is_none_or(|word| u64::from_le_bytes(*word) & bits == bits)
 }
 
 /// The word and the bits of a position. This is part of the snapshot format, so it must never change.
-fn place_of(position: u64, words: usize) -> (usize, u64) {
+fn word_and_bits(position: u64, words: usize) -> (usize, u64) {
     // The positions of chunks are consecutive numbers, so they are mixed first.
     let mix = |it: u64| (it ^ (it >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let hash = mix(mix(position));

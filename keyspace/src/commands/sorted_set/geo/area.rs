@@ -184,7 +184,7 @@ mod tests {
             };
 
             let area = Area { centre, shape };
-            if area.metres_to(Position::of_score(score)).is_some() {
+            if area.metres_to(Position::from_score(score)).is_some() {
                 within += 1;
                 assert_eq!(
                     area.scores().iter().filter(|it| it.contains(&(score as u64))).count(),

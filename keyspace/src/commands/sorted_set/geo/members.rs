@@ -131,5 +131,5 @@ pub(super) fn position_of(
 ) -> Result<Option<Position>, OpError> {
     let Some(set) = set else { return Ok(None) };
     set.chunks.budget().charge(Work::Locate)?;
-    Ok(set.score(member)?.map(Position::of_score))
+    Ok(set.score(member)?.map(Position::from_score))
 }

@@ -45,7 +45,7 @@ impl Position {
 
     /// The centre of the smallest cell with this `score`. A score that is not a valid geohash also yields some
     /// position.
-    pub(super) fn of_score(score: f64) -> Self {
+    pub(super) fn from_score(score: f64) -> Self {
         let middle = |part: u64, max: f64| {
             let edge = |part: u64| -max + part as f64 / f64::from(1 << AXIS_BITS) * (2.0 * max);
             f64::midpoint(edge(part), edge(part + 1)).clamp(-max, max)

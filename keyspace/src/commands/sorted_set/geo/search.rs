@@ -143,7 +143,7 @@ fn find<'s>(
         for scored in set.range(rank_of(scores.start)?..rank_of(scores.end)?, End::Min) {
             let scored = scored?;
             budget.charge(Work::Locate)?;
-            let Some(metres) = area.metres_to(Position::of_score(scored.score)) else { continue };
+            let Some(metres) = area.metres_to(Position::from_score(scored.score)) else { continue };
             budget.charge(Work::NewElement { len: FOUND_BYTES })?;
             found.push(Found { scored, metres });
             if query.takes_any && query.count == Some(found.len()) {
@@ -183,7 +183,7 @@ fn reply(
         items.push(Reply::Integer(scored.score as i64));
     }
     if query.details.coordinates {
-        items.push(Position::of_score(scored.score).reply(&data.budget)?);
+        items.push(Position::from_score(scored.score).reply(&data.budget)?);
     }
     Ok(Reply::Array(items))
 }

@@ -1,4 +1,4 @@
-//! Holds the charges of commands against what they do, by counts. `benches/prices.rs` measures time.
+//! Holds the charges of commands against what they do, by counts. `benches/costs.rs` measures time.
 
 use super::Cost;
 use crate::commands::{CommandResult, Context, DATA_COMMANDS, Group};
@@ -53,7 +53,7 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
         commands: &DATA_COMMANDS,
         protocol,
         full: None,
-        is_of_front_end: false,
+        is_from_front_end: false,
         notes_deliveries: false,
         user: None,
     };

@@ -1,17 +1,17 @@
 //! Records the lease for the elements that a pop has taken, and drops leases when a database is flushed.
 
 use super::pending::CONFIRM_WITHIN_MILLIS;
-use super::record::{Noting, Origin, Source, keys_of};
+use super::record::{DeliveryRecording, Origin, Source, keys_of};
 use crate::clock::unix_time_in;
 use crate::database::Database;
 use crate::key::{DELIVERIES, Kind, Value, key_slot};
-use crate::level::prices::Work;
+use crate::level::costs::Work;
 use crate::operation::{Expiry, OpError, Receipt, Terms};
 
 impl Database<'_> {
     /// Whether the current command must record a lease if it pops.
     pub(crate) fn wants_delivery(&self) -> bool {
-        self.noting == Noting::Wanted
+        self.delivery_recording == DeliveryRecording::Wanted
     }
 
     /// Records a lease on `elements` from `key`, if the current command must record one.
@@ -37,7 +37,7 @@ impl Database<'_> {
         let first = self.keyspace().last_collection_number + 1;
         let records = values.len() as u32;
         let mut receipt = Receipt::new(self.db, key_slot(key), first, records);
-        if self.rules().has_terms_of_delivery {
+        if self.rules().has_delivery_terms {
             let confirmation = self.keyspace().settings().confirmation();
             receipt = receipt.with_terms(Terms { confirmation, follows_reset });
         }
@@ -48,7 +48,7 @@ impl Database<'_> {
             let value = Value::new(Kind::String, value, Some(now + CONFIRM_WITHIN_MILLIS));
             self.keyspace_mut().write_delivery(&key, Some(value));
         }
-        self.noting = Noting::Done(receipt);
+        self.delivery_recording = DeliveryRecording::Done(receipt);
     }
 
     /// Drops the deliveries from the selected database, so that no element returns after a flush.

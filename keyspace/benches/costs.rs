@@ -1,7 +1,7 @@
-//! Compares the price of each command with its true cost.
+//! Compares the steps that each command is charged with the time that it really takes.
 //!
 //! A script repeats one command until it has used up its steps. The table shows the processor time
-//! for each step. A price is right at 20 ns, and too low above that.
+//! for each step. A step should take about 20 ns. If it takes longer, the command is charged too little.
 //!
 //! `cargo bench -p oarlock-keyspace --features scripts [-- PART_OF_A_COMMAND]`
 

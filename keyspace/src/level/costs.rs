@@ -1,4 +1,4 @@
-//! The cost (*price*) of each kind of work that a command does.
+//! The cost of each kind of work that a command does.
 //!
 //! Costs decide whether a command or script exceeds its limit. So a cost may depend only on numbers that are the same
 //! on every replica, and never on which table holds a key.

@@ -4,7 +4,7 @@
 //! available, the pop's keys are treated as written, which wakes the clients that are blocked on them. If there is
 //! still no capacity in the pop's last attempt, at its timeout, the client gets an error instead of nil.
 
-use crate::activity::Room;
+use crate::activity::DeliveryCapacity;
 use crate::bytes::Bytes;
 use crate::database::Database;
 use crate::key::KeyRef;
@@ -21,22 +21,22 @@ impl Keyspace {
     /// The owner of the keyspace calls this after each log entry.
     pub fn note_room_for_deliveries(&mut self) {
         if self.activity.has_refusals() {
-            let room = self.room_for_deliveries();
-            self.activity.note_room(room);
+            let capacity = self.delivery_capacity();
+            self.activity.note_capacity(capacity);
         }
     }
 
-    fn room_for_deliveries(&self) -> Room {
+    fn delivery_capacity(&self) -> DeliveryCapacity {
         let pending = self.pending_deliveries();
         // The limit grows with the maximum value size, so that one large job cannot use up the capacity for all others.
-        let further_bytes = self.settings().size_limits().value_bytes - VALUE_BYTES_MAX;
-        let bytes = pending.bytes.saturating_sub(further_bytes as u64);
+        let extra_bytes = self.settings().size_limits().value_bytes - VALUE_BYTES_MAX;
+        let bytes = pending.bytes.saturating_sub(extra_bytes as u64);
         if pending.records >= DELIVERIES_MAX || bytes >= DELIVERY_BYTES_MAX {
-            Room::None
+            DeliveryCapacity::None
         } else if bytes >= DELIVERY_BYTES_MAX - DELIVERY_BYTES_RESERVED {
-            Room::Small
+            DeliveryCapacity::Small
         } else {
-            Room::Any
+            DeliveryCapacity::Any
         }
     }
 }
@@ -44,29 +44,29 @@ impl Keyspace {
 impl Database<'_> {
     /// Fails if the current command must record a lease, and there is no capacity for elements of these `lens`. A pop
     /// calls this before it takes them.
-    pub(crate) fn check_room_for_delivery(
+    pub(crate) fn check_delivery_capacity(
         &self,
         lens: impl Iterator<Item = Result<usize, OpError>>,
     ) -> Result<(), OpError> {
         if !self.wants_delivery() {
             return Ok(());
         }
-        match self.keyspace().room_for_deliveries() {
-            Room::None => Err(OpError::TooManyDeliveries),
-            Room::Small => check_is_small(lens),
-            Room::Any if self.budget.answer_bytes_left.get() > ANSWER_BYTES_MAX => {
+        match self.keyspace().delivery_capacity() {
+            DeliveryCapacity::None => Err(OpError::TooManyDeliveries),
+            DeliveryCapacity::Small => check_is_small(lens),
+            DeliveryCapacity::Any if self.budget.answer_bytes_left.get() > ANSWER_BYTES_MAX => {
                 check_fits_receipt(lens)
             }
-            Room::Any => Ok(()),
+            DeliveryCapacity::Any => Ok(()),
         }
     }
 
     /// Records that a blocking pop on `keys` was refused for lack of lease capacity.
-    pub(crate) fn await_room_for_delivery(&mut self, keys: &[Bytes]) {
+    pub(crate) fn await_delivery_capacity(&mut self, keys: &[Bytes]) {
         let db = self.db;
-        let room = self.keyspace().room_for_deliveries();
+        let capacity = self.keyspace().delivery_capacity();
         let positions = keys.iter().map(|key| KeyRef::of(db, key).position);
-        self.keyspace_mut().activity.note_refusal(positions, room);
+        self.keyspace_mut().activity.note_refusal(positions, capacity);
     }
 }
 

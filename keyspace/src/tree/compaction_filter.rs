@@ -13,13 +13,13 @@ const SAMPLES: u64 = 64;
 
 /// The sections on either side of those that are merged.
 #[derive(Default)]
-pub(super) struct Sieve {
+pub(super) struct CompactionFilter {
     /// Includes all sections before the merged ones. `None` if they are unknown, in which case every tombstone is kept.
     pub(super) older: Option<Vec<Section>>,
     pub(super) newer: Vec<Section>,
 }
 
-impl Sieve {
+impl CompactionFilter {
     /// Whether no section precedes the merged ones, so that tombstones have nothing to hide.
     pub(super) fn is_bottom(&self) -> bool {
         self.older.as_ref().is_some_and(Vec::is_empty)
