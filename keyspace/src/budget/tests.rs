@@ -29,7 +29,7 @@ fn reaches(store: &mut TestStore, first: &str, body: &str, millions: f64) -> boo
 }
 
 #[test]
-fn a_script_works_off_a_backlog_beyond_its_own_steps_as_far_as_the_setting_allows() {
+fn a_script_that_processes_a_backlog_gets_extra_steps_up_to_backlog_max_steps() {
     let mut store = store_with_history();
     store.check("CONFIG SET backlog-max-steps 1000000");
     assert!(store.call(["EVAL", TRIM, "0"]).contains("limit of steps"));
@@ -40,7 +40,7 @@ fn a_script_works_off_a_backlog_beyond_its_own_steps_as_far_as_the_setting_allow
 }
 
 #[test]
-fn a_script_earns_nothing_from_its_own_writes_nor_from_a_second_read() {
+fn a_script_earns_no_credit_from_its_own_writes_or_from_rereading_a_key() {
     let mut store = store_with_history();
     store.check("SETRANGE long 4000000 x");
     for body in [
@@ -63,7 +63,7 @@ fn a_loop_without_commands_gets_a_quarter_of_the_credit() {
 }
 
 #[test]
-fn a_scripts_memory_grows_only_with_old_data_and_with_the_members() {
+fn a_script_gets_extra_memory_only_for_existing_data_and_if_members_have_enough() {
     let mut store = TestStore::new();
     for key in 1..=20 {
         store.check(&format!("SETRANGE {key} {} x", 4_000_000 + key));

@@ -22,7 +22,7 @@ fn equality_does_not_depend_on_where_bytes_are_stored() {
 }
 
 #[test]
-fn a_vector_keeps_its_spare_room() {
+fn bytes_made_from_a_vector_keep_its_spare_capacity() {
     let mut vector = Vec::with_capacity(100);
     vector.extend_from_slice(LONG);
     let bytes = Bytes::from(vector);
@@ -51,7 +51,7 @@ fn bytes_outside_the_entry_are_copied() {
 }
 
 #[test]
-fn a_clone_shares_the_bytes_and_is_not_changed_with_them() {
+fn a_clone_shares_the_bytes_until_the_original_is_modified() {
     let long = LONG.repeat(2000);
     let bytes = Bytes::from(&long[..]);
     let clone = bytes.clone();

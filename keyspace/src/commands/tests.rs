@@ -147,7 +147,7 @@ fn no_reply_is_larger_than_its_row_says() {
 }
 
 #[test]
-fn room_for_a_value_is_reserved_only_if_the_reply_can_have_one() {
+fn reply_space_for_a_value_is_reserved_only_if_the_command_can_return_one() {
     let values = |line| plan(line, 0).unwrap().answer_bytes_max / VALUE_BYTES_MAX;
     assert_eq!(values("SET k v NX PX 5"), 0);
     assert_eq!(values("SET GET GET NX"), 0);
@@ -156,7 +156,7 @@ fn room_for_a_value_is_reserved_only_if_the_reply_can_have_one() {
 }
 
 #[test]
-fn only_five_commands_travel_as_typed_operations() {
+fn only_five_commands_are_sent_as_typed_operations() {
     let typed = DATA_COMMANDS.rows().iter().filter(|command| command.to_operation.is_some());
     let names: Vec<_> = typed
         .map(|command| command.name)
@@ -183,7 +183,7 @@ fn only_five_commands_travel_as_typed_operations() {
 }
 
 #[test]
-fn keys_follow_from_the_row() {
+fn the_keys_of_a_command_are_found_from_its_table_row() {
     let keys = |line| {
         let arguments = arguments(line);
         let keys = DATA_COMMANDS.resolve(&arguments).unwrap().keys_in(&arguments);

@@ -59,7 +59,7 @@ fn store_with(dialogue: &str) -> TestStore {
 }
 
 #[test]
-fn a_confirmed_delivery_never_returns_and_needs_no_more_ticks() {
+fn a_confirmed_delivery_is_never_requeued_and_leaves_no_deadline() {
     let mut store = store_with("RPUSH q a b; 1");
     let Answer::Delivered(delivered) = store.try_pop("BLPOP none q 0") else { panic!() };
     assert_eq!(&*delivered.reply, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n");
@@ -75,7 +75,7 @@ fn a_confirmed_delivery_never_returns_and_needs_no_more_ticks() {
 }
 
 #[test]
-fn unconfirmed_elements_return_after_ten_seconds_to_their_ends_in_order() {
+fn unconfirmed_elements_are_requeued_in_their_original_order_after_ten_seconds() {
     let mut store = store_with("RPUSH q a b c d e f g");
     let first = store.pop("BLPOP q 0");
     for line in ["BRPOP q 0", "BLMPOP 0 1 q LEFT COUNT 2", "BLMPOP 0 1 q RIGHT COUNT 2"] {
@@ -91,7 +91,7 @@ fn unconfirmed_elements_return_after_ten_seconds_to_their_ends_in_order() {
 }
 
 #[test]
-fn a_delivery_that_is_handed_back_returns_alone_with_the_next_tick() {
+fn a_nack_requeues_only_its_own_delivery_at_the_next_tick() {
     let mut store = store_with("RPUSH q a b; CONFIG SET notify-keyspace-events Kl; 1");
     let first = store.pop("BLPOP q 0");
     store.pop("BLPOP q 0");
@@ -104,7 +104,7 @@ fn a_delivery_that_is_handed_back_returns_alone_with_the_next_tick() {
 }
 
 #[test]
-fn a_prolonged_delivery_gets_ten_more_seconds_unless_it_was_handed_back() {
+fn extending_a_delivery_gives_it_ten_more_seconds_unless_it_was_nacked() {
     let mut store = store_with("RPUSH q a b");
     let [kept, handed_back] = ["BLPOP q 0"; 2].map(|line| store.pop(line));
     for _ in 0..3 {
@@ -122,7 +122,7 @@ fn a_prolonged_delivery_gets_ten_more_seconds_unless_it_was_handed_back() {
 }
 
 #[test]
-fn a_receipt_names_the_confirmation_and_settles_only_its_own_delivery() {
+fn a_receipt_carries_the_confirm_pops_setting_and_settles_only_its_own_delivery() {
     let mut store = store_with("RPUSH q a b c d");
     let within =
         |seconds| Confirmation::NextCommand { timeout: Some(Duration::from_secs(seconds)) };
@@ -150,7 +150,7 @@ fn follows_reset(receipt: Receipt) -> bool {
 }
 
 #[test]
-fn only_the_job_that_has_returned_from_a_reset_is_known_as_that() {
+fn only_a_job_requeued_after_a_connection_reset_is_flagged_in_its_next_receipt() {
     for (pop, between, expected) in [
         ("BLPOP q 0", "RPUSH q later; LPUSH q x; LPOP q; LTRIM q 0 99", true),
         ("BLMPOP 0 1 q LEFT COUNT 2", "RPUSH q later", true),
@@ -185,7 +185,7 @@ fn only_the_job_that_has_returned_from_a_reset_is_known_as_that() {
 }
 
 #[test]
-fn a_long_pop_is_known_as_a_whole_after_a_reset_but_not_after_a_hand_back() {
+fn a_pop_of_many_elements_is_flagged_after_a_connection_reset_but_not_after_a_nack() {
     let mut store = TestStore::new();
     store.call(["RPUSH".into(), "q".into()].into_iter().chain((0..3000).map(|it| it.to_string())));
     let mut receipt = store.pop("BLMPOP 0 1 q LEFT COUNT 2900");
@@ -208,7 +208,7 @@ fn a_member_returns_with_its_score_unless_it_was_added_again() {
 }
 
 #[test]
-fn the_setting_says_which_pops_note_a_delivery() {
+fn redeliver_pops_selects_which_pops_record_a_delivery() {
     let mut store = store_with("RPUSH q 1 2 3 4 5 6 7 8 9 10 11 12");
     for (setting, expected) in
         [("blocking", [true, false]), ("all", [true; 2]), ("none", [false; 2])]
@@ -231,7 +231,7 @@ fn the_setting_says_which_pops_note_a_delivery() {
 }
 
 #[test]
-fn elements_return_to_their_name_unless_it_has_another_type() {
+fn elements_are_requeued_under_their_original_key_name_unless_its_type_changed() {
     let mut store = store_with("RPUSH deleted a b; RPUSH renamed a b; RPUSH replaced a");
     for key in ["deleted", "renamed", "replaced"] {
         store.pop(&format!("BLPOP {key} 0"));
@@ -244,7 +244,7 @@ fn elements_return_to_their_name_unless_it_has_another_type() {
 }
 
 #[test]
-fn a_key_that_returns_keeps_its_absolute_time() {
+fn a_key_recreated_by_a_requeue_keeps_its_absolute_expiry() {
     let mut store =
         store_with("RPUSH late a; PEXPIREAT late 60000; RPUSH gone a; PEXPIREAT gone 5000");
     store.pop("BLPOP late 0");
@@ -253,7 +253,7 @@ fn a_key_that_returns_keeps_its_absolute_time() {
 }
 
 #[test]
-fn a_key_that_returns_gets_the_time_that_it_had_to_live() {
+fn a_key_recreated_by_a_requeue_gets_the_ttl_that_it_had_at_the_pop() {
     let mut store =
         store_with("RPUSH q a; PEXPIRE q 3000; RPUSH kept a b; PEXPIRE kept 3000; 1000");
     store.pop("BLPOP q 0");
@@ -278,7 +278,7 @@ fn a_flush_drops_the_deliveries_of_its_databases() {
 }
 
 #[test]
-fn a_long_pop_returns_over_several_entries_in_order() {
+fn a_pop_of_many_elements_is_requeued_in_order_over_several_log_entries() {
     let mut store = TestStore::new();
     store.call(["RPUSH".into(), "q".into()].into_iter().chain((0..3000).map(|it| it.to_string())));
     let before = store.send("LRANGE q 0 -1");
@@ -305,7 +305,7 @@ fn the_longest_element_of_the_longest_key_survives_a_restart() {
 }
 
 #[test]
-fn pops_are_refused_while_too_much_is_pending_but_confirmations_never() {
+fn too_many_pending_deliveries_make_the_store_refuse_pops_but_not_confirmations() {
     let element = "e".repeat(4 << 20);
     let mut store = TestStore::new();
     let mut receipts = Vec::new();
@@ -333,7 +333,7 @@ fn pops_are_refused_while_too_much_is_pending_but_confirmations_never() {
 }
 
 #[test]
-fn a_stall_gives_pending_deliveries_their_time_again_and_delays_no_hand_back() {
+fn a_stall_restarts_the_timeout_of_pending_deliveries_but_does_not_delay_a_nack() {
     let mut store = TestStore::new();
     store.check("RPUSH q pending handed");
     store.pop("BLPOP q 0");

@@ -59,7 +59,7 @@ fn typed_operations_send_the_events_of_their_commands() {
 }
 
 #[test]
-fn a_key_that_is_written_before_its_sweep_has_expired_once() {
+fn an_expired_key_that_is_written_before_its_sweep_sends_one_expired_event() {
     let mut store = store_notifying("Exn");
     store.check("SET a 1 PX 5");
     store.keyspace.clock.micros += 6000;

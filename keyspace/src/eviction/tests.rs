@@ -38,7 +38,7 @@ fn settle(store: &mut TestStore) -> u64 {
 }
 
 #[test]
-fn each_order_takes_its_own_keys_first() {
+fn each_policy_evicts_keys_in_its_own_order() {
     for (policy, doomed) in [
         ("allkeys-lru", 1000..2000),
         ("volatile-lru", 1000..2000),
@@ -62,7 +62,7 @@ fn each_order_takes_its_own_keys_first() {
 }
 
 #[test]
-fn a_volatile_policy_finds_its_few_keys_and_then_refuses_writes() {
+fn a_volatile_policy_evicts_the_few_keys_with_an_expiry_and_then_refuses_writes() {
     let mut store = store_with("volatile-random");
     each(&mut store, 0..2000, "SET ? value");
     store.check(
@@ -82,7 +82,7 @@ fn a_volatile_policy_finds_its_few_keys_and_then_refuses_writes() {
 }
 
 #[test]
-fn a_choice_that_has_become_outdated_takes_no_key() {
+fn an_outdated_eviction_entry_evicts_no_key() {
     for (key_count, change) in [
         (50, "CONFIG SET maxmemory-policy noeviction"),
         (50, "CONFIG SET maxmemory 1mb"),
@@ -99,7 +99,7 @@ fn a_choice_that_has_become_outdated_takes_no_key() {
 }
 
 #[test]
-fn a_key_that_grows_all_the_time_goes_too_but_not_while_its_slot_moves() {
+fn a_key_written_after_it_was_chosen_is_evicted_far_above_the_limit_unless_migrating() {
     let mut store = store_with("allkeys-lru");
     limit_to(&mut store, 10);
     each(&mut store, 0..100, "RPUSH list ?");
@@ -114,7 +114,7 @@ fn a_key_that_grows_all_the_time_goes_too_but_not_while_its_slot_moves() {
 }
 
 #[test]
-fn no_key_goes_for_the_garbage_of_another() {
+fn unfreed_chunks_of_an_evicted_collection_do_not_cause_more_evictions() {
     let mut store = store_with("allkeys-lru");
     each(&mut store, 0..50, &format!("RPUSH list {}", "x".repeat(5000)));
     each(&mut store, 0..100, "SET ? value");

@@ -99,7 +99,7 @@ fn dumps_have_the_layout_that_redis_reads() {
 }
 
 #[test]
-fn large_collections_come_back_with_the_given_expiry() {
+fn large_collections_are_restored_with_the_given_expiry() {
     for add in ["RPUSH k #", "SADD k #", "HSET k # v", "ZADD k 1 #", "XADD k * # v"] {
         let mut store = TestStore::new();
         for number in 0..250 {
@@ -155,7 +155,7 @@ fn a_value_that_redis_could_not_hold_is_refused_and_replaces_nothing() {
 }
 
 #[test]
-fn a_hash_of_valkey_keeps_the_times_of_its_fields() {
+fn a_hash_dumped_by_valkey_keeps_its_field_expiry_times() {
     let mut store = TestStore::new();
     let (.., expiring) = samples().find(|sample| sample.0 == "expiring-hash").unwrap();
     assert_eq!(restore(&mut store, &expiring), "+OK");
@@ -171,7 +171,7 @@ fn compressed_list(count: u8, repeats: u32) -> Vec<u8> {
 }
 
 #[test]
-fn compressed_elements_are_bound_by_the_limit_of_a_value() {
+fn the_value_size_limit_applies_to_decompressed_elements() {
     let mut store = TestStore::new();
     assert_eq!(restore(&mut store, &compressed_list(2, 10)), "+OK");
     for repeats in [16_000, 1_000_000] {
@@ -247,7 +247,7 @@ fn list_with_back_length(back_length: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn both_forms_of_a_back_length_are_restored_and_level_2_replays_its_wrong_value() {
+fn both_listpack_back_length_forms_are_restored_and_level_2_still_misreads_one() {
     for (level, back_length, last) in [
         (Level::HIGHEST, &b"\x00\xff\xff"[..], "$1 A"),
         (Level::HIGHEST, b"\x7f\xff", "$1 A"),
@@ -261,7 +261,7 @@ fn both_forms_of_a_back_length_are_restored_and_level_2_replays_its_wrong_value(
 }
 
 #[test]
-fn a_copied_payload_of_an_unknown_type_is_named_and_the_next_key_is_read() {
+fn a_copied_payload_of_an_unknown_type_is_reported_and_the_next_key_is_read() {
     let mut writer = RdbWriter::begin(Vec::new(), false).unwrap();
     for payload in [sealed(b"\x63anything"), sealed(b"\x00\x01v")] {
         writer.copy_payload((0, b"k"), None, &payload[..], payload.len() as u64).unwrap();

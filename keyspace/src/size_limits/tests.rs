@@ -3,7 +3,7 @@
 use crate::collection::tests::TestStore;
 
 #[test]
-fn limits_follow_the_smallest_member_unless_the_operator_chooses_one_that_fits() {
+fn size_limits_follow_the_smallest_members_memory_and_can_be_set_only_within_it() {
     let mut store = TestStore::new();
     store.keyspace.set_member_memory(256 << 20);
     assert_eq!(store.keyspace.settings().size_limits(), super::SizeLimits::FLOOR);
@@ -24,7 +24,7 @@ fn limits_follow_the_smallest_member_unless_the_operator_chooses_one_that_fits()
 }
 
 #[test]
-fn a_value_from_a_time_of_higher_limits_is_kept_and_can_move() {
+fn a_value_stored_under_a_higher_limit_is_kept_and_can_be_renamed_or_swapped() {
     let mut store = TestStore::new();
     store.keyspace.set_member_memory(1 << 30);
     store.check("SETRANGE long 10000000 x");

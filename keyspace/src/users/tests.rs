@@ -56,7 +56,7 @@ fn the_last_rule_about_a_command_decides() {
 }
 
 #[test]
-fn each_key_needs_the_right_to_what_the_command_does_to_it() {
+fn each_key_needs_permission_for_the_way_that_the_command_uses_it() {
     let user = user_with("+@all ~both* %R~read* %W~write* &news:*");
     for (line, lacking) in [
         ("MGET both read", ""),
@@ -104,7 +104,7 @@ fn one_selector_must_allow_all_of_a_command() {
 
 #[cfg(feature = "scripts")]
 #[test]
-fn the_rights_of_bitfield_and_sort_in_a_script_are_those_of_its_level() {
+fn permission_checks_of_bitfield_and_sort_in_a_script_depend_on_the_feature_level() {
     use crate::level::Level;
 
     const NO_KEY: &str = "No permissions to access a key";
@@ -128,7 +128,7 @@ fn the_rights_of_bitfield_and_sort_in_a_script_are_those_of_its_level() {
 }
 
 #[test]
-fn a_typed_operation_needs_the_rights_of_its_command() {
+fn a_typed_operation_needs_the_permissions_of_its_command() {
     let user = user_with("%W~w* +set +mset");
     let allows = |mut op: Op| user.authorize(&mut op).is_ok();
     let set =
@@ -185,7 +185,7 @@ fn no_password_reaches_the_log() {
 }
 
 #[test]
-fn a_change_is_made_whole_or_not_at_all_and_locks_no_one_out() {
+fn an_acl_change_is_atomic_and_cannot_lock_out_the_last_administrator() {
     let mut store = TestStore::new();
     for (line, reply) in [
         ("u on ~a +@nothing", "'+@nothing': Unknown command or category name in ACL"),
@@ -224,7 +224,7 @@ fn the_size_of_a_user_and_of_all_users_is_limited() {
 
 /// A user that a snapshot could not give back would keep every node from starting.
 #[test]
-fn a_snapshot_gives_back_the_users_of_any_rules() {
+fn users_with_any_rules_survive_a_snapshot_and_restore() {
     const RULES: &str = "on off >a >b <a nopass resetpass reset clearselectors ~ ~a ~a) ~(a ~* %R~* %W~* %R~a \
         %W~a %~a resetkeys & &a &) &* resetchannels +@all -@all +@read -@read +get -get +a|b -a +a|b|c ( ) (~a \
         +get) (+get) (~a)) (() ~ä ~\u{a0} ~\t";

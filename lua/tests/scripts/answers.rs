@@ -16,7 +16,7 @@ fn scripts_answer_as_in_redis() {
 }
 
 #[test]
-fn tables_can_stand_for_the_types_of_resp3() {
+fn special_tables_are_converted_to_resp3_reply_types() {
     assert_eq!(
         answer("redis.setresp(3) return {false, {double = 0.5}, {set = {[1] = 1}}, {map = {2}}}"),
         "[Boolean(false) Double(\"0.5\") Set([Integer(1)]) Map([(Integer(1), Integer(2))])]"
@@ -34,7 +34,7 @@ fn the_shebang_declares_whether_a_script_writes() {
 }
 
 #[test]
-fn files_bytecode_and_finalizers_are_out_of_reach() {
+fn scripts_cannot_use_files_bytecode_or_finalizers() {
     for name in ["io", "debug", "require", "dofile", "loadfile", "print", "newproxy"] {
         assert_eq!(answer(&format!("return type(rawget(_G, '{name}'))")), "<nil>");
     }

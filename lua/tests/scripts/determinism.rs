@@ -52,7 +52,7 @@ fn fingerprint(dialect: Dialect, answers: &str) -> (String, u64) {
 
 /// If this test fails, this build and a release can get different results from one log.
 #[test]
-fn addresses_and_prices_are_the_same_in_every_build() {
+fn addresses_and_costs_are_the_same_in_every_build() {
     let answers = include_str!("answers.txt");
     assert_eq!(fingerprint(Dialect::One, answers), ("d8150e5be232e024".into(), 702_259));
 

@@ -5,7 +5,7 @@ use oarlock_lua::{Exceeded, Reply, ScriptInput};
 use crate::{CountingHost, answer, compile, run};
 
 #[test]
-fn memory_that_is_free_serves_any_size() {
+fn freed_memory_is_reused_for_allocations_of_any_size() {
     for source in [
         "local s, p = '', ('x'):rep(65536) for i = 1, 64 do s = s .. p end",
         "for size = 1, 3 do local t, s = {}, ('x'):rep(size * 1e5) \
@@ -80,7 +80,7 @@ fn a_cached_script_pays_little_for_its_length() {
 /// the lowest registers of the function are in use. If it cut the stack there, the results of
 /// `fill` would overwrite the strings.
 #[test]
-fn a_collection_leaves_a_function_all_its_registers() {
+fn garbage_collection_does_not_shrink_the_stack_below_the_registers_of_a_function() {
     let names: Vec<String> = (0..190).map(|number| format!("v{number}")).collect();
     let names = names.join(", ");
     let source = format!(

@@ -16,7 +16,7 @@ fn array_of(numbers: &[usize]) -> String {
 }
 
 #[test]
-fn cuts_leave_the_same_elements_as_a_model_and_leak_no_chunk() {
+fn range_removals_match_a_model_and_leak_no_chunk() {
     let seed = std::env::var("OARLOCK_SEED").map_or(fastrand::u64(..), |it| it.parse().unwrap());
     println!("OARLOCK_SEED={seed}");
     let mut random = Rng::with_seed(seed);
@@ -57,7 +57,7 @@ fn cuts_leave_the_same_elements_as_a_model_and_leak_no_chunk() {
 }
 
 #[test]
-fn a_long_trim_leaves_its_chunks_to_later_entries() {
+fn the_chunks_of_a_long_trim_are_freed_by_later_log_entries() {
     let mut store = TestStore::new();
     for id in 1..=6000 {
         store.send(&format!("XADD stream {id} field {}", element(id)));

@@ -16,7 +16,7 @@ fn with_list(len: usize) -> TestStore {
 }
 
 #[test]
-fn every_way_to_lose_a_key_frees_its_chunks() {
+fn every_way_of_deleting_or_replacing_a_key_frees_its_chunks() {
     let ways = [
         "DEL k",
         "SET k v",
@@ -51,7 +51,7 @@ fn a_list_that_has_expired_but_was_not_swept_is_replaced_whole() {
 }
 
 #[test]
-fn copies_and_new_names_have_all_elements_and_the_expiry() {
+fn copying_renaming_or_moving_a_collection_keeps_its_elements_and_expiry() {
     let moves = [
         ("RENAME k {k}2", 0, "{k}2"),
         ("RENAME k j", 0, "j"),
@@ -71,7 +71,7 @@ fn copies_and_new_names_have_all_elements_and_the_expiry() {
 }
 
 #[test]
-fn a_deleted_collection_is_freed_in_slices_and_the_leader_is_asked_to_tick() {
+fn a_deleted_collection_is_freed_incrementally_and_schedules_the_next_sweep() {
     let mut store = with_list(100_000);
     let chunks = store.chunk_count();
     assert_eq!(store.send("DEL k"), ":1");
@@ -88,7 +88,7 @@ fn a_deleted_collection_is_freed_in_slices_and_the_leader_is_asked_to_tick() {
 }
 
 #[test]
-fn garbage_does_not_outgrow_its_collection() {
+fn repeatedly_replacing_a_collection_leaves_a_bounded_amount_of_garbage() {
     let mut store = with_list(20_000);
     let chunks = store.chunk_count();
     for _ in 0..30 {
@@ -98,7 +98,7 @@ fn garbage_does_not_outgrow_its_collection() {
 }
 
 #[test]
-fn collections_that_share_their_positions_are_freed_apart() {
+fn deleting_a_collection_keeps_the_chunks_of_another_with_the_same_positions() {
     let mut store = with_list(2000);
     store.keyspace.last_collection_number += (1 << 22) - 1;
     fill(&mut store, "{k}2", 3000);
@@ -108,7 +108,7 @@ fn collections_that_share_their_positions_are_freed_apart() {
 }
 
 #[test]
-fn a_queue_takes_one_byte_for_each_element_besides_its_ids() {
+fn a_list_has_about_one_byte_of_overhead_per_element() {
     const LEN: usize = 100_000;
     let snapshot_bytes = encode(&with_list(LEN).keyspace).len();
     assert!(snapshot_bytes < LEN * 25 / 2, "{snapshot_bytes}");
@@ -151,7 +151,7 @@ fn a_script_keeps_one_version_of_each_chunk_and_is_rolled_back_whole() {
 }
 
 #[test]
-fn a_new_value_for_a_field_of_a_large_hash_leaves_one_short_leaf_to_the_next_snapshot() {
+fn updating_one_field_of_a_large_hash_adds_only_one_small_leaf_to_the_next_snapshot() {
     let mut store = TestStore::new();
     let fields = (0..5000).flat_map(|number| [format!("field:{number}"), "x".repeat(30)]);
     store.call(["hset".to_owned(), "h".to_owned()].into_iter().chain(fields));

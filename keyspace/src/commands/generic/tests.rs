@@ -7,7 +7,7 @@ use crate::operation::{Op, Protocol};
 use crate::typed_scan_of;
 
 #[test]
-fn a_scan_lists_only_the_keys_of_the_last_type_that_it_names() {
+fn scan_filters_by_its_last_type_option() {
     TestStore::new().check(
         "SET s v; RPUSH l a; HSET h a 1; SADD t a; SCAN 0 TYPE string => +OK :1 :1 :1 *2 $1 0 *1 $1 s
          SCAN 0 TYPE Hash; SCAN 0 TYPE none TYPE set => *2 $1 0 *1 $1 h *2 $1 0 *1 $1 t

@@ -9,7 +9,7 @@ fn check(dialogue: &str) {
 }
 
 #[test]
-fn a_small_hash_keeps_the_order_of_insertion_and_its_last_field_deletes_it() {
+fn a_small_hash_keeps_insertion_order_and_is_deleted_with_its_last_field() {
     check(
         "HSET k b 1 a 2 b 3; HMSET k c 44; HSETNX k a 5; HSETNX k d 6 => :2 +OK :0 :1
          HKEYS k; HVALS k => *4 $1 b $1 a $1 c $1 d *4 $1 3 $1 2 $2 44 $1 6
@@ -47,7 +47,7 @@ fn pairs_are_nested_in_resp3_only() {
 }
 
 #[test]
-fn changes_are_announced_as_in_redis() {
+fn keyspace_notifications_match_redis() {
     let mut store = TestStore::new();
     store.check("CONFIG SET notify-keyspace-events KA; HSETNX k a 1; HSETNX k a 2; HDEL k x");
     store.check("HINCRBY k a 1; HINCRBYFLOAT k a 1; HDEL k a");

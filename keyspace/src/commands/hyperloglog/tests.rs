@@ -47,7 +47,7 @@ fn a_merge_equals_adding_all_elements_to_one_key() {
 }
 
 #[test]
-fn a_count_that_redis_has_cached_holds_until_a_register_changes() {
+fn a_count_cached_by_redis_is_used_until_a_register_changes() {
     let mut store = TestStore::new();
     add(&mut store, "dense", 0..2000);
     store.check("PFADD sparse a");
@@ -83,7 +83,7 @@ fn corrupt_values_are_refused_and_left_as_they_are() {
 }
 
 #[test]
-fn registers_that_no_element_can_cause_make_no_command_hang() {
+fn impossible_register_values_do_not_make_a_command_hang() {
     let mut store = TestStore::new();
     add(&mut store, "k", 0..2000);
     for group in [[0xff; 3], [0xf3, 0x3c, 0xcf], [0xf3, 0, 0]] {

@@ -59,7 +59,7 @@ fn a_blocking_command_tries_its_keys_in_order() {
 }
 
 #[test]
-fn a_pop_whose_reply_has_no_room_takes_nothing() {
+fn a_pop_whose_reply_exceeds_the_limit_removes_nothing() {
     let mut store = TestStore::new();
     let element = "x".repeat(4 << 20);
     (0..13).for_each(|_| _ = store.call(["RPUSH", "k", &element]));
@@ -67,7 +67,7 @@ fn a_pop_whose_reply_has_no_room_takes_nothing() {
 }
 
 #[test]
-fn changes_are_announced_as_in_redis() {
+fn keyspace_notifications_match_redis() {
     let mut store = TestStore::new();
     store.check("CONFIG SET notify-keyspace-events KA; RPUSH k a; LREM k 0 x; RPOPLPUSH k j");
     let events = ["k rpush", "j lpush", "k rpop", "k del"];
@@ -75,7 +75,7 @@ fn changes_are_announced_as_in_redis() {
 }
 
 #[test]
-fn a_full_store_takes_no_new_element_but_moves_those_that_it_has() {
+fn a_full_store_refuses_new_elements_but_allows_moving_existing_ones() {
     let mut store = TestStore::new();
     store.check(
         "RPUSH k a b c d e; CONFIG SET maxmemory 1

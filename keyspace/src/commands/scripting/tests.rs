@@ -49,7 +49,7 @@ impl Peers {
 }
 
 #[test]
-fn a_script_is_kept_by_its_hash_apart_from_the_keys() {
+fn the_script_cache_is_separate_from_the_keys_and_survives_flushall() {
     let (mut peers, source) = (Peers::default(), "return redis.call('incrby', KEYS[1], ARGV[1])");
     let hash = sha1_hex(source.as_bytes()).to_uppercase();
     assert_eq!(peers.apply(vec![Op::eval(source, &["n"], &["2"])]), [":2"]);
@@ -100,7 +100,7 @@ fn endless_scripts_share_a_limit_and_short_ones_still_run() {
 }
 
 #[test]
-fn long_replies_leave_room_for_other_clients() {
+fn long_script_replies_leave_reply_space_for_other_clients() {
     let mut ops = vec![op(&["eval", "redis.call('incr', 'n') return ('x'):rep(1e7)", "0"]); 3];
     ops.push(op(&["get", "n"]));
     let replies = Peers::default().apply(ops);

@@ -16,7 +16,7 @@ fn members_of(reply: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_member_is_in_a_set_once() {
+fn a_set_has_no_duplicate_members() {
     check(
         "SADD k b a b; SADD k a; SCARD k; SMEMBERS k => :2 :0 :2 *2 $1 b $1 a
          SISMEMBER k a; SMISMEMBER k x b; SMISMEMBER j x => :1 *2 :0 :1 *1 :0
@@ -96,7 +96,7 @@ fn resp3_has_a_type_for_sets() {
 }
 
 #[test]
-fn changes_are_announced_as_in_redis() {
+fn keyspace_notifications_match_redis() {
     let mut store = TestStore::new();
     store.check("CONFIG SET notify-keyspace-events KA; SADD k a; SADD k a; SMOVE k j a");
     store.check("SINTERSTORE k j; SDIFFSTORE k j j; SPOP j 0; SPOP j");

@@ -24,7 +24,7 @@ fn the_options_of_zadd_choose_which_scores_change() {
 }
 
 #[test]
-fn ranges_count_from_the_end_at_which_they_begin() {
+fn range_indexes_and_limits_count_from_the_end_where_the_range_starts() {
     check(
         "ZADD k -inf a -1 b 0 c 0 d inf e; ZRANGE k 1 2 REV => :5 *2 $1 d $1 c
          ZRANGE k (inf -1 BYSCORE REV LIMIT 1 -1 WITHSCORES => *4 $1 c $1 0 $1 b $2 -1
@@ -59,7 +59,7 @@ fn resp3_pairs_members_with_their_scores_except_in_a_single_pop() {
 
 #[test]
 #[cfg(feature = "scripts")]
-fn a_script_sees_scores_by_its_own_protocol() {
+fn a_script_gets_scores_in_the_protocol_that_it_selected() {
     let mut store = TestStore::new();
     store.protocol = Protocol::Resp3;
     store.check("ZADD k 1.5 a");
@@ -85,7 +85,7 @@ fn combinations_weigh_and_aggregate_scores() {
 }
 
 #[test]
-fn only_changes_are_notified() {
+fn only_commands_that_change_the_set_send_notifications() {
     let mut store = TestStore::new();
     store.check(
         "CONFIG SET notify-keyspace-events Kgz; ZADD k 1 a 2 b; ZADD k 1 a; ZINCRBY k 1 a; ZREM k x

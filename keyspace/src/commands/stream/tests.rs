@@ -24,7 +24,7 @@ fn with_group() -> TestStore {
 }
 
 #[test]
-fn ids_only_grow_and_an_empty_stream_remembers_the_last() {
+fn ids_must_increase_and_an_empty_stream_keeps_its_last_id() {
     check(
         "XADD k 0-* f v; 7; XADD k * f v; XADD k * f v; XADD k 7-* f v => $3 0-1 $3 7-0 $3 7-1 $3 7-2
          XADD k 9-18446744073709551615 f v; XADD k * f v => $22 9-18446744073709551615 $4 10-0
@@ -94,7 +94,7 @@ fn a_read_that_fails_at_one_stream_delivers_from_none() {
 }
 
 #[test]
-fn only_idle_entries_are_claimed_and_lost_ones_are_dropped() {
+fn only_idle_entries_are_claimed_and_deleted_ones_leave_the_pending_list() {
     with_group().check(
         "9; XCLAIM k g b 10 1 3; 1; XCLAIM k g b 10 1 3 JUSTID => *0 *1 $3 1-0
          XCLAIM k g b 99 3 FORCE IDLE 4; XPENDING k g 3 + 1 => *1 *2 $3 3-0 *2 $1 f $1 3 *1 *4 $3 3-0 $1 b :4 :2
@@ -139,7 +139,7 @@ fn many_groups_keep_their_pending_entries_apart_and_leave_no_chunks() {
 }
 
 #[test]
-fn changes_are_notified_as_in_redis() {
+fn keyspace_notifications_match_redis() {
     let mut store = TestStore::new();
     store.check(
         "CONFIG SET notify-keyspace-events Kt; XGROUP CREATE k g 0 MKSTREAM; XADD k MAXLEN 0 1 f v
@@ -178,7 +178,7 @@ fn probe(store: &TestStore, call: &mut WaitingCall) -> Finding {
 }
 
 #[test]
-fn a_waiting_read_keeps_the_ids_of_its_first_probe() {
+fn a_blocked_xread_keeps_the_ids_that_its_first_probe_resolved() {
     let mut store = with_group();
     let mut call = waiting_call("XREAD BLOCK 5 STREAMS j k $ $").unwrap();
     assert_eq!(probe(&store, &mut call), Finding::Nothing);
@@ -191,7 +191,7 @@ fn a_waiting_read_keeps_the_ids_of_its_first_probe() {
 }
 
 #[test]
-fn a_waiting_consumer_needs_the_log_only_for_entries_and_for_its_creation() {
+fn a_blocked_consumer_writes_to_the_log_only_to_read_new_entries_or_to_be_created() {
     let line = "XREADGROUP BLOCK 0 GROUP g a STREAMS k >";
     let mut store = with_group();
     let mut call = waiting_call(line).unwrap();
@@ -211,7 +211,7 @@ fn a_waiting_consumer_needs_the_log_only_for_entries_and_for_its_creation() {
 }
 
 #[test]
-fn a_consumer_that_has_long_been_idle_writes_once_as_its_wait_begins() {
+fn a_long_idle_consumer_resets_its_idle_time_once_when_it_starts_to_block() {
     let line = "XREADGROUP BLOCK 0 GROUP g a STREAMS k >";
     let mut store = with_group();
     store.check(&format!("{line}; 4999"));
@@ -232,7 +232,7 @@ fn a_consumer_that_has_long_been_idle_writes_once_as_its_wait_begins() {
 }
 
 #[test]
-fn a_backlog_that_no_reply_can_hold_is_read_in_portions_of_each_stream() {
+fn a_backlog_above_the_reply_limit_is_read_in_portions_from_each_stream() {
     let mut store = TestStore::new();
     let value = "x".repeat(1 << 20);
     (1..=50).for_each(|id| _ = store.call(["XADD", "k", &id.to_string(), "f", &value]));

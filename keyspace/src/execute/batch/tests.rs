@@ -80,7 +80,7 @@ fn a_full_batch_defers_large_commands_and_serves_small_ones_of_other_clients() {
 }
 
 #[test]
-fn a_large_transaction_needs_a_turn_and_a_too_large_one_is_rolled_back() {
+fn a_large_transaction_needs_the_slow_command_slot_and_a_too_large_one_is_rolled_back() {
     let mut store = Store::new();
     let answers = store.batch(false, &[(large_writes(10), true)]);
     assert_eq!(answers[..2], errors([NeedsTurn, Deferred]));
@@ -95,7 +95,7 @@ fn a_large_transaction_needs_a_turn_and_a_too_large_one_is_rolled_back() {
 }
 
 #[test]
-fn a_transaction_is_told_whether_its_replies_or_its_steps_are_too_many() {
+fn the_error_of_a_transaction_says_whether_it_exceeded_the_reply_or_the_step_limit() {
     let mut store = Store::new();
     store.call(&["setrange", "k", "4000000", "x"]);
     let answers = store.batch(true, &[(vec![command(&["get", "k"]); 13], true)]);
@@ -107,7 +107,7 @@ fn a_transaction_is_told_whether_its_replies_or_its_steps_are_too_many() {
 }
 
 #[test]
-fn a_collection_that_no_command_can_copy_is_called_too_large() {
+fn copying_a_collection_above_the_work_limit_fails_with_collection_too_large() {
     let mut store = Store::new();
     let element = "x".repeat(4_000_000);
     for _ in 0..34 {
@@ -146,7 +146,7 @@ fn a_rollback_restores_a_value_that_was_changed_in_place_several_times() {
 }
 
 #[test]
-fn random_commands_of_one_batch_draw_differently() {
+fn random_commands_in_one_batch_get_different_results() {
     let mut store = Store::new();
     for nth in 0..100 {
         store.call(&["set", &nth.to_string(), ""]);
@@ -180,7 +180,7 @@ mod scripts {
         &["eval", "local s = ('x'):rep(1e6) while true do tonumber(s) end", "0"];
 
     #[test]
-    fn a_long_script_needs_a_turn_and_holds_back_only_its_own_pipeline() {
+    fn a_long_script_needs_the_slow_command_slot_and_delays_only_its_own_pipeline() {
         let mut store = Store::new();
         let parts = [pipeline(&[SHORT, LONG, &["incr", "behind"]]), pipeline(&[SHORT])];
         let [needs_turn, deferred] = errors([NeedsTurn, Deferred]);
@@ -201,7 +201,7 @@ mod scripts {
     }
 
     #[test]
-    fn a_turn_runs_one_endless_script_and_a_transaction_has_the_steps_of_one() {
+    fn a_slow_batch_runs_one_endless_script_and_scripts_in_a_transaction_share_one_limit() {
         let mut store = Store::new();
         let answers = store.batch(true, &[pipeline(&[ENDLESS, ENDLESS])]);
         let Answer::Reply(error) = &answers[0] else { panic!("{answers:?}") };
@@ -214,7 +214,7 @@ mod scripts {
     }
 
     #[test]
-    fn a_script_that_copies_too_often_is_not_told_that_its_collection_is_too_large() {
+    fn a_script_that_copies_too_often_gets_too_many_bytes_not_collection_too_large() {
         let mut store = Store::new();
         store.call(&["rpush", "list", &"x".repeat(4_000_000)]);
         let copies: &[&str] = &["eval", "for n = 1, 40 do redis.call('copy', 'list', n) end", "0"];

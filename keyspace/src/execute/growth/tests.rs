@@ -69,7 +69,7 @@ fn repeat_until_refused(store: &mut TestStore, flags: ClientFlags, transaction: 
 }
 
 #[test]
-fn a_full_store_refuses_what_grows_and_leaves_no_trace_of_it() {
+fn a_full_store_refuses_writes_that_add_data_and_rolls_them_back_completely() {
     for mut store in full_stores() {
         store.check("CONFIG SET notify-keyspace-events KEA");
         let bytes = store.keyspace.content_bytes();
@@ -95,7 +95,7 @@ fn a_full_store_refuses_what_grows_and_leaves_no_trace_of_it() {
 }
 
 #[test]
-fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
+fn no_kind_of_write_can_exceed_the_reserve_and_pops_still_work() {
     for (flags, transaction, ends) in [
         (CONSUMER, "RPUSH queue BIG", [115, 115]),
         (PRODUCER, "SET celery-task-meta-#n BIG", [115, 115]),
@@ -129,7 +129,7 @@ fn no_flag_name_or_script_passes_the_end_of_the_reserve_and_pops_still_work() {
 }
 
 #[test]
-fn a_script_that_takes_a_job_has_room_after_consumers_have_used_theirs() {
+fn a_script_that_takes_a_job_succeeds_after_consumers_have_used_up_their_reserve() {
     for mut store in full_stores() {
         repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG");
         let fetch = "EVAL redis.call('set','lock',ARGV[1]:sub(1,19000))~return~redis.call('rpoplpush','queue','active') 0 BIG";
@@ -138,7 +138,7 @@ fn a_script_that_takes_a_job_has_room_after_consumers_have_used_theirs() {
 }
 
 #[test]
-fn only_a_client_that_has_taken_elements_hears_so() {
+fn an_answer_is_marked_as_taken_only_if_elements_were_taken_and_the_client_asked() {
     let [mut store, _] = full_stores();
     for (transaction, has_taken) in [
         ("LPOP queue", true),
@@ -157,14 +157,14 @@ fn only_a_client_that_has_taken_elements_hears_so() {
 }
 
 #[test]
-fn the_reserve_begins_at_the_data_if_the_limit_was_lowered() {
+fn the_reserve_begins_at_the_current_data_size_if_the_limit_was_lowered_below_it() {
     let [mut store, _] = full_stores();
     store.check("CONFIG SET maxmemory 0; SET more x; CONFIG SET maxmemory 1");
     assert!((110..=117).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG")));
 }
 
 #[test]
-fn a_script_cannot_jump_over_the_disk_limit() {
+fn a_script_that_starts_below_the_disk_limit_cannot_end_far_above_it() {
     let mut store = TestStore::new();
     store.keyspace.set_disk_limit(Some(LIMIT));
     assert!(is_refused(
@@ -180,7 +180,7 @@ fn a_script_cannot_jump_over_the_disk_limit() {
 }
 
 #[test]
-fn an_operator_lists_further_keys() {
+fn the_setting_reserve_keys_replaces_the_default_key_patterns() {
     let [mut store, _] = full_stores();
     assert!(is_refused(&mut store, PRODUCER, "SET arq:result:1 1"));
     store.call(["CONFIG", "SET", "reserve-keys", " arq:result:*\n arq:retry:* "]);
@@ -200,7 +200,7 @@ fn a_refused_script_stays_cached() {
 }
 
 #[test]
-fn a_deleted_collection_stops_counting_at_once() {
+fn a_full_store_accepts_writes_as_soon_as_a_large_collection_is_deleted() {
     let mut store = TestStore::new();
     let job = "j".repeat(3000);
     store.call(["RPUSH", "queue"].into_iter().chain(std::iter::repeat_n(&*job, 2000)));
@@ -213,7 +213,7 @@ fn a_deleted_collection_stops_counting_at_once() {
 }
 
 #[test]
-fn names_deadlines_and_claims_have_an_end_too() {
+fn growth_from_renames_moves_expiries_and_claims_is_limited_too() {
     for transaction in [
         "SMOVE members #nBIG #n",
         "XAUTOCLAIM stream group #nBIG 0 0",
@@ -243,7 +243,7 @@ fn names_deadlines_and_claims_have_an_end_too() {
 }
 
 #[test]
-fn nothing_jumps_from_below_maxmemory_over_the_reserve() {
+fn a_write_that_starts_below_maxmemory_cannot_exceed_its_share_of_the_reserve() {
     let mut store = TestStore::new();
     store.check("CONFIG SET maxmemory 4m; SETRANGE big 3000000 x");
     for (flags, jump) in [
@@ -263,7 +263,7 @@ fn nothing_jumps_from_below_maxmemory_over_the_reserve() {
 }
 
 #[test]
-fn a_sliding_window_is_a_producer_and_a_scheduler_is_none() {
+fn removing_a_score_range_counts_as_consuming_only_if_the_unit_adds_no_data() {
     let [mut store, _] = full_stores();
     assert!(is_refused(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1; RPUSH queue BIG"));
     let answers = send(&mut store, PRODUCER, "ZREMRANGEBYSCORE window 0 1");
@@ -271,14 +271,14 @@ fn a_sliding_window_is_a_producer_and_a_scheduler_is_none() {
 }
 
 #[test]
-fn the_reserve_follows_the_data_down_to_a_lowered_limit() {
+fn the_reserve_moves_down_as_the_data_shrinks_towards_a_lowered_limit() {
     let [mut store, _] = full_stores();
     store.check("CONFIG SET maxmemory 1; LTRIM queue 0 59");
     assert!((66..=70).contains(&repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG")));
 }
 
 #[test]
-fn far_above_the_disk_limit_producers_replace_no_value() {
+fn far_above_the_disk_limit_a_producer_cannot_even_overwrite_a_value() {
     let [_, mut store] = full_stores();
     store.keyspace.set_disk_limit(Some(LIMIT / 2));
     assert!(is_refused(&mut store, PRODUCER, "SET note xyz"));
@@ -286,7 +286,7 @@ fn far_above_the_disk_limit_producers_replace_no_value() {
 }
 
 #[test]
-fn what_fits_below_maxmemory_is_taken() {
+fn below_maxmemory_a_large_rename_is_accepted_and_reserve_keys_may_use_the_reserve() {
     let mut store = TestStore::new();
     let job = "j".repeat(3000);
     for _ in 0..2 {
@@ -303,7 +303,7 @@ fn what_fits_below_maxmemory_is_taken() {
 }
 
 #[test]
-fn a_policy_lifts_the_limit_only_while_it_has_keys_to_evict() {
+fn an_eviction_policy_admits_writes_above_maxmemory_only_if_it_has_keys_to_evict() {
     let mut store = TestStore::new();
     store.check("CONFIG SET maxmemory 1m maxmemory-policy volatile-lru");
     assert!(is_refused(&mut store, PRODUCER, "SETRANGE a 2000000 x; SET b 1"));
@@ -311,7 +311,7 @@ fn a_policy_lifts_the_limit_only_while_it_has_keys_to_evict() {
 }
 
 #[test]
-fn a_disk_limit_that_falls_and_rises_leaves_takers_their_room() {
+fn jobs_can_still_be_taken_after_the_disk_limit_falls_and_rises() {
     let [_, mut store] = full_stores();
     store.keyspace.set_disk_limit(Some(LIMIT * 95 / 100));
     repeat_until_refused(&mut store, CONSUMER, "RPUSH queue BIG");

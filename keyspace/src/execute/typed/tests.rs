@@ -173,7 +173,7 @@ fn lengths_are_bounded() {
 }
 
 #[test]
-fn an_answer_too_large_has_no_effect() {
+fn an_operation_whose_answer_is_too_large_has_no_effect() {
     let mut data = store(&[("a", "0123456789")]);
     let enough = &mut with_room_for(2 * ANSWER_ITEM_BYTES + 10);
     assert_eq!(within(&mut data, &Op::GetDel { key: b("a") }, enough), value("0123456789"));
@@ -222,7 +222,7 @@ fn long_patterns_use_up_the_budget_sooner() {
 }
 
 #[test]
-fn a_scan_sees_each_lasting_key_once_whatever_else_changes() {
+fn a_scan_returns_each_key_that_exists_throughout_exactly_once() {
     let mut data = Keyspace::default();
     let lasting: Vec<String> = (0..300).map(|n| format!("key:{n}")).collect();
     for key in &lasting {
@@ -263,7 +263,7 @@ fn scan_without_a_match_advances_its_cursor() {
 }
 
 #[test]
-fn keys_of_one_position_share_a_page() {
+fn keys_with_the_same_position_are_on_the_same_scan_page() {
     let twins = TWINS;
     assert_eq!(
         KeyRef::of(0, twins[0].as_bytes()).position,
@@ -308,7 +308,7 @@ fn no_answer_exceeds_the_bound_of_its_operation() {
 }
 
 #[test]
-fn a_value_stays_in_its_entry_and_an_answer_is_a_copy() {
+fn a_stored_value_borrows_from_its_log_entry_but_an_answer_is_a_copy() {
     let entry = Arc::new(Payload::from(vec![7; 100_000]));
     let mut data = Keyspace::default();
     let budget = &mut whole_budget();

@@ -27,7 +27,7 @@ fn listed_counts(store: &TestStore) -> [u64; 3] {
 }
 
 #[test]
-fn an_outage_ends_absolute_times_and_no_time_to_live() {
+fn an_outage_counts_towards_absolute_expiry_times_but_not_towards_ttls() {
     for (level, left) in [(Level::THREE, ":10000"), (Level::FOUR, ":-2")] {
         let mut store = store_at(level);
         let end = BEGIN_MILLIS + 10_000;
@@ -56,7 +56,7 @@ fn a_sweep_removes_a_key_at_its_absolute_time() {
 }
 
 #[test]
-fn a_flush_of_one_database_unlists_its_keys() {
+fn flushing_one_database_removes_its_keys_from_the_expiry_indexes() {
     let mut store = store_at(Level::FOUR);
     let set = format!("SET a 1 PXAT {}; HSETEX h PX 9000 FIELDS 1 f 1", BEGIN_MILLIS + 10_000);
     store.check(&set);
@@ -66,7 +66,7 @@ fn a_flush_of_one_database_unlists_its_keys() {
 }
 
 #[test]
-fn absolute_times_move_to_a_group_with_another_clock() {
+fn absolute_expiry_times_survive_migration_to_a_group_with_a_different_clock() {
     let mut old = store_at(Level::FOUR);
     let end = BEGIN_MILLIS + 10_000;
     old.check(&format!(

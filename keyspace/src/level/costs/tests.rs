@@ -69,7 +69,7 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
 }
 
 #[test]
-fn every_command_pays_for_its_memory_and_its_reply_wherever_the_value_is() {
+fn every_command_is_charged_for_its_memory_and_reply_whichever_table_holds_the_value() {
     let saved = snapshot_of(encode(&in_memtable()));
     let mut large_writes = 0;
     for command in DATA_COMMANDS.rows().iter().filter(|row| row.group != Group::Scripting) {
@@ -126,7 +126,7 @@ fn repeated_writes_pay_for_each_copy_of_a_long_key() {
 }
 
 #[test]
-fn work_on_a_part_of_a_value_pays_for_that_part() {
+fn a_command_on_part_of_a_value_is_charged_only_for_that_part() {
     for line in ["bitcount k 5 9", "bitpos k 1 5 9", "getrange k 5 9", "incr k", "expire k -1"] {
         let (_, cost) = run(&mut in_snapshot(), &[line]);
         assert!(cost.steps < 200 && cost.bytes < 1000, "{line}: {cost:?}");

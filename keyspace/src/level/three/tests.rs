@@ -15,7 +15,7 @@ fn is_refused(store: &mut TestStore, transaction: &str) -> bool {
 }
 
 #[test]
-fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
+fn a_full_store_accepts_bookkeeping_writes_of_workers_until_its_reserve_is_used_up() {
     for is_disk_limit in [false, true] {
         let mut store = TestStore::at(Level::THREE);
         if is_disk_limit {
@@ -69,7 +69,7 @@ fn a_full_store_takes_the_books_of_workers_until_its_reserve_is_spent() {
 }
 
 #[test]
-fn a_deleted_collection_stops_counting_at_once() {
+fn a_full_store_accepts_writes_as_soon_as_a_large_collection_is_deleted() {
     let mut store = TestStore::at(Level::THREE);
     let job = "j".repeat(3000);
     store.call(["RPUSH", "queue"].into_iter().chain(std::iter::repeat_n(&*job, 2000)));

@@ -141,7 +141,7 @@ fn peak_mib_on_a_small_disk(live: u64) -> u64 {
 }
 
 #[test]
-fn a_state_of_over_half_of_its_disk_is_rewritten_without_end() {
+fn compaction_fits_on_the_disk_even_if_the_state_fills_more_than_half_of_it() {
     for (live, at_most) in [(340, 540), (580, 830), (700, 980)] {
         let peak_mib = peak_mib_on_a_small_disk(live);
         assert!(peak_mib <= at_most, "{live} MiB take {peak_mib}");

@@ -340,7 +340,7 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
 }
 
 #[test]
-fn a_view_of_a_large_memtable_copies_nothing_and_holds_it_only_for_its_first_step() {
+fn a_view_shares_a_large_memtable_and_releases_it_after_reading_the_memtables() {
     let mut tree = LsmTree::default();
     let value = Value { bytes: vec![7; 1000].into(), ..Value::default() };
     for n in 0..5000u32 {

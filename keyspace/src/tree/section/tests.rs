@@ -22,7 +22,7 @@ fn records(positions: u64, value: &[u8]) -> Vec<Record<'_>> {
 }
 
 #[test]
-fn every_record_is_found_and_read_on_from_in_both_formats() {
+fn every_record_can_be_looked_up_and_iterated_from_in_both_formats() {
     let records = records(1200, &[7; 700]);
     for level in [2, 3] {
         let section = Section::of_whole(&part_of(section_of(&[level], 0, records.iter().copied())));
@@ -43,7 +43,7 @@ fn every_record_is_found_and_read_on_from_in_both_formats() {
 }
 
 #[test]
-fn a_filter_lets_few_absent_positions_pass() {
+fn the_bloom_filter_has_few_false_positives() {
     for stride in [1, 1 << 20, 1 << 44, 0x1234_5678_9abd] {
         let present: Vec<u64> = (0..20_000).map(|n| 2 * n * stride).collect();
         let filter = filter::of(&present);

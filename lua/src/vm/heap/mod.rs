@@ -163,7 +163,7 @@ mod tests {
     use crate::dialect::Memory;
 
     #[test]
-    fn blocks_keep_their_content_and_all_space_comes_back() {
+    fn blocks_keep_their_content_and_freeing_them_all_empties_the_heap() {
         let seed = fastrand::u64(..);
         let seed = std::env::var("OARLOCK_SEED").map_or(seed, |seed| seed.parse().unwrap());
         println!("OARLOCK_SEED={seed}");

@@ -22,7 +22,7 @@ fn elements_are_sorted_as_numbers_or_as_texts() {
 }
 
 #[test]
-fn patterns_name_strings_and_fields_of_hashes() {
+fn sort_patterns_look_up_strings_and_hash_fields() {
     check(
         "SADD k a b c; MSET wa 2 wb -1 a-> x; HSET ha f 1; HSET hc f 0; SET hb v
          SORT k BY w* => *3 $1 b $1 c $1 a
@@ -49,7 +49,7 @@ fn the_stored_result_replaces_its_key_or_deletes_it() {
 }
 
 #[test]
-fn several_groups_accept_only_patterns_that_stay_in_the_slot() {
+fn a_sharded_store_accepts_only_sort_patterns_that_stay_in_the_slot() {
     let scope = |line: &str| {
         let arguments: Vec<_> = line.split(' ').map(Bytes::from).collect();
         DATA_COMMANDS.resolve(&arguments).unwrap().scope(0, &arguments)

@@ -19,7 +19,7 @@ fn fields_in(reply: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_hash_does_what_a_map_with_deadlines_does_whether_or_not_it_is_swept() {
+fn field_expiry_matches_a_model_whether_or_not_the_hash_is_swept() {
     for seed in 0..12 {
         let mut random = fastrand::Rng::with_seed(seed);
         let field_count = [4, 40, 600][seed as usize % 3];
@@ -92,7 +92,7 @@ fn a_hash_does_what_a_map_with_deadlines_does_whether_or_not_it_is_swept() {
 }
 
 #[test]
-fn the_last_field_takes_its_key_along() {
+fn a_hash_is_deleted_when_its_last_field_expires() {
     let mut store = TestStore::new();
     store.db = 5;
     store.check(
@@ -109,7 +109,7 @@ fn the_last_field_takes_its_key_along() {
 }
 
 #[test]
-fn deadlines_follow_their_hash_and_no_later_key() {
+fn field_deadlines_move_with_their_hash_and_do_not_affect_a_new_key_of_its_name() {
     let mut store = TestStore::new();
     store.check(
         "HSETEX h PX 10 FIELDS 1 a 1; COPY h copy; COPY h other DB 1; RENAME h renamed; HSET h a 1
@@ -125,7 +125,7 @@ fn deadlines_follow_their_hash_and_no_later_key() {
 
 #[cfg(feature = "scripts")]
 #[test]
-fn a_script_lists_its_hash_once_and_is_rolled_back() {
+fn field_expiry_set_by_a_script_is_indexed_once_and_undone_by_a_rollback() {
     let mut store = TestStore::new();
     store.check("CONFIG SET script-max-steps 1000000; HSET h a 1");
     let renewals = "for n = 1, 5 do redis.call('hpexpire', 'h', n * ARGV[1], 'fields', 1, 'a') end";
@@ -147,7 +147,7 @@ fn large_hash(field_count: usize) -> TestStore {
 }
 
 #[test]
-fn many_fields_vanish_at_once_and_are_removed_in_slices() {
+fn expired_fields_are_hidden_at_once_and_removed_incrementally() {
     let mut store = large_hash(3000);
     store.keyspace.clock.micros += 101_000;
     store.check("HLEN h; HRANDFIELD h => :1 $5 stays");
@@ -162,7 +162,7 @@ fn many_fields_vanish_at_once_and_are_removed_in_slices() {
 }
 
 #[test]
-fn fields_keep_their_time_in_a_group_with_another_clock() {
+fn fields_keep_their_ttl_when_migrated_to_a_group_with_a_different_clock() {
     let old = large_hash(200).keyspace;
     for clock_millis in [0, 900_000] {
         let mut new = TestStore::new();
@@ -189,7 +189,7 @@ fn fields_keep_their_time_in_a_group_with_another_clock() {
 }
 
 #[test]
-fn a_dump_has_the_times_of_fields_and_level_two_refuses_it() {
+fn a_dump_includes_field_expiry_times_and_level_two_refuses_to_restore_it() {
     let mut store = large_hash(2);
     store.check("HPEXPIRE h 900 FIELDS 1 f1");
     let payload = rdb::dump(&store.data(), b"h").unwrap().unwrap();

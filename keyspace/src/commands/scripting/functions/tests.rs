@@ -22,7 +22,7 @@ fn with_counters() -> TestStore {
 }
 
 #[test]
-fn libraries_outlast_a_flush_and_a_restart_and_reach_other_groups() {
+fn libraries_survive_a_flush_and_a_restart_and_are_copied_to_other_groups() {
     let mut store = with_counters();
     let list = store.send("FUNCTION LIST WITHCODE");
     store.check("ACL SETUSER ann on; FLUSHALL; SCRIPT FLUSH");
@@ -114,7 +114,7 @@ fn a_library_may_be_longer_than_a_script() {
 }
 
 #[test]
-fn a_call_pays_only_a_share_of_a_load_unless_that_is_very_long() {
+fn a_call_is_charged_a_fraction_of_the_library_load_unless_the_load_is_very_slow() {
     for (steps, is_cheap) in [(2_000_000, true), (5_000_000, false)] {
         let mut store = TestStore::new();
         let slow = format!("{COUNTERS} for _ = 1, {steps} do end");
@@ -128,7 +128,7 @@ fn a_call_pays_only_a_share_of_a_load_unless_that_is_very_long() {
 }
 
 #[test]
-fn only_several_groups_take_the_same_change_twice() {
+fn repeating_a_library_change_succeeds_only_in_a_sharded_store() {
     let mut store = with_counters();
     let payload = rdb::dump_libraries(&store.data()).unwrap();
     let restore = [&b"FUNCTION"[..], b"RESTORE", &payload];
@@ -142,7 +142,7 @@ fn only_several_groups_take_the_same_change_twice() {
 }
 
 #[test]
-fn the_store_takes_no_more_steps_of_loading_than_a_restore_has() {
+fn libraries_are_refused_if_loading_them_all_exceeds_the_step_limit_of_a_restore() {
     let new = ["a", "b"].map(|name| Library {
         name: name.into(),
         code: Vec::new(),
