@@ -29,9 +29,10 @@
 //!
 //! # The parts
 //!
-//! The [`suites`] and the [`scenes`] drive a cluster of the [`harness`], which runs on a
+//! The [`suites`] are the course's tests. The [`scenes`] are additional tests, each of which sets
+//! up one specific situation. Both drive a cluster of the [`harness`], which runs on a
 //! [`Platform`](harness::Platform). The [`simulated`] platform runs your code; Oarlock's own tests
-//! bring another one. [`run`] makes the runs of a test, and reports a failure.
+//! use another one. [`run`] executes a test with each requested seed, and reports failures.
 
 mod causes;
 mod codec;

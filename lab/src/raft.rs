@@ -65,8 +65,8 @@ pub enum ApplyMsg {
     },
 }
 
-/// The state of a peer, as [`LabRaft::inspect`] tells it. Leave the fields that your Raft does not
-/// have yet at their defaults.
+/// The state of a peer, as [`LabRaft::inspect`] returns it. Leave the fields that your Raft does
+/// not have yet at their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
     /// The current term.

@@ -2,8 +2,9 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The standard library's mutex, without poisoning. A thread must not wait while it holds one: in
-/// virtual time the next thread that wants the lock would stop the whole run.
+/// The standard library's mutex, without poisoning. A thread must not call a blocking function of
+/// `rt` while it holds this lock. In virtual time only one thread runs at a time, so the next
+/// thread that wants the lock would block without yielding, and the run would hang.
 #[derive(Default)]
 pub(crate) struct RawMutex<T>(Mutex<T>);
 

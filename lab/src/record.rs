@@ -16,8 +16,8 @@ pub struct Record {
     pub test: String,
     /// The seed that repeats the run.
     pub seed: u64,
-    /// Why the run failed, if it did. The run stopped there. Its last events are the cause, unless
-    /// an earlier one is a [`Kind::Cause`].
+    /// Why the run failed, if it did. The run stopped there. The last events show the cause, unless
+    /// a [`Kind::Cause`] marks an earlier one.
     pub failure: Option<Failure>,
     /// All events, oldest first.
     pub events: Vec<Event>,
@@ -128,7 +128,7 @@ pub enum Kind {
     Log { server: Option<usize>, topic: String, text: String },
     /// A server that starts finds this many bytes in its persister.
     Restore { server: usize, raft_state_bytes: usize, snapshot_bytes: usize },
-    /// The run's failure goes back to this moment, and its page opens here.
+    /// Marks the moment that caused the run's failure. The page of the run opens here.
     Cause { text: String },
 }
 

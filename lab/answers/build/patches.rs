@@ -167,7 +167,7 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "self.persister.save(self.encode(), snapshot);",
         r#"if made("KeepsFirstSnapshot") && self.persister.snapshot_size() > 0 { self.persist() } else { $ }"#,
     ),
-    // Two holds of the lock in place of one.
+    // Two critical sections instead of one.
     (
         "raft/mod.rs",
         "self.step(|state| state.start(command))",

@@ -40,7 +40,7 @@ pub(crate) struct CourseParts {
     pub(crate) parts: &'static [&'static str],
     /// The real time of the course's sample run.
     pub(crate) seconds: f64,
-    /// The limit that the course gives for a sound solution, and remarks on the sample.
+    /// The limit that the course gives for a good solution, and remarks on the sample.
     pub(crate) guidance: &'static str,
 }
 

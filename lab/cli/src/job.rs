@@ -251,14 +251,14 @@ impl RunSettings {
     }
 }
 
-/// Lets the kernel end `child` when it has computed for `cpu_limit`, or has written too large a
+/// Makes the kernel kill `child` when it has computed for `cpu_limit`, or has written too large a
 /// file. The child leaves no core file.
 #[cfg(target_os = "linux")]
 fn set_resource_limits(child: &Child, cpu_limit: Duration) {
     use rustix::process::{Resource, Rlimit, prlimit};
 
     let seconds = cpu_limit.as_secs();
-    // The soft limit of time sends SIGXCPU, which tells the reason; the hard one sends SIGKILL.
+    // The soft CPU limit sends SIGXCPU, which identifies the reason; the hard one sends SIGKILL.
     let limits = [
         (Resource::Cpu, seconds, seconds + 1),
         (Resource::Fsize, GRADED_FILE_BYTES_MAX, GRADED_FILE_BYTES_MAX),
@@ -271,7 +271,8 @@ fn set_resource_limits(child: &Child, cpu_limit: Duration) {
     }
 }
 
-/// Only Linux limits another process. Elsewhere the limit of real time ends `child`.
+/// Only Linux can set the limits of another process. Elsewhere, only the real-time limit stops
+/// `child`.
 #[cfg(not(target_os = "linux"))]
 fn set_resource_limits(_child: &Child, _cpu_limit: Duration) {}
 
@@ -299,7 +300,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // A folder that cannot be removed only takes room.
+        // A folder that cannot be removed only wastes space.
         drop(fs::remove_dir_all(&self.0));
     }
 }

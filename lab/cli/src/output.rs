@@ -12,13 +12,13 @@ const SEED: &str = "OARLOCK_SEED=";
 const PASSED: &str = "... Passed --";
 const UNKNOWN: &str = "... Unknown --";
 const PANICKED: &str = "panicked at ";
-/// Pieces of the lines that tell why a process aborts: the harness ends a test that hangs, and
-/// Rust's runtime ends one that has no stack or no memory left.
+/// Substrings of the lines that explain why a process aborted: the harness aborts a test that
+/// hangs, and Rust's runtime aborts one that runs out of stack or memory.
 const ABORTED: [&str; 3] =
     ["aborted by the watchdog", "has overflowed its stack", "memory allocation of "];
-/// A run in virtual time names its HTML page on a line that begins so.
+/// A run in virtual time names its HTML page on a line with this prefix.
 const PAGE: &str = "page: ";
-/// A piece of the warning about a run that its seed does not repeat.
+/// A substring of the warning about a run that is not reproducible from its seed.
 const DOES_NOT_REPEAT: &str = " does not repeat with seed ";
 /// libtest prints this if it really ran the test, and the test passed.
 const RESULT: &str = "test result: ok. 1 passed";

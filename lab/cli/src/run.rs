@@ -125,7 +125,8 @@ impl Persisters {
 }
 
 impl Args {
-    /// Finds the mistakes that need no build, so that they fail now and not after hours of runs.
+    /// Checks the arguments as far as possible without a build, so that a wrong one fails now and
+    /// not after hours of runs.
     fn check(&self, is_student: bool) -> anyhow::Result<()> {
         let on_disk = matches!(self.persister, Some(Persisters::Disk | Persisters::Both));
         let checkout_only = [

@@ -17,7 +17,8 @@ struct Cause {
     mistake: Failure,
 }
 
-/// Puts the cause of the record's failure before its message, and marks the cause's event.
+/// If the run has failed and a cause can be found, prepends it to the failure's message, and
+/// inserts a [`Kind::Cause`] event at the moment that shows it.
 pub(crate) fn explain(record: &mut Record) {
     let Record { failure: Some(failure), events, .. } = record else { return };
     name_last_stall(events, failure);
@@ -45,7 +46,8 @@ pub(crate) fn explain(record: &mut Record) {
     events.insert(position + 1, Event { t: events[position].t, kind: Kind::Cause { text } });
 }
 
-/// Adds the stall that has ended just before `failure`, if there is one.
+/// Mentions a stall in the message of `failure`, if one of its servers resumed from a stall within
+/// the last second.
 fn name_last_stall(events: &[Event], failure: &mut Failure) {
     const RECENT_MICROS: u64 = 1_000_000;
 
@@ -70,7 +72,7 @@ fn name_last_stall(events: &[Event], failure: &mut Failure) {
     }
 }
 
-/// The state that `event` shows of `wanted`.
+/// The state of server `wanted`, if `event` is a state change of that server.
 fn state_in(event: &Event, wanted: usize) -> Option<Inspection> {
     let Kind::State {
         server,

@@ -1,4 +1,4 @@
-//! The causes that lie in Raft's messages and in its persister.
+//! Diagnoses failures that are caused by Raft's messages or by what it persists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::rules::messages::{leader_term, sent_without_leading};
 /// A follower that has not changed for this long after a heartbeat has ignored it.
 const IGNORED_MICROS: u64 = 1_000_000;
 
-/// A server restarts with a log that begins after a snapshot which it has not saved.
+/// Detects a server that restarts with a log that begins after a snapshot which it has not saved.
 pub(super) fn lost_snapshot(events: &[Event], failure: &Failure) -> Option<Cause> {
     events.iter().enumerate().find_map(|(start, event)| {
         let Kind::Restore { server, raft_state_bytes, snapshot_bytes } = event.kind else {
@@ -43,7 +43,8 @@ pub(super) fn lost_snapshot(events: &[Event], failure: &Failure) -> Option<Cause
     })
 }
 
-/// A deposed leader sends a leader's request in a term that it never leads.
+/// Detects a deposed leader that sends `AppendEntries` or `InstallSnapshot` in a term in which it
+/// is never a candidate or the leader.
 pub(super) fn request_of_a_follower(events: &[Event]) -> Option<Cause> {
     let mut have_led = BTreeSet::new();
     // The pairs of a server and a term in which it has campaigned or led.
@@ -70,8 +71,8 @@ pub(super) fn request_of_a_follower(events: &[Event]) -> Option<Cause> {
     })
 }
 
-/// A follower accepts an `AppendEntries` without entries that it must refuse, or ignores its commit
-/// index.
+/// Detects a follower that accepts a heartbeat (an `AppendEntries` without entries) that it must
+/// reject, or that ignores the heartbeat's commit index.
 pub(super) fn unchecked_heartbeat(events: &[Event], failure: &Failure) -> Option<Cause> {
     let is_about_logs = failure.index.is_some() || failure.message.contains("no agreement");
     if !is_about_logs {
@@ -79,7 +80,7 @@ pub(super) fn unchecked_heartbeat(events: &[Event], failure: &Failure) -> Option
     }
     let mut heartbeats = BTreeMap::new();
     let mut states = BTreeMap::new();
-    // For each heartbeat that has arrived, the state in which it found its receiver.
+    // For each delivered heartbeat, the receiver's state at the time of delivery.
     let mut found = BTreeMap::new();
     for (position, event) in events.iter().enumerate() {
         match &event.kind {
@@ -110,7 +111,7 @@ pub(super) fn unchecked_heartbeat(events: &[Event], failure: &Failure) -> Option
     None
 }
 
-/// The rule by which `to` must refuse a heartbeat in `state`.
+/// The violation, if `to` has accepted a heartbeat whose previous entry is missing from `state`.
 fn check_heartbeat(from: usize, to: usize, args: &Value, state: &Inspection) -> Option<Failure> {
     let (index, term) = previous_entry(args)?;
     if index == 0 || state.holds(index, term) {
@@ -126,7 +127,8 @@ fn check_heartbeat(from: usize, to: usize, args: &Value, state: &Inspection) -> 
     )
 }
 
-/// The rule that `to` breaks if it keeps `state` in all the events that come `later` than a heartbeat.
+/// The violation, if a heartbeat should have advanced the commit index of `to`, but `to` stays in
+/// `state` throughout the `later` events.
 fn check_commit(to: usize, args: &Value, state: &Event, later: &[Event]) -> Option<Failure> {
     let index = args["leader_commit"].as_u64()?.min(previous_entry(args)?.0);
     let changes = |event: &Event| matches!(event.kind, Kind::State { server, .. } | Kind::Crash { server } if server == to);

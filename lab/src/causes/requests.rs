@@ -1,4 +1,4 @@
-//! The causes that lie in how a service answers its clerks.
+//! Diagnoses failures that are caused by how a service replies to its clerks.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::{Cause, last_state, state_in};
 use crate::record::{Event, FIRST_CLERK, Failure, Fate, Kind, Role};
 
-/// Pieces of the failures that are about a wrong value.
+/// Substrings that identify a failure message about a wrong value.
 const WRONG_VALUES: [&str; 3] = [") returned ", "append", "not linearizable"];
-/// A clerk that has not repeated a request after this time has taken the reply for a success.
+/// If a clerk has not retried a request within this time, it has treated the reply as a success.
 const REPEAT_MICROS_MAX: u64 = 400_000;
 
 /// A call of a clerk, with the positions of its events.
@@ -24,9 +24,10 @@ struct Call<'a> {
     replied: Option<(usize, &'a Value)>,
     /// Where the clerk got the reply.
     returned: Option<usize>,
-    /// The server led at some moment while the handler ran, so the request may be in its log.
+    /// The server was the leader at some moment while the handler ran, so the request may be in its
+    /// log.
     has_met_leader: bool,
-    /// The server stopped to lead while the handler ran.
+    /// The server stepped down while the handler ran.
     has_seen_deposal: bool,
 }
 
@@ -36,8 +37,8 @@ impl Call<'_> {
     }
 }
 
-/// A leader appends a clerk's request, commits another entry in its place, and answers the request
-/// all the same.
+/// Detects a leader that appends a clerk's request, commits a different entry at that index, and
+/// still reports success to the clerk.
 pub(super) fn answer_for_a_replaced_entry(events: &[Event], failure: &Failure) -> Option<Cause> {
     let headline = failure.message.lines().next()?;
     if failure.rule.is_some() || !WRONG_VALUES.iter().any(|piece| headline.contains(piece)) {
@@ -106,8 +107,9 @@ fn calls_of_clerks(events: &[Event]) -> Vec<Call<'_>> {
     calls.into_values().collect()
 }
 
-/// Whether only the call at position `call` can have put its request into a log. If an earlier attempt
-/// has done so too, a right server answers when it applies that attempt's entry.
+/// Whether the call at position `call` is the only attempt that can have put its request into a
+/// log. If an earlier attempt may also be in a log, a correct server can reply when it applies that
+/// attempt's entry, so the reply proves no mistake.
 fn is_only_chance(calls: &[Call<'_>], call: usize) -> bool {
     let is_attempt = |other: &&Call<'_>| other.has_request_of(&calls[call]);
     let is_in_earlier_log = calls[..call].iter().filter(is_attempt).any(|it| it.has_met_leader);
@@ -115,7 +117,7 @@ fn is_only_chance(calls: &[Call<'_>], call: usize) -> bool {
     !is_in_earlier_log && !is_repeated
 }
 
-/// Whether the clerk has taken the reply to the call at position `call` for a success.
+/// Whether the clerk treated the reply to the call at position `call` as a success.
 fn is_taken_for_success(
     events: &[Event],
     calls: &[Call<'_>],
@@ -127,7 +129,8 @@ fn is_taken_for_success(
         return false;
     };
 
-    // A reply after which a clerk has repeated its request is a refusal.
+    // Reply formats are the student's own. If any clerk retried its request after an identical
+    // reply, that reply means an error.
     let next_of = |at: usize| calls[at + 1..].iter().find(|next| next.clerk == calls[at].clerk);
     let has_reply = |it: &Call<'_>| it.returned.and(it.replied).is_some_and(|it| it.1 == reply);
     let is_repeated = |at: usize| next_of(at).is_some_and(|next| next.has_request_of(&calls[at]));
@@ -135,8 +138,8 @@ fn is_taken_for_success(
         return false;
     }
 
-    // A clerk that calls another method next may be asking its controller for another group. One that
-    // goes to another server was refused, and may have given its repeat a new id.
+    // A clerk that calls another method next may be asking its controller for another group. A
+    // clerk that calls another server next was refused, and may have given its retry a new id.
     let waited_micros = failure.t.saturating_sub(events[returned].t);
     match next_of(call) {
         Some(next) => next.method == method && next.server == calls[call].server,
@@ -151,7 +154,7 @@ fn replaced_entry(events: &[Event], call: &Call<'_>) -> Option<Cause> {
     let delivered = call.delivered?;
     let (replied, _) = call.replied?;
 
-    // The request's entry is the first one after its arrival, or lies behind that one.
+    // The request's entry is the first one appended after the request arrived, or a later one.
     let before =
         last_state(&events[..delivered], server).filter(|state| state.role == Role::Leader)?;
     let index = before.last_index() + 1;
@@ -215,8 +218,9 @@ mod tests {
         [&begin[..], meanwhile, &end].concat()
     }
 
-    /// Whether S0 is blamed if it answers the request `b` with `Done` after the events `earlier`. By
-    /// then another entry has replaced the request's, and S0 has this commit index.
+    /// Whether S0 is blamed for replying `Done` to the request `b` after the events `earlier`. At
+    /// the time of the reply another entry has replaced that of the request, and S0's commit index
+    /// is `commit_index`.
     fn is_blamed(earlier: &[Vec<Kind>], commit_index: u64) -> bool {
         let meanwhile = [
             state(0, Role::Leader, 0, &[(2, 1)]),

@@ -1,4 +1,5 @@
-//! Finds the moment at which a move of shards has stalled, and what each group knew by then.
+//! Finds the moment at which a shard migration stopped making progress, and the configuration that
+//! each group had fetched by then.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +10,8 @@ use crate::harness::NOT_RETURNED;
 use crate::record::{Event, Failure, Kind, Role};
 use crate::shards::{Config, GroupId, SHARDS};
 
-/// The position of the last event at which the test or a group got on, and a line for each group.
-/// `None` unless the failure is a call that has not returned.
+/// The position of the last event at which the test or a group made progress, and a line for each
+/// group. `None` unless the failure is a call that has not returned.
 pub(super) fn last_progress(events: &[Event], failure: &Failure) -> Option<(usize, String)> {
     if !failure.message.contains(NOT_RETURNED) {
         return None;

@@ -42,7 +42,7 @@ impl<'a> Client<'a> {
         Self::with_ends_to(cluster, 0..cluster.n)
     }
 
-    /// A client whose ends lead to these `servers`, which need not differ.
+    /// A client whose ends lead to these `servers`, which may contain duplicates.
     pub(crate) fn with_ends_to(
         cluster: &'a GroupCluster,
         servers: impl IntoIterator<Item = usize>,
@@ -117,7 +117,8 @@ impl<'a> Client<'a> {
     }
 
     /// Competes with other clients until `done` is set. Each round puts a random one of `keys` at
-    /// the version that this client read last, and reads the key again. It begins with `pause`.
+    /// the version that this client read last, and reads the key again. Each round begins with a
+    /// call of `pause`.
     pub(crate) fn race(
         &mut self,
         keys: &[String],

@@ -14,7 +14,7 @@ use super::versioned_history::VersionedHistory;
 use crate::raw_mutex::RawMutex;
 use crate::rt::{Instant, sleep};
 
-/// The time between two looks for a leader.
+/// The interval at which the test polls for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the servers may be without a leader.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
@@ -28,7 +28,8 @@ pub struct VersionedGroup {
     pub start: Box<dyn Fn(&Origin<'_>, Option<u64>) -> Arc<dyn KvPeer> + Send + Sync>,
     /// Makes a clerk with these ends.
     pub make_clerk: Box<dyn Fn(&[EndId]) -> Box<dyn VersionedClerk> + Send + Sync>,
-    /// Whether a clerk may doubt a put that only a follower has refused, as the course's does.
+    /// Whether a clerk may return `Maybe` for a put that it had to retry only because a follower
+    /// refused it. The course's clerk does so.
     pub may_doubt_refusals: bool,
 }
 
@@ -76,7 +77,7 @@ impl GroupCluster {
         self.report.kv_passed(Counters { rpcs, ops, ..Counters::default() });
     }
 
-    /// Fails unless the calls so far are linearizable. None may be under way.
+    /// Fails unless the calls so far are linearizable. No call may be in progress.
     #[track_caller]
     pub(super) fn check_history(&self) {
         if let Err(reason) = self.history.lock().check() {

@@ -95,7 +95,7 @@ impl KvCluster {
         cluster
     }
 
-    /// One part of the test has passed, and the next begins.
+    /// Reports that the current part of the test has passed, and begins the part `name`.
     pub fn next_part(&self, name: &str) {
         let mut part = self.part.lock();
         part.kv_passed(self.counters());
@@ -126,7 +126,7 @@ impl KvCluster {
     pub fn make_client(&self, client: usize, to: impl IntoIterator<Item = usize>) -> KvClient<'_> {
         let ends: Vec<EndId> =
             (0..self.n).map(|i| self.make_end(FIRST_CLERK + client, i)).collect();
-        // Each clerk asks the servers in an order of its own.
+        // Each clerk gets the servers in its own random order.
         let mut unordered = ends.clone();
         let mut shuffled = Vec::new();
         while !unordered.is_empty() {

@@ -19,8 +19,8 @@ const VIRTUAL_SECONDS: f64 = 30.0;
 /// If this variable is `1`, a check that runs out of time fails the test.
 const STRICT_VARIABLE: &str = "OARLOCK_CHECK_STRICT";
 
-/// Fails, and draws a picture into `folder`, if `history` is not linearizable. Returns a line to print if the
-/// check ran out of time.
+/// Panics if `history` is not linearizable, after writing an HTML visualization of it into
+/// `folder`. Returns a line to print if the check ran out of time.
 #[track_caller]
 pub fn check(history: &History, test: &str, seed: u64, folder: &Path) -> Option<String> {
     let seconds = seconds();
@@ -63,7 +63,8 @@ fn undecided_line(history: &History, undecided: &[Undecided], seconds: f64) -> S
     )
 }
 
-/// Writes the picture of `history` to a file of this test, and returns the file's path.
+/// Writes the visualization of `history` to a file named after the test and the seed, and returns
+/// the file's path.
 fn draw(history: &History, verdict: &Verdict, test: &str, seed: u64, folder: &Path) -> PathBuf {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let name: String = test.trim_start_matches('(').chars().map(plain).collect();

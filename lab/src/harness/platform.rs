@@ -7,7 +7,8 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndId(pub usize);
 
-/// What a new peer starts from. Its persisted state is with the platform.
+/// The identity and the connections of a peer that is being started. The platform provides its
+/// persisted state.
 pub struct Origin<'a> {
     /// The server's position in its cluster.
     pub me: usize,
@@ -27,7 +28,7 @@ pub trait Platform: Send + Sync + 'static {
     /// The seed of the test's random choices.
     fn seed(&self) -> u64;
 
-    /// Makes an end from the party `from` to the server `to`. It is disabled at first.
+    /// Creates an end from the server or clerk `from` to the server `to`. It is disabled at first.
     fn make_end(&self, from: usize, to: usize) -> EndId;
 
     /// Enables or disables an end.
@@ -39,13 +40,14 @@ pub trait Platform: Send + Sync + 'static {
     /// Takes a server off the network, and ignores its further writes to its storage.
     fn cut(&self, server: usize);
 
-    /// Whether messages are neither delayed nor lost.
+    /// Sets whether the network is reliable, which means that it neither delays nor loses messages.
     fn set_reliable(&self, reliable: bool);
 
-    /// Whether a call that reaches no server takes up to 7 s to fail, and not 100 ms.
+    /// With long delays, a call to an unreachable server takes up to 7 s to fail. Otherwise it
+    /// takes up to 100 ms.
     fn set_long_delays(&self, long_delays: bool);
 
-    /// Whether two replies in three are late by up to 2.2 s.
+    /// With long reordering, two out of three replies are delayed by up to 2.2 s.
     fn set_long_reordering(&self, long_reordering: bool);
 
     /// The number of requests that a server has got since its start.
@@ -57,16 +59,17 @@ pub trait Platform: Send + Sync + 'static {
     /// The bytes of a server's persisted Raft state, and those of its snapshot.
     fn persisted_bytes(&self, server: usize) -> (u64, u64);
 
-    /// The folder for the picture of a history that is not linearizable.
+    /// The folder for the visualization of a history that is not linearizable.
     fn picture_folder(&self) -> PathBuf;
 
-    /// The test `title` begins, with a cluster of `peers` servers.
+    /// Called when the test `title` begins, with a cluster of `peers` servers.
     fn begin(&self, title: &str, peers: usize, describe: Describe);
 
-    /// The test has failed, and its servers are about to be crashed.
+    /// Called when the test has failed, before its servers are crashed.
     fn note_failure(&self) {}
 
-    /// All servers have crashed for the last time. `has_passed` is `false` after a failure.
+    /// Called at the end of the test, after all servers have been crashed. `has_passed` is `false`
+    /// after a failure.
     fn end(&self, _has_passed: bool) {}
 
     /// The processor time of the test so far, if the test has its process to itself.

@@ -46,7 +46,8 @@ pub trait RsmPeer: Peer {
     /// How far the replica has counted; `None` if it has crashed.
     fn count(&self) -> Option<u64>;
 
-    /// Whether a leader that is cut off has stepped down, and may send its callers away.
+    /// Whether a disconnected leader has stepped down, so that its pending calls of `submit` may
+    /// return `None`.
     fn may_give_up(&self) -> bool {
         false
     }

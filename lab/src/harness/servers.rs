@@ -18,7 +18,7 @@ use crate::record::Kind;
 use crate::rt::current::record;
 use crate::trace;
 
-/// A clerk may give an attempt up after this long, even if nothing has failed.
+/// A clerk may time out an attempt after this long, even if nothing has failed.
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 
 /// The instance that runs at a server.
@@ -51,9 +51,10 @@ pub struct Servers<P: Peer + Clone> {
     /// The network and the storage.
     pub platform: Arc<dyn Platform>,
     states: Arc<RawMutex<Vec<ServerState<P>>>>,
-    /// Only a test's first cluster begins and ends the platform.
+    /// Whether this is the test's first cluster. Only that one calls [`Platform::begin`] and
+    /// [`Platform::end`].
     is_first: bool,
-    /// The test has caused no fault so far.
+    /// Whether the test has so far injected no crash, partition or message loss.
     is_fault_free: AtomicBool,
     ended: AtomicBool,
 }
@@ -66,12 +67,13 @@ struct ServerState<P> {
 
 struct Running<P> {
     peer: P,
-    /// Its client ends by the server they lead to, and whether each is enabled.
+    /// The peer's client ends, indexed by the server that they lead to, and whether each is
+    /// enabled.
     ends: Vec<(EndId, bool)>,
 }
 
 impl<P: Peer + Clone> Servers<P> {
-    /// `n` servers where nothing runs yet, for the test `name`.
+    /// Creates `n` servers for the test `name`. No peer runs on them yet.
     pub fn new(platform: Arc<dyn Platform>, name: &str, n: usize, reliable: bool) -> Self {
         let mut servers = Self::on(platform, 0, n);
         servers.is_first = true;
@@ -111,13 +113,13 @@ impl<P: Peer + Clone> Servers<P> {
         self.first..self.first + self.n
     }
 
-    /// Prints that the test or the part `name` begins, when the counters stand at `at_begin`.
+    /// Prints that the test or the part `name` begins. Its figures are counted from `at_begin`.
     pub fn report(&self, name: &str, at_begin: Counters) -> Report {
         Report::begin(Arc::clone(&self.platform), name, self.n, at_begin)
     }
 
-    /// Has `make` start a peer at server `i`, with new client ends. A peer that still runs there is
-    /// crashed first. The new peer is not connected yet.
+    /// Calls `make` to start a peer at server `i`, with new client ends. A peer that still runs
+    /// there is crashed first. The new peer is not connected yet.
     pub fn start_with(&self, i: usize, make: impl FnOnce(&Origin<'_>) -> P) {
         self.crash1(i);
         let server = self.first + i;
@@ -227,15 +229,16 @@ impl<P: Peer + Clone> Servers<P> {
         self.platform.make_end(from, self.first + i)
     }
 
-    /// Whether messages are neither delayed nor lost, from here on.
+    /// Sets whether the network is reliable, which means that it neither delays nor loses messages.
     pub fn set_reliable(&self, reliable: bool) {
         trace!("TEST", "set_reliable({reliable})");
         self.platform.set_reliable(reliable);
         self.is_fault_free.fetch_and(reliable, Ordering::SeqCst);
     }
 
-    /// Checks that a put of `key`, which ended with "maybe" after the time `took`, had a reason for
-    /// its doubt: a fault, or an attempt that took long.
+    /// Checks that a put of `key`, which returned `Maybe` after the time `took`, can have been
+    /// retried: either the test has injected a fault, or the put took long enough for an attempt to
+    /// time out.
     #[track_caller]
     pub fn check_doubt(&self, key: &str, took: Duration) {
         assert!(
@@ -245,7 +248,7 @@ impl<P: Peer + Clone> Servers<P> {
         );
     }
 
-    /// Whether replies are held back for up to 2.2 s, from here on.
+    /// Sets whether replies are delayed by up to 2.2 s.
     pub fn set_long_reordering(&self, on: bool) {
         trace!("TEST", "set_long_reordering({on})");
         self.platform.set_long_reordering(on);

@@ -23,9 +23,9 @@ use crate::trace;
 /// The number of servers of the replicated controller.
 pub(crate) const CONTROLLERS: usize = 3;
 const GROUP_SERVERS: usize = 3;
-/// A call that takes this long fails the test. No test keeps a shard away for half as long.
+/// A call that takes this long fails the test. No test keeps a shard unavailable for half as long.
 const CALL_MAX: Duration = Duration::from_secs(45);
-/// The words by which the failure of such a call is known.
+/// The substring that identifies the failure message of such a call.
 pub(crate) const NOT_RETURNED: &str = "has not returned after";
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// The time between two requests that are delivered again, so that they arrive in order.
@@ -51,9 +51,9 @@ pub struct ShardCluster {
 #[derive(Default)]
 struct Calls {
     count: u64,
-    /// Those that have not returned, oldest first, with their beginnings and descriptions.
+    /// The calls that have not returned, oldest first, with their start times and descriptions.
     pending: BTreeMap<u64, (Instant, String)>,
-    /// What a scene has staged last. A failure ends with this text.
+    /// The hint that is appended to a failure message. See [`ShardCluster::set_hint`].
     hint: String,
 }
 
@@ -155,14 +155,15 @@ impl ShardCluster {
         (result, began - self.began..self.began.elapsed())
     }
 
-    /// Adds `sentence` to the failures from here on: what a scene has staged, and its lesson. The
-    /// run does not show that this is the cause, so the failure says first what was seen.
+    /// Appends `sentence` to any later failure message. It describes the situation that the test
+    /// has just set up, and the mistake that usually fails there. The run does not prove that this
+    /// mistake is the cause, so the message first states what was observed.
     pub(crate) fn set_hint(&self, sentence: &str) {
         self.calls.lock().hint =
             format!("\nA hint from this step of the test, not a finding: {sentence}");
     }
 
-    /// Adds no sentence to the failures from here on.
+    /// Removes the hint from later failure messages.
     pub(crate) fn clear_hint(&self) {
         self.calls.lock().hint.clear();
     }
@@ -182,7 +183,7 @@ impl ShardCluster {
     /// Delivers duplicates of `requests`, one after the other.
     pub(crate) fn repeat(&self, requests: &[Overheard]) {
         trace!("TEST", "{} old requests arrive again", requests.len());
-        // A student's groups may pass their shards on by a way that a scene does not overhear.
+        // A student's groups may transfer shards in a way that the scene does not capture.
         if requests.is_empty() && self.servers.sends_steps_to_groups() {
             self.fail("the scene captured no request that it could deliver again");
         }
@@ -193,8 +194,9 @@ impl ShardCluster {
     }
 }
 
-/// Fails the test as soon as a call has taken too long. On a platform without a run, this thread
-/// can only print its message, and the platform's own deadline fails the test.
+/// Fails the test as soon as a call has taken too long. On a platform that does not use the `rt`
+/// supervisor, this thread can only print its message, and the platform's own deadline fails the
+/// test.
 fn watch(calls: &RawMutex<Calls>) {
     loop {
         sleep(WATCH_EVERY);

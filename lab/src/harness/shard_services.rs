@@ -69,7 +69,8 @@ pub trait ShardServers: Send + Sync {
     /// messages of Raft may be left out.
     fn overhear(&self, meanwhile: Box<dyn FnOnce() + '_>) -> Vec<Overheard>;
 
-    /// Whether each move is known to send requests to its groups, so that a scene must overhear some.
+    /// Whether every migration is known to send requests to its groups. If so, a scene fails when
+    /// it captures none.
     fn sends_steps_to_groups(&self) -> bool {
         false
     }
@@ -86,7 +87,8 @@ pub struct Overheard {
     pub deliver: Arc<dyn Fn(usize) + Send + Sync>,
 }
 
-/// Makes the clients of 4A and 4B. Each is the party `from`, and asks the servers `controllers`.
+/// Makes the clients of 4A and 4B. Each has the network number `from`, and contacts the servers
+/// `controllers`.
 pub trait ShardClients: Send + Sync {
     /// A clerk of the controller.
     fn admin(&self, from: usize, controllers: Range<usize>) -> Box<dyn ShardAdmin>;
@@ -114,7 +116,7 @@ pub trait ShardAdmin: Send {
     fn await_moves(&mut self) {}
 }
 
-/// Makes the clients of 5A to 5C. Each is the party `from`, and server 0 is the store.
+/// Makes the clients of 5A to 5C. Each has the network number `from`, and server 0 is the store.
 pub trait StoredShardClients: Send + Sync {
     /// A controller.
     fn controller(&self, from: usize) -> Box<dyn ShardController>;
@@ -168,7 +170,7 @@ pub trait ShardController: Send {
 /// Cuts a client off from all servers if it is given `true`, and connects it again with `false`.
 pub type Switch = Box<dyn Fn(bool) + Send + Sync>;
 
-/// What a controller says of its change.
+/// The result that a controller reports for its configuration change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChangeResult {

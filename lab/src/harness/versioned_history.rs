@@ -1,8 +1,9 @@
 //! Checks whether a history of versioned gets and puts is linearizable.
 //!
 //! The versions already give the order of the puts, so the check needs no search and cannot run out
-//! of time. The calls bound the moment at which each version was created, from below and from
-//! above. The history is linearizable if ascending moments fit within those bounds.
+//! of time. The calls give a lower and an upper bound for the time at which each version was
+//! created. The history is linearizable if the versions can be given ascending creation times
+//! within those bounds.
 //!
 //! A refused put gives a bound only if its version is known to have existed before the call, as is
 //! the case for a version that a get has returned.
@@ -58,7 +59,8 @@ impl fmt::Display for VersionedCall {
     }
 }
 
-/// `sentence`, and a line for each of the first and last `calls`.
+/// `sentence`, followed by one line per call. Of a long list, only the first and the last calls are
+/// shown.
 fn with_calls<'a>(sentence: String, calls: impl IntoIterator<Item = &'a VersionedCall>) -> String {
     const AT_EACH_END: usize = 6;
 
@@ -101,7 +103,7 @@ fn check_key(by_version: &[Vec<VersionedCall>]) -> Result<(), String> {
     let calls =
         |version: usize, kind| by_version[version].iter().filter(move |call| call.kind == kind);
 
-    // The bounds of the moment at which the version that was checked last was created.
+    // The bounds on the creation time of the most recently checked version.
     let mut earliest = Duration::ZERO;
     let mut latest = Duration::ZERO;
 

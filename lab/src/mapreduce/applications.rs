@@ -110,7 +110,7 @@ fn name_only(file: &str, _: &str) -> Vec<(String, String)> {
     vec![(file.to_owned(), "1".to_owned())]
 }
 
-/// Some reduce tasks take long, so that workers which end too early are noticed.
+/// Some reduce tasks take long, so that workers which exit too early are noticed.
 fn slow_count(key: &str, values: Vec<String>) -> String {
     if key.contains("sherlock") || key.contains("tom") {
         thread::sleep(Duration::from_secs(3));
@@ -128,7 +128,7 @@ fn lengths(file: &str, content: &str) -> Vec<(String, String)> {
     ]
 }
 
-/// Ends the process in a third of all calls, and sleeps in another third.
+/// Exits the process in a third of all calls, and sleeps in another third.
 fn crash() {
     match fastrand::u32(0..1000) {
         0..330 => process::exit(1),

@@ -12,16 +12,17 @@ use super::input;
 use super::process::{POLL_INTERVAL, Process};
 use super::programs::{LabApplication, Programs};
 
-/// Tells a process which part it plays: `coordinator`, or the application of a worker.
+/// The environment variable with the role of a process: `coordinator`, or the name of a worker's
+/// application.
 const ROLE: &str = "OARLOCK_LAB_1_ROLE";
 const COORDINATOR: &str = "coordinator";
 
-/// As in the labs.
+/// The number of reduce tasks, as in the labs.
 const REDUCES: usize = 10;
 /// The path at which the workers find the coordinator.
 const SOCKET: &str = "mr-socket";
-/// The files for the output of all processes, and for the first panic of any. They are beside the
-/// folder in which the processes run.
+/// The files for the output of all processes, and for the first panic of any. They are in the
+/// parent of the folder in which the processes run.
 const LOG: &str = "output";
 const PANIC: &str = "panic";
 /// How much of a line a message quotes.
@@ -30,7 +31,7 @@ const QUOTED_CHARACTERS_MAX: usize = 100;
 /// A check under way.
 pub(crate) struct Check {
     programs: Programs,
-    /// The folder in which the processes run. Its parent is the check's too.
+    /// The folder in which the processes run. Its parent also belongs to the check.
     folder: PathBuf,
     files: Vec<String>,
     application: &'static LabApplication,
@@ -98,15 +99,15 @@ impl Check {
         self.start(self.application.name, Command::new(this_program()))
     }
 
-    /// Starts a worker that the system ends in the middle of a write, when a file reaches 128 KiB
-    /// (or 256 KiB, in some shells).
+    /// Starts a worker that the operating system kills in the middle of a write, when a file
+    /// reaches 128 KiB (or 256 KiB, in some shells).
     pub(crate) fn worker_that_dies_in_a_write(&self) -> Process {
         let mut shell = Command::new("sh");
         shell.args(["-c", r#"ulimit -c 0 && ulimit -f 256 && exec "$0" "$@""#]).arg(this_program());
         self.start(self.application.name, shell)
     }
 
-    /// Checks that each line of the output so far is whole.
+    /// Checks that each line of the output so far is complete.
     #[track_caller]
     pub(crate) fn check_nothing_is_half_written(&self) {
         let expected = sequential(&self.folder, &self.files, self.application);
@@ -153,7 +154,7 @@ impl Check {
 impl Drop for Check {
     fn drop(&mut self) {
         let log = fs::read(self.folder.with_file_name(LOG)).unwrap_or_default();
-        // Each process begins with the lines of the test framework.
+        // Remove the header that the test framework prints in each process.
         let beginning = format!("\nrunning 1 test\ntest {} ... ", self.programs.test);
         let log = String::from_utf8_lossy(&log).replace(&beginning, "");
         log.lines().for_each(|line| println!("{line}"));

@@ -35,7 +35,7 @@ impl Process {
         status
     }
 
-    /// Waits until it has ended.
+    /// Waits until the process has exited.
     pub(crate) fn wait(mut self) -> ExitStatus {
         loop {
             if let Some(status) = self.ended() {

@@ -1,4 +1,4 @@
-//! The way of one call, from the caller to the handler and back.
+//! The path of one RPC, from the caller to the handler and back.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,20 +19,22 @@ use crate::rt::task::{FOR_REPLY, Wait};
 use crate::rt::thread::{enter, spawn_after};
 use crate::rt::{now, sleep};
 
-/// While a handler runs, its caller looks this often whether the server is still reachable.
+/// While a handler runs, its caller checks at this interval whether the server is still reachable.
 const LIVENESS_CHECK: Duration = Duration::from_millis(100);
 
-/// The way to one server. Any number of threads may call through it at once.
+/// The client side of a connection to one server. Any number of threads may call through it at
+/// once.
 #[derive(Clone)]
 pub struct End {
     network: Arc<Network>,
     id: usize,
 }
 
-/// The way of a call to its server, or else the time after which it fails, and why.
+/// What happens to a new call: either it is delivered to a server with the given faults, or it
+/// fails after the given delay for the given reason.
 type Dispatch = Result<(Request, Arc<Server>, CallFaults), (Duration, Fate)>;
 
-/// How far a call has come.
+/// The progress of a call.
 enum Stage {
     Travelling,
     Handling,
@@ -90,7 +92,7 @@ impl End {
         Some(reply)
     }
 
-    /// Begins a call, and draws what will happen to it. Returns its id too.
+    /// Records a new call, and chooses its delays and losses at random. Also returns the call's id.
     fn dispatch(&self, method: &'static str, args: Message) -> (u64, Dispatch) {
         let state = &mut *self.network.state.lock();
         let link = &state.links[self.id];
@@ -197,7 +199,7 @@ fn handle(server: &Server, id: u64, request: &Request) -> Option<Message> {
     Some(reply)
 }
 
-/// Delivers a duplicate of `request`, whatever the links are. The reply goes nowhere.
+/// Delivers a duplicate of `request`, even if the link is disabled. The reply is discarded.
 pub(crate) fn deliver_again(network: &Network, request: Request) {
     let state = &mut *network.state.lock();
     let Some(server) = state.servers.get(&request.to).cloned() else { return };

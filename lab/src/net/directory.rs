@@ -8,7 +8,8 @@ use super::call::End;
 use super::network::Network;
 use crate::raw_mutex::RawMutex;
 
-/// Leads from one party to any server, by the server's name. Clones share the ends.
+/// Provides one server or clerk with an end to any server, by the server's name. Clones share the
+/// ends.
 #[derive(Clone)]
 pub struct Directory {
     network: Arc<Network>,
@@ -54,7 +55,7 @@ impl Directory {
         End::new(&self.network, id)
     }
 
-    /// Whether the calls through all present and future ends fail.
+    /// Sets whether calls fail on all ends of this directory, including those created later.
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         let mut state = self.state.lock();
         state.is_cut_off = is_cut_off;

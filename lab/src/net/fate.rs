@@ -1,5 +1,5 @@
-//! The delays and losses of a call, which are drawn when the call starts. The numbers are the
-//! labs', except for the latency.
+//! The delays and losses of a call, which are chosen at random when the call starts. The parameters
+//! are those of the course, except for the latency.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Faults {
         call_faults
     }
 
-    /// The time after which a call fails that reaches no server.
+    /// Chooses how long a call to an unreachable server takes to fail.
     pub(super) fn draw_unreachable(&self, random: &mut Rng) -> Duration {
         let ms_max = if self.long_delays { UNREACHABLE_LONG_MS_MAX } else { UNREACHABLE_MS_MAX };
         self.draw_latency(random) + Duration::from_millis(random.u64(..=ms_max))

@@ -1,9 +1,9 @@
 //! The network of the simulated platform: typed, blocking calls that are lost, delayed and
 //! reordered as in the labs, and that a scene can hold back.
 //!
-//! Each call that reaches a server has a *courier*, a thread of its own. The courier waits for the
-//! request's delay, runs the handler as a thread of the server, waits for the reply's delay, and
-//! hands the reply to the caller. So a message that is under way survives the crash of its sender.
+//! Each call that reaches a server runs in its own thread. That thread waits for the request's
+//! delay, runs the handler as a thread of the server, waits for the reply's delay, and hands the
+//! reply to the caller. So a message that is in flight survives the crash of its sender.
 
 mod call;
 mod directory;

@@ -25,10 +25,11 @@ pub(crate) enum Leg {
     Reply,
 }
 
-/// The caller, the server that is called, and the leg of their calls.
+/// One direction of the traffic between two parties: the caller, the server that it calls, and
+/// whether the messages are the requests or the replies.
 pub(crate) type Flow = (usize, usize, Leg);
 
-/// Tells whether the calls of a party to a server fail, even through an end that is enabled.
+/// Given a caller and a server, returns whether calls between them fail even on an enabled end.
 type Barrier = Box<dyn Fn(usize, usize) -> bool + Send>;
 
 /// A request as it was sent.
@@ -68,7 +69,8 @@ pub(super) struct Link {
 /// The network of one run.
 pub(crate) struct Network {
     pub(super) state: RawMutex<State>,
-    /// Knows the run, and so finds a caller that does not belong to it.
+    /// Holds no state. A monitor knows the run that created it, so this one detects a calling
+    /// thread that was not spawned by `rt`.
     pub(super) run_guard: Monitor<()>,
 }
 
@@ -82,7 +84,7 @@ pub(super) struct State {
     pub(super) bytes: u64,
     /// The last request from each party to each server, whether it arrived or not.
     pub(super) last_requests: BTreeMap<(usize, usize), (u64, Request)>,
-    /// All requests since a scene began to listen; `None` if none listens.
+    /// The requests captured so far, while [`Network::overhear`] runs.
     pub(super) overheard: Option<Vec<Request>>,
     barrier: Option<Barrier>,
     holding: BTreeSet<Flow>,
@@ -144,7 +146,7 @@ impl Network {
     }
 
     pub(crate) fn delete_server(&self, name: usize) {
-        // The server is dropped without the lock, because its drop may call.
+        // The server is dropped without the lock, because its destructor may make a call.
         let _deleted = self.state.lock().servers.remove(&name);
     }
 
@@ -176,7 +178,8 @@ impl Network {
         self.state.lock().overheard.take().unwrap_or_default()
     }
 
-    /// Runs `meanwhile` while no call gets through for whose caller and server `is_barred` holds.
+    /// Runs `meanwhile`. During that time, a call fails if `is_barred` returns `true` for its
+    /// caller and its server.
     pub(crate) fn bar(
         &self,
         is_barred: impl Fn(usize, usize) -> bool + Send + 'static,
@@ -187,13 +190,13 @@ impl Network {
         self.state.lock().barrier = None;
     }
 
-    /// Whether messages of `flow` are held back from now on. Those that are held stay so.
+    /// Sets whether new messages of `flow` are held back. Messages that are already held stay held.
     pub(crate) fn set_holding(&self, flow: Flow, is_holding: bool) {
         let holding = &mut self.state.lock().holding;
         _ = if is_holding { holding.insert(flow) } else { holding.remove(&flow) };
     }
 
-    /// Holds no further message back. Those that are held stay so.
+    /// Stops holding back new messages. Messages that are already held stay held.
     pub(crate) fn stop_holding(&self) {
         self.state.lock().holding.clear();
     }
@@ -203,7 +206,7 @@ impl Network {
         !self.state.lock().held.is_empty()
     }
 
-    /// Lets the held messages of the chosen lanes arrive, oldest first.
+    /// Lets the held messages of the chosen flows arrive, oldest first.
     pub(crate) fn release(&self, is_chosen: impl Fn(Flow) -> bool) {
         let chosen: Vec<_> =
             self.state.lock().held.extract_if(.., |(flow, _)| is_chosen(*flow)).collect();
@@ -213,7 +216,7 @@ impl Network {
         }
     }
 
-    /// Holds the courier of call `id` until it is released, if `flow` is being held.
+    /// If `flow` is being held, blocks the thread of call `id` until its message is released.
     pub(super) fn pass(&self, flow: Flow, id: u64) {
         let mut state = self.state.lock();
         if !state.holding.contains(&flow) {

@@ -31,7 +31,8 @@ const SCRIPT: &str = concat!(
 
 /// The page of `record`, as the text of an HTML file.
 pub fn render(record: &Record) -> String {
-    // JSON has `<` only inside strings. Without it, no text can end the element that holds it.
+    // In JSON, `<` occurs only inside strings, where it can be escaped. That keeps a student's text
+    // from closing the `<script>` element.
     let lines =
         shortened(&without_aftermath(record), DETAILS_MAX).to_json_lines().replace('<', "\\u003c");
     format!(
@@ -72,8 +73,8 @@ fn without_aftermath(record: &Record) -> Record {
     record
 }
 
-/// The record with only its last `details_max` details, and a line that says where they begin.
-/// Roles, logs and faults stay for the whole run.
+/// The record with only its last `details_max` details (the events of calls and of the student's
+/// trace), and a line that says where they begin. Roles, logs and faults stay for the whole run.
 fn shortened(record: &Record, details_max: usize) -> Record {
     let details = record.events.iter().filter(|event| is_detail(event)).count();
     let mut to_drop = details.saturating_sub(details_max);

@@ -12,8 +12,8 @@ use super::task::Wait;
 use super::time::now;
 
 struct Queue<T> {
-    /// The values that were sent and not received, with their serial numbers. The senders of those
-    /// beyond the capacity still wait.
+    /// The values that were sent and not received, with their serial numbers. The senders of the
+    /// values that exceed the capacity are still blocked.
     values: VecDeque<(u64, T)>,
     sent: u64,
     received: u64,
@@ -115,7 +115,7 @@ impl<T> Receiver<T> {
         }
         let taken = self.0.wait_until(Wait::new("receives from an empty channel"), deadline, take);
         let value = taken.unwrap_or(Err(RecvTimeoutError::Timeout))?;
-        // A sender may wait for the room.
+        // Wake the senders that wait for free capacity.
         self.0.change(|_| ());
         Ok(value)
     }
@@ -145,7 +145,8 @@ impl<T> Drop for Sender<T> {
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        // The values are dropped without the monitor's lock, since one may be a sender.
+        // The values are dropped without the monitor's lock, because a value may contain a
+        // `Sender`, whose destructor takes that lock.
         let _unread: Vec<_> = self.0.change(|queue| {
             queue.has_receiver = false;
             let accepted = queue.capacity.min(queue.values.len() as u64);

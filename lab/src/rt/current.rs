@@ -1,6 +1,8 @@
-//! The calling thread's side of a run: it steps, waits, fails the run, and adds to the record.
+//! The operations that a thread performs on its own run: it enters the runtime, blocks, fails the
+//! run, and records events.
 //!
-//! A thread may also belong to no run. The runtime then works in real time, and watches nothing.
+//! A thread may also belong to no run. The runtime then works in real time, and detects no hangs or
+//! deadlocks.
 
 use std::cell::Cell;
 use std::fmt;
@@ -62,7 +64,8 @@ impl Current {
         }
     }
 
-    /// Begins a call of the runtime at the line `at`.
+    /// Must be called at the start of each call into the runtime, with the caller's line `at`.
+    /// Detects busy loops, and unwinds the thread if its server has crashed or its run is over.
     pub(super) fn step(&self, at: Line) {
         if IS_INSPECTING.get() {
             return;
@@ -84,7 +87,7 @@ impl Current {
         self.unwind_if_stopped();
     }
 
-    /// Sometimes lets other threads run first, as the system would.
+    /// Sometimes lets other threads run first, as the operating system's scheduler would.
     pub(super) fn preempt(&self) {
         let Some(world) = self.world.as_ref().filter(|_| !IS_INSPECTING.get()) else { return };
         let may_pause = self.pass_window();
@@ -122,7 +125,8 @@ impl Current {
         true
     }
 
-    /// Notes that the thread waits for its next work: it sleeps, or waits for a condition or a message.
+    /// Ends the thread's current *round* of work, because it is about to sleep or to wait for a
+    /// condition or a message. Stall windows are counted per round (see [`Window`]).
     #[track_caller]
     pub(super) fn end_round(&self) {
         let mut state = self.task.state.lock();
@@ -156,7 +160,7 @@ impl Current {
         }
     }
 
-    /// Fails the thread's run, if it has one, in the name of the thread's server.
+    /// Fails the thread's run, if it has one, and attributes the failure to the thread's server.
     pub(super) fn fail(&self, message: String) {
         let servers = self.task.server().into_iter().collect();
         fail(Failure { servers, ..Failure::new(message) });
@@ -217,7 +221,8 @@ pub(crate) fn say(line: &str) {
     }
 }
 
-/// Runs a long computation of the harness, which the watchdog must not take for an endless loop.
+/// Runs a long computation of the harness, which the watchdog must not mistake for an infinite
+/// loop.
 pub(crate) fn unwatched<T>(compute: impl FnOnce() -> T) -> T {
     let Some(world) = Current::get().world else { return compute() };
     world.turn.store(0, SeqCst);
@@ -242,20 +247,23 @@ pub(crate) fn unrecorded<T>(body: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Has `inspector` called whenever all threads of the run wait, in virtual time.
+/// Registers `inspector`, which is called in virtual time whenever all threads of the run are
+/// blocked.
 pub(crate) fn set_inspector(inspector: impl Fn() + Send + Sync + 'static) {
     if let Some(world) = Current::get().world {
         world.state.lock().inspector = Some(Arc::new(inspector));
     }
 }
 
-/// Counts a line that the calling thread prints. A thread that prints without end fails its run, and is
-/// ended before the test framework has kept gigabytes of its output.
+/// Counts a line that the calling thread prints. A thread that keeps printing without calling the
+/// runtime fails its run, and is stopped before the test framework has buffered gigabytes of its
+/// output.
 #[track_caller]
 pub fn count_printed_line() {
     const LINES_MAX: u32 = 10_000;
     thread_local! {
-        /// The run's steps at the last line, and the lines since the last step.
+        /// The run's step count when this thread last printed, and the number of lines that it has
+        /// printed at that count.
         static PRINTED: Cell<(u64, u32)> = const { Cell::new((0, 0)) };
     }
 

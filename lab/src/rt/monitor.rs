@@ -1,5 +1,5 @@
 //! State that threads can wait on, in real and in virtual time. Locks, channels, joins and calls
-//! are all made of it.
+//! are all built on it.
 
 use std::panic;
 use std::sync::{Arc, Weak};
@@ -59,7 +59,8 @@ impl<S> Monitor<S> {
         current
     }
 
-    /// Ends the calling thread if it is told to end, or is a stranger to the monitor's run.
+    /// Unwinds the calling thread if its server has crashed or its run is over. Also fails the run
+    /// if the thread was not spawned by the runtime.
     pub(crate) fn check_caller(&self, wait: Wait) {
         self.step(wait.at);
     }
@@ -79,8 +80,10 @@ impl<S> Monitor<S> {
         self.wait_until(wait, None, ready).expect("a wait without a deadline has a result")
     }
 
-    /// Waits until `ready` returns a value in place of a reason to wait. After `deadline` it
-    /// returns `None`, and the thread still counts as waiting if it wanted a lock.
+    /// Waits until `ready` returns `Ok`. An `Err` describes what the thread is waiting for.
+    ///
+    /// Returns `None` after `deadline`. If the thread was waiting for a lock, it stays recorded as
+    /// waiting, so that the deadlock report includes it.
     pub(super) fn wait_as<T>(
         &self,
         current: &Current,
@@ -118,7 +121,8 @@ impl<S> Monitor<S> {
     }
 }
 
-/// Unwinds out of an `inspect` that would wait. A lock may well be held; any other wait is wrong.
+/// Unwinds out of an `inspect` that would block. It is normal for a waiting thread to hold a lock
+/// that `inspect` needs, so that only skips the inspection. Any other wait fails the run.
 fn give_up_inspection(current: &Current, wait: Wait) -> ! {
     if wait.holder.is_none() {
         current.fail(format!(

@@ -13,13 +13,13 @@ use super::time::{Instant, now};
 use super::world::IS_INSPECTING;
 use crate::raw_mutex::RawMutex;
 
-/// A thread that waits this long for a lock fails the test. No single call takes as long.
+/// A thread that waits this long for a lock fails the test. No single RPC takes that long.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A lock around a value. It is never poisoned, because a panic ends the test.
 pub struct Mutex<T> {
     holder: Monitor<Option<Holder>>,
-    /// Only the holder locks this, so that never blocks.
+    /// Only the thread recorded in `holder` locks this, so locking it never blocks.
     value: RawMutex<T>,
 }
 

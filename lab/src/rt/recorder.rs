@@ -29,7 +29,7 @@ pub(crate) struct Message {
 pub(crate) struct Recorder {
     events: Vec<(Event, Option<Message>)>,
     large_bytes: usize,
-    /// Events are dropped.
+    /// While this is set, new events are discarded.
     pub(super) is_paused: bool,
 }
 

@@ -1,21 +1,26 @@
-//! Decides which thread runs next in virtual time, and moves the clock. Nothing here waits.
+//! Decides which thread runs next in virtual time, and advances the clock. Nothing here blocks.
+//!
+//! A *turn* is the time during which one thread runs, until it waits or is preempted. A *step* is
+//! one call into the runtime.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// At one lock in this many, another thread that is ready may go first.
+/// Before one in this many lock acquisitions, the thread yields to the other ready threads.
 const YIELD_ONE_IN: u64 = 4;
-/// At one lock in this many, a server's thread pauses. Computing takes no virtual time, so without
-/// these pauses no message would ever arrive between two critical sections of a thread.
+/// Before one in this many lock acquisitions, a server's thread pauses. Computing takes no virtual
+/// time, so without these pauses no message would ever arrive between two critical sections of a
+/// thread.
 const PAUSE_ONE_IN: u64 = 64;
 const PAUSE_MICROS_MAX: u64 = 1000;
-/// After this many steps without a time-out there are no more pauses, so that a busy loop stops the
-/// clock and is found.
+/// After this many steps without a time-out, threads no longer pause. Pauses advance the clock, so
+/// they would otherwise hide a busy loop.
 const STEPS_WITH_PAUSES: u64 = 1000;
 /// After this many steps without a time-out, the threads are in a busy loop.
 const STEPS_MAX: u64 = 200_000;
 
-/// The *beginning* of a run has this many turns. It is cheap enough to repeat in every test.
+/// The early fingerprint covers this many turns. So few are cheap enough to repeat in every test,
+/// as a check that the run is deterministic.
 const BEGINNING_TURNS: u64 = 4000;
 
 /// A deadline, and a serial number that orders equal deadlines.
@@ -33,14 +38,15 @@ pub(super) enum Delay {
 pub(super) struct Scheduler {
     pub(super) random: fastrand::Rng,
     pub(super) clock: Duration,
-    /// A digest of all decisions so far. Two runs that went the same way have the same digest.
+    /// A hash of all scheduling decisions so far. Two identical runs have the same fingerprint.
     pub(super) fingerprint: u64,
-    /// The fingerprint at the end of the run's beginning.
+    /// The fingerprint after [`BEGINNING_TURNS`] turns.
     pub(super) early_fingerprint: Option<u64>,
     turns: u64,
     ready: Vec<u64>,
     waiting: BTreeMap<u64, Option<TimerKey>>,
-    /// For each deadline the thread, and whether the deadline only ends a pause.
+    /// For each deadline: the waiting thread, and whether it is the end of an injected pause rather
+    /// than a time-out.
     timers: BTreeMap<TimerKey, (u64, bool)>,
     timers_made: u64,
     steps_since_timeout: u64,
@@ -124,7 +130,7 @@ impl Scheduler {
         self.steps_since_timeout < STEPS_MAX
     }
 
-    /// Draws what a thread does before it takes a lock.
+    /// Chooses at random whether a thread yields or pauses before it takes a lock.
     pub(super) fn draw_delay(&mut self, may_pause: bool) -> Delay {
         let may_pause = may_pause && self.steps_since_timeout < STEPS_WITH_PAUSES;
         if may_pause && self.random.u64(..PAUSE_ONE_IN) == 0 {

@@ -1,7 +1,8 @@
 //! Stalls the threads of a server for as long as an election takes, if a scene asks for that.
 //!
 //! A thread stalls only in a *window*: it holds no lock, and is about to take one or to send on a
-//! channel. Other threads may change anything meanwhile, so a right server is only slower.
+//! channel. Other threads may change anything meanwhile, even without a stall, so a stall only
+//! slows a correct server down.
 //!
 //! The course's tests have no stalls, because their time limits assume that threads run.
 
@@ -14,8 +15,8 @@ use super::task::{Process, Wait, Window, WindowHook, short};
 use super::time::{now, random};
 use crate::trace;
 
-/// No stall lasts longer. A thread with a lock may wait for the stalled one, and must not be taken
-/// for deadlocked.
+/// The longest stall. A thread that holds a lock may be waiting for the stalled thread, so this
+/// must be shorter than the time after which a wait for a lock counts as a deadlock.
 const STALL_MAX: Duration = Duration::from_secs(5);
 /// With random stalls, a thread stalls in one window of this many.
 const RANDOM_ONE_IN: u64 = 16;
@@ -27,7 +28,8 @@ const RANDOM_EXPONENT_MAX: u64 = 10;
 pub(crate) enum StallTarget {
     #[default]
     None,
-    /// The first thread that reaches another window than these chooses [`StallTarget::At`].
+    /// The first thread that reaches a window outside this set stalls, and the target becomes
+    /// [`StallTarget::At`] that window.
     AnyExcept(BTreeSet<Window>),
     /// Each thread that reaches this window stalls until it is released.
     At(Window),
@@ -52,24 +54,25 @@ impl Stalls {
         hook.downcast_ref().expect("there is no other hook")
     }
 
-    /// Sets the aim. The threads that are stalled stay so.
+    /// Sets the target. Threads that are already stalled stay stalled.
     pub(crate) fn set_target(&self, target: StallTarget) {
         self.0.peek(|state| state.target = target);
     }
 
-    /// The window that a thread has chosen.
+    /// The window at which threads stall, once a thread has reached a new one.
     pub(crate) fn chosen(&self) -> Option<Window> {
         self.0.peek(
             |state| if let StallTarget::At(window) = state.target { Some(window) } else { None },
         )
     }
 
-    /// Whether a stall has ended by itself. Messages may have queued up for that thread.
+    /// Whether a stall has timed out instead of being released. Messages may have queued up for
+    /// that thread.
     pub(crate) fn has_timed_out(process: &Process) -> bool {
         process.window_hook.get().is_some() && Self::of(process).0.peek(|state| state.has_timed_out)
     }
 
-    /// Lets the stalled threads go on, and stalls no others.
+    /// Resumes the stalled threads, and stops stalling others.
     pub(crate) fn release(&self) {
         self.0.change(|state| {
             state.target = StallTarget::None;
@@ -79,7 +82,7 @@ impl Stalls {
 }
 
 impl WindowHook for Stalls {
-    /// Stalls the calling thread of `server`, if the aim says so.
+    /// Stalls the calling thread of `server`, if the target includes `window`.
     fn pass(&self, server: usize, window: Window) {
         let (length, releases) =
             self.0.peek(|state| (state.target.stall_at(window), state.releases));

@@ -1,5 +1,5 @@
-//! Makes one run: starts the test's thread, watches for panics and escapes, and collects the
-//! outcome.
+//! Executes one run: starts the test's thread, watches for panics and for threads that block or
+//! loop outside the scheduler, and collects the outcome.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
@@ -21,9 +21,10 @@ const UNWIND_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Outcome {
     pub(crate) failure: Option<Failure>,
     pub(crate) recorder: Recorder,
-    /// The same for two runs that went the same way. `None` if real time had a part in the run.
+    /// A hash of the scheduling decisions, which is equal for two identical runs. `None` if the run
+    /// depended on real time.
     pub(crate) fingerprint: Option<u64>,
-    /// The same for two runs that began the same way.
+    /// Like `fingerprint`, but covers only the beginning of the run.
     pub(crate) early_fingerprint: Option<u64>,
 }
 
@@ -33,7 +34,8 @@ pub(crate) fn supervise(settings: Settings, test: impl FnOnce() + Send + 'static
     let world = World::new(settings);
     let ender = Arc::clone(&world);
     let body = move || {
-        // A panic has failed the run already. Only a join unwinds the test without one.
+        // A panic has already failed the run, in the panic hook. The test's thread unwinds without
+        // a panic only if it joins a thread of a crashed server.
         let unwound = panic::catch_unwind(AssertUnwindSafe(test)).err();
         ender.end(unwound.map(|_| Failure::new("the test joined a thread of a crashed server")));
     };
@@ -126,7 +128,8 @@ fn install_panic_hook() {
             if current.world.is_none() {
                 return usual(panic);
             }
-            // The threads of a crashed server may find each other gone.
+            // Ignore panics in a crashed server: its threads unwind one by one, so one may find
+            // that another has dropped its end of a channel.
             let is_crashed = current.task.process().is_some_and(|process| process.is_crashed());
             if !is_crashed || IS_INSPECTING.get() {
                 current.fail(describe(&current, panic));

@@ -1,4 +1,4 @@
-//! What the runtime knows of one thread: its server, its wait, and the signal that resumes it.
+//! The runtime's state for one thread: its server, what it waits for, and the flag that resumes it.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -23,15 +23,16 @@ pub(super) type Body = Box<dyn FnOnce() + Send>;
 /// The payload with which a thread unwinds when its server has crashed or its run is over.
 pub(super) struct Ended;
 
-/// A place at which a thread can stall.
+/// A point at which a thread can be stalled: it holds no lock, and is about to take one or to send
+/// on a channel.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Window {
     pub(super) spawned_at: Line,
     pub(super) at: Line,
-    /// Where the thread has last waited for work.
+    /// The line at which the thread last waited for work.
     pub(super) round_began_at: Line,
-    /// How often the thread has passed this line since then, up to
-    /// [`Self::PASSED_MAX`]. This tells two holds apart that one helper function takes.
+    /// How often the thread has passed this line since then, up to [`Self::PASSED_MAX`]. This
+    /// distinguishes two critical sections that take the lock through the same helper function.
     pub(super) passed: u8,
 }
 
@@ -108,7 +109,7 @@ pub(super) struct Task {
 }
 
 pub(super) struct TaskState {
-    /// The thread's code, until a thread of the system begins to run it.
+    /// The thread's code, until an OS thread begins to run it.
     pub(super) body: Option<Body>,
     pub(super) thread: Option<Thread>,
     pub(super) process: Option<Arc<Process>>,
@@ -121,7 +122,7 @@ pub(super) struct TaskState {
     pub(super) round_began_at: Line,
     /// [`Window::passed`] for each line.
     pub(super) windows_passed: BTreeMap<Line, u8>,
-    /// The thread must finish its wait even if it is told to end.
+    /// The thread must finish its wait even if its server has crashed or its run is over.
     pub(super) is_shielded: bool,
 }
 

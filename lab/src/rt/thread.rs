@@ -76,7 +76,7 @@ fn start(current: &Current, at: Line, code: Box<dyn FnOnce() + Send>) {
 #[track_caller]
 pub(crate) fn spawn_after(delay: Duration, body: impl FnOnce() + Send + 'static) {
     let world = Current::get().world.expect("the simulated network is used only within a run");
-    // In virtual time the agenda lets the thread wait, which saves a switch.
+    // In virtual time the scheduler delays the thread's start, which saves a context switch.
     let is_real_time = world.settings.is_real_time;
     let (_, code) = prepare(move || {
         if is_real_time {
@@ -148,7 +148,8 @@ pub fn scope<'env, T>(body: impl for<'scope> FnOnce(&Scope<'scope, 'env>) -> T) 
         let scope = Scope { inner, children: Arc::clone(&children) };
         let result = panic::catch_unwind(AssertUnwindSafe(|| body(&scope)));
 
-        // The standard library's scope would wait with the turn, and the threads could never end.
+        // Wait for the children here, through the runtime. The standard library's scope would block
+        // this thread without passing on the turn, so the children could never finish.
         current.task.state.lock().is_shielded = true;
         let has_unwound =
             children.wait(wait, |children| (children.running == 0).then_some(children.has_unwound));

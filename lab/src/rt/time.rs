@@ -7,8 +7,8 @@ use super::current::Current;
 use super::monitor::Monitor;
 use super::task::Wait;
 
-/// The time since a run began is counted from this moment, so that a deadline can lie before the
-/// run's beginning.
+/// The value of an `Instant` at the start of a run. It is large, so that subtracting a duration can
+/// give a moment before the start.
 const ORIGIN: Duration = Duration::from_secs(1 << 32);
 
 /// A moment of the run's clock. It works like the standard library's `Instant`.
@@ -89,7 +89,7 @@ pub fn sleep(duration: Duration) {
 /// A random number of `range`, from the run's seed: `random(300..600)`, or `random(..)` for an id.
 #[track_caller]
 pub fn random(range: impl RangeBounds<u64>) -> u64 {
-    // The draw from the range panics if that is empty, so it is made without the lock.
+    // Drawing from an empty range panics, so draw only a seed while the lock is held.
     let seed = match Current::get().world {
         Some(world) => world.state.lock().scheduler.random.u64(..),
         None => fastrand::u64(..),

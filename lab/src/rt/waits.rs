@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use super::task::{FOR_REPLY, Task, short};
 
-/// A wait for a lock is worth telling once it has lasted this long.
+/// A wait for a lock is reported once it has lasted this long.
 const LONG: Duration = Duration::from_millis(100);
 
 /// The threads of a run, by id.
 pub(super) type Tasks = BTreeMap<u64, Arc<Task>>;
 
-/// For each lock that threads have long waited for: the line that holds it, what the holder does
-/// meanwhile, and the lines that await it. Empty if there is no such lock.
+/// For each lock that threads have waited for a long time: the line that took it, what the holder
+/// does meanwhile, and the lines that await it. Empty if there is no such lock.
 pub(super) fn describe_lock_waits(tasks: &Tasks, now: Duration) -> String {
     let mut awaited: BTreeMap<(u64, String), BTreeSet<String>> = BTreeMap::new();
     for task in tasks.values() {

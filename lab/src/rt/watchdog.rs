@@ -1,4 +1,6 @@
-//! Finds threads that escape the scheduler of virtual time, by asking Linux's `/proc` about them.
+//! Detects a thread that *escapes* the virtual-time scheduler: it blocks in the standard library,
+//! or computes for ever, and so never lets another thread run. The watchdog polls Linux's `/proc`
+//! for that.
 //!
 //! The watchdog looks at a thread's state and processor time, and not at the real time that has
 //! passed. So a busy machine, on which a thread waits long for a processor, fails no test.
@@ -7,17 +9,18 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-/// The time between two looks at the thread that has the turn.
+/// The interval at which the watchdog polls the running thread.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A thread has escaped once it was found asleep this many times more often than awake.
+/// A thread has escaped once the polls that found it asleep outnumber those that found it awake by
+/// this many.
 const ASLEEP_LOOKS_MAX: u32 = 20;
 /// A thread is in an endless loop once it has computed for this many hundredths of a second
 /// without a call of the runtime.
 const COMPUTING_TICKS_MAX: u64 = 500;
-/// Without `/proc`, a thread has escaped after this many looks without a call of the runtime.
+/// Without `/proc`, a thread has escaped after this many polls without a call of the runtime.
 const BLIND_LOOKS_MAX: u32 = 100;
 
-/// The id of a thread where the system tells none.
+/// The id of a thread if the operating system does not report one.
 const UNKNOWN: u64 = u64::MAX;
 /// The positions of user time and system time in a `stat` file, counted from the state.
 const TIME_FIELDS: [usize; 2] = [11, 12];
@@ -28,7 +31,7 @@ pub(super) enum Escape {
     Computes,
 }
 
-/// What the looks so far have found.
+/// The results of the polls so far.
 #[derive(Default)]
 pub(super) struct Watchdog {
     asleep_looks: u32,
@@ -38,8 +41,8 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Looks at the thread that has the turn. `turn` tells that thread's id, and `steps` counts
-    /// the calls of the runtime.
+    /// Polls the thread that has the turn. `turn` returns that thread's id, and `steps` is the
+    /// number of calls into the runtime so far.
     pub(super) fn look(&mut self, turn: impl Fn() -> Option<u64>, steps: u64) -> Option<Escape> {
         if steps != self.steps {
             *self = Self { asleep_looks: self.asleep_looks, steps, ..Self::default() };
@@ -50,7 +53,7 @@ impl Watchdog {
             return (self.looks_since_step > BLIND_LOOKS_MAX).then_some(Escape::Sleeps);
         };
 
-        // A thread that has passed the turn on meanwhile is asleep for a good reason.
+        // A thread that has passed on the turn in the meantime is expected to be asleep.
         if is_asleep && turn() == Some(thread) {
             self.asleep_looks += 1;
         } else {
@@ -79,8 +82,8 @@ pub(super) fn own_thread_id() -> u64 {
     path.and_then(|path| path.file_name()?.to_str()?.parse().ok()).unwrap_or(UNKNOWN)
 }
 
-/// Counts the threads that are called `name` and are not among `known`. A thread without a name
-/// has that of its parent, so these were spawned by the known threads, past the runtime.
+/// Counts the threads that are called `name` and are not among `known`. An unnamed thread inherits
+/// its parent's name, so these are the threads that the run's threads spawned with `std::thread`.
 pub(super) fn count_strays(name: &str, known: &BTreeSet<u64>) -> usize {
     let Ok(threads) = fs::read_dir("/proc/self/task") else { return 0 };
     let is_stray = |thread: &fs::DirEntry| {

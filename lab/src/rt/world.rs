@@ -1,7 +1,8 @@
-//! One run: its threads, its clock, and the turn that the threads pass on in virtual time.
+//! The state of one run: its threads and its clock. In virtual time only one thread runs at a time;
+//! that thread is said to *have the turn*.
 //!
 //! A thread that waits picks its successor from the [`Scheduler`], resumes it, and parks. A thread
-//! that was spawned gets a *worker*, a thread of the system, only when it first has the turn.
+//! that was spawned gets a *worker*, an OS thread, only when it first has the turn.
 //!
 //! A run is over at its first failure, or when its test returns. From then on there are no turns:
 //! all threads are resumed at once, and unwind.
@@ -25,7 +26,7 @@ use crate::record::Failure;
 /// The labs' limit for one test.
 pub(super) const TEST_MAX: Duration = Duration::from_secs(120);
 
-/// How one run is made.
+/// The settings of one run.
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
     pub(crate) seed: u64,
@@ -41,7 +42,8 @@ pub(crate) struct Settings {
 /// One run.
 pub(super) struct World {
     pub(super) settings: Settings,
-    /// The name of all its threads.
+    /// The name of every thread of the run. The watchdog uses it to find threads that bypass the
+    /// runtime.
     pub(super) name: String,
     began: Instant,
     pub(super) state: RawMutex<State>,
@@ -64,13 +66,14 @@ pub(super) struct State {
     pub(super) thread_ids: BTreeSet<u64>,
     pub(super) recorder: Recorder,
     pub(super) failure: Option<Failure>,
-    /// Fails the run once all threads wait, unless the inspector finds the cause first.
+    /// A failure that is reported once all threads are blocked, unless the inspector first finds a
+    /// broken rule that explains it.
     pub(super) symptom: Option<Failure>,
     /// Called in virtual time whenever all threads wait.
     pub(super) inspector: Option<Arc<dyn Fn() + Send + Sync>>,
 }
 
-/// A thread of the system that runs one task after the other.
+/// An OS thread that runs one task after the other.
 struct Worker {
     thread: Thread,
     next: RawMutex<Option<Job>>,
@@ -79,13 +82,14 @@ struct Worker {
 /// A task, and its code.
 type Job = (Arc<Task>, Body);
 
-/// The task that a thread of the system runs, and its run.
+/// The task that an OS thread runs, and its run.
 type Identity = (Arc<Task>, Option<Arc<World>>);
 
 thread_local! {
     pub(super) static CURRENT: RefCell<Option<Identity>> = const { RefCell::new(None) };
     static THREAD_ID: u64 = watchdog::own_thread_id();
-    /// The thread runs the inspector, which must neither wait nor draw a random number.
+    /// Whether this thread is running the inspector. The inspector must neither block nor draw
+    /// random numbers, because that would change the run.
     pub(super) static IS_INSPECTING: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -129,8 +133,8 @@ impl World {
         if self.settings.is_real_time { self.began.elapsed() } else { state.scheduler.clock }
     }
 
-    /// Adds a thread that begins after `delay`. Without a `body`, the caller provides the thread of
-    /// the system, which must call [`run_scoped`](Self::run_scoped).
+    /// Adds a thread that begins after `delay`. Without a `body`, the caller provides the OS
+    /// thread, which must call [`run_scoped`](Self::run_scoped).
     pub(super) fn add_task(
         self: &Arc<Self>,
         spawned_at: Line,
@@ -174,7 +178,8 @@ impl World {
             return;
         }
         let now = self.time(&state);
-        // A broken rule has its own cause.
+        // A violated Raft rule already explains the failure. Otherwise a lock that is held during a
+        // call is the likely cause.
         let is_explained = failure.as_ref().is_none_or(|failure| failure.rule.is_some());
         let cause = waits::lock_held_in_call(&state.tasks, now).filter(|_| !is_explained);
         let cause = cause.map(|cause| cause + ", and then: ").unwrap_or_default();
@@ -225,7 +230,7 @@ impl World {
         thread::Builder::new().name(self.name.clone())
     }
 
-    /// The life of a worker.
+    /// The main loop of a worker.
     fn work(self: &Arc<Self>, task: Arc<Task>, body: Body) {
         self.state.lock().thread_ids.insert(THREAD_ID.with(|id| *id));
         let worker = Arc::new(Worker { thread: thread::current(), next: RawMutex::new(None) });
@@ -240,7 +245,8 @@ impl World {
 
     fn await_job(&self, worker: &Worker) -> Option<Job> {
         loop {
-            // No job is given once the run is over, so look in this order.
+            // No job is assigned once the run is over. Read that flag first, so that a job assigned
+            // just before the end is not missed.
             let is_over = self.is_over();
             let job = worker.next.lock().take();
             if job.is_some() || is_over {
@@ -336,7 +342,8 @@ impl World {
         None
     }
 
-    /// Passes the turn on from `me`, which is on the agenda, and returns when `me` has it again.
+    /// Passes the turn on from `me`, which the scheduler has recorded as ready or waiting, and
+    /// returns when `me` has it again.
     pub(super) fn switch(self: &Arc<Self>, me: &Task) {
         let Some((state, next)) = self.pick_next() else { return };
         if next.id == me.id {

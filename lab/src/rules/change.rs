@@ -13,7 +13,7 @@ pub(super) struct Change<'a> {
     pub(super) is_restart: bool,
     /// The last states of all peers, `new` among them.
     pub(super) states: &'a [Arc<Inspection>],
-    /// Some states of some peers were not seen.
+    /// Whether the inspector has missed a state of any peer.
     pub(super) has_gaps: bool,
 }
 
@@ -33,8 +33,7 @@ impl Change<'_> {
         (0..self.states.len()).filter(|&peer| self.states[peer].holds(index, term)).collect()
     }
 
-    /// Checks that the new state can be a Raft's at all, so that a wrong `inspect` is not blamed
-    /// on a rule.
+    /// Checks that the new state is well-formed, so that a wrong `inspect` is not blamed on a rule.
     pub(super) fn check_form(&self) -> Result<(), Failure> {
         let Self { peer, new, .. } = self;
         let what = if new.log.first() == Some(&0) {

@@ -73,7 +73,8 @@ impl Elections {
             ));
         }
 
-        // What the peer had neither persisted nor replied with has not happened.
+        // Forget the votes that the restart has lost. The peer never revealed them in a reply, so
+        // it may vote again in those terms.
         record
             .votes
             .retain(|&term, _| term < new.term || (term == new.term && new.voted_for.is_some()));

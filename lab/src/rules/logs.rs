@@ -15,7 +15,8 @@ pub(super) struct Logs {
     predecessors: BTreeMap<(Index, Term), (Term, usize)>,
     /// For each term, its leader and the last state in which that peer led.
     leaders: BTreeMap<Term, (usize, Arc<Inspection>)>,
-    /// The committed entries. One is missing if it went into a snapshot before it was seen.
+    /// The committed entries. An entry is missing if it was compacted into a snapshot before it was
+    /// seen.
     committed: BTreeMap<Index, Committed>,
     commit_index: Index,
     /// The terms whose leaders have crashed. Their last entries may not have been seen.
@@ -201,7 +202,7 @@ impl Logs {
 
         let known = if change.is_restart { 0 } else { old.commit_index };
         for index in known + 1..=commit {
-            // A leader may commit, apply and discard an entry in one go.
+            // A leader may commit, apply and discard an entry between two inspections.
             let discarded = || old.term_at(index).filter(|_| change.stays_leader());
             let Some(term) = new.term_at(index).or_else(discarded) else { continue };
             let first =

@@ -1,9 +1,10 @@
 //! Checks the rules of the Raft paper on each state that a peer shows, and stops at the first state
 //! that breaks one. Nothing here waits or locks.
 //!
-//! A message takes time, so the peers are inspected between any cause at one peer and its effect at
-//! another. The exception is a peer that cannot be inspected because a waiting thread holds its
-//! lock. After such a *gap*, the checks that need the whole history are left out.
+//! Every message takes some virtual time, so the peers are always inspected between a change at one
+//! peer and its effect at another. The exception is a peer that cannot be inspected because a
+//! blocked thread holds its lock. After such a *gap*, the checks that need the whole history are
+//! skipped.
 
 mod change;
 mod elections;

@@ -1,8 +1,8 @@
-//! Makes the runs of one test that the environment asks for, and reports a failure.
+//! Runs one test with each seed that the environment asks for, and reports a failure.
 //!
-//! A run that fails is made again with the same seed. If it then goes another way, the code under
-//! test has a source of chance that the seed does not control, and the report says so. Of a
-//! run that passes, only the beginning is made again, and a difference gives a warning.
+//! A run that fails is repeated with the same seed. If the second run differs, the code under test
+//! has a source of nondeterminism that the seed does not control, and the report says so. If a run
+//! passes, only its beginning is repeated, and a difference causes a warning.
 
 mod choices;
 mod files;
@@ -33,14 +33,14 @@ static PROCESS: RwLock<()> = RwLock::new(());
 pub struct Test<S> {
     /// The full name: `raft_2b::rejoin_2b`.
     pub name: &'static str,
-    /// The test measures real time or memory, so no other test may run beside it.
+    /// The test measures real time or memory, so no other test may run at the same time.
     pub runs_alone: bool,
     /// The test's code.
     pub body: fn(S),
 }
 
 impl<S: 'static> Test<S> {
-    /// Runs the test as the environment asks. `subject` makes what is tested, from a seed.
+    /// Runs the test as the environment asks. `subject` creates the system under test from a seed.
     ///
     /// # Panics
     /// If a run fails. The first line of the message is the cause.
@@ -64,7 +64,8 @@ impl<S: 'static> Test<S> {
         self.record_of(seed, outcome)
     }
 
-    /// Waits until the test may run beside the others. It may while it keeps the result.
+    /// Takes [`PROCESS`], exclusively if the test runs alone. The test must keep the returned guard
+    /// while it runs.
     fn lock_process(&self) -> impl Sized + use<S> {
         let shared =
             (!self.runs_alone).then(|| PROCESS.read().unwrap_or_else(PoisonError::into_inner));
@@ -124,7 +125,8 @@ impl<S: 'static> Test<S> {
         panic!("{}", lines.join("\n"));
     }
 
-    /// Makes the run of `seed`, and makes it again if it failed or all runs are to be compared.
+    /// Runs the test with `seed`. If it fails, or if `OARLOCK_TWICE` is set, runs it again and
+    /// compares the two fingerprints.
     fn run_and_compare(
         &self,
         choices: &Choices,
@@ -149,7 +151,7 @@ impl<S: 'static> Test<S> {
         outcome
     }
 
-    /// Whether another run of `seed` begins as the one with `outcome` did.
+    /// Whether a second run with `seed` has the same early fingerprint as `outcome`.
     fn start_is_repeatable(&self, subject: fn(u64) -> S, seed: u64, outcome: &Outcome) -> bool {
         let settings = Settings { seed, is_quiet: true, ends_early: true, ..Settings::default() };
         outcome.early_fingerprint.is_none()

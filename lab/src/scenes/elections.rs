@@ -88,7 +88,7 @@ pub fn deposed_leader_2a(theatre: Theatre) {
     let term = stage.state(new).term;
 
     stage.relink(|from, _| (from == old).then_some(true));
-    // No heartbeat reaches the old leader, so it may win a later term between two looks.
+    // No heartbeat reaches the old leader, so it may win a later term between two polls.
     let steps_down = wait_until(WAIT_MAX, || {
         let seen = stage.state(old);
         seen.role != Role::Leader || seen.term > term
@@ -101,7 +101,7 @@ pub fn deposed_leader_2a(theatre: Theatre) {
 
 /// A follower gets nothing but heartbeats of a leader of an earlier term.
 ///
-/// Finds a follower that puts its election off for them.
+/// Finds a follower that resets its election timer for them.
 pub fn timer_after_stale_append_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): heartbeats of an earlier term", THREE));
     let [old, first, second] = stage.leader_first();
@@ -130,8 +130,8 @@ pub fn timer_after_stale_append_2a(theatre: Theatre) {
 
 /// A follower gets nothing but requests for a vote that it must refuse.
 ///
-/// Finds a follower that puts its election off for them, so that the only peer that could win never
-/// campaigns.
+/// Finds a follower that resets its election timer for them, so that the only peer that could win
+/// never campaigns.
 pub fn timer_after_refused_vote_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): requests for a vote that is refused", THREE));
     let [_, behind, _] = stage.leader_first_after_agreement();

@@ -60,10 +60,10 @@ pub fn replaced_entry_3a(theatre: KvTheatre) {
     cluster.end();
 }
 
-/// Random threads of all servers stall between two holds of a lock, while clerks append.
+/// Random threads of all servers stall between two critical sections, while clerks append.
 ///
 /// Finds a handler that misses its result because it begins to wait too late, and a server that
-/// looks for a repeated request in one hold of the lock and executes it in another.
+/// looks for a repeated request in one critical section and executes it in another.
 pub fn stalls_at_random_3a(theatre: KvTheatre) {
     const CLIENTS: usize = 3;
     const APPENDS: usize = 30;
@@ -134,7 +134,7 @@ pub fn repeated_entry_3a(theatre: KvTheatre) {
 /// A clerk repeats an append, as if the reply had been lost. Meanwhile the append has gone into a
 /// snapshot, and all servers have restarted.
 ///
-/// Finds a snapshot without the record of the clerks' requests.
+/// Finds a snapshot without the deduplication table.
 pub fn repeat_after_restart_3b(theatre: KvTheatre) {
     let KvTheatre { stores, simulated } = theatre;
     let cluster = with_snapshots(stores, "(3B, scene): an append is repeated after a restart");
@@ -199,7 +199,8 @@ fn append_into_snapshot(
     let requests = (0..SERVERS).filter_map(|to| simulated.network.last_request(FIRST_CLERK, to));
     let (_, append) = requests.max_by_key(|(id, _)| *id).expect("the clerk must call a server");
 
-    // A server that detects no repeat at all must not be told to mend its snapshots.
+    // Check this first, so that a server without any deduplication is not told to fix its
+    // snapshots.
     repeat(simulated, &append, other, "an append arrived twice, and took effect twice");
     (0..PUTS).for_each(|i| other.put("other", &i.to_string()));
     append

@@ -1,13 +1,13 @@
-//! Staged scenes: short tests that arrange the one situation in which a known mistake shows. The
-//! course's tests meet most of these situations seldom or never.
+//! *Scenes* are short tests that each set up the one situation in which a known mistake shows. The
+//! course's tests reach most of these situations rarely or never.
 //!
-//! A scene needs to know nothing of a Raft's messages. It cuts links in one direction, holds requests or
-//! replies back, delivers a request twice, lets one peer's clock run fast, stalls threads, and
-//! watches [`inspect`](crate::LabRaft::inspect). Most
-//! scenes assert little themselves, because the checks of the rules find the mistake.
+//! A scene does not depend on the format of a Raft's messages. It cuts links in one direction,
+//! holds requests or replies back, delivers a request twice, lets one peer's clock run fast, stalls
+//! threads, and watches [`inspect`](crate::LabRaft::inspect). Most scenes assert little themselves,
+//! because the checks of the rules find the mistake.
 //!
-//! A right Raft may never get into a scene's situation, for example if it sends nothing while a call
-//! is under way. The scene then passes.
+//! A correct Raft may never get into a scene's situation, for example if it sends nothing while a
+//! call is in flight. The scene then passes.
 
 mod elections;
 pub mod kv_scenes;

@@ -11,8 +11,8 @@ use crate::rt::sleep;
 const THREE: usize = 3;
 const FIVE: usize = 5;
 
-/// An old leader with a long log of uncommitted entries asks a peer for its vote whose log is
-/// shorter but newer.
+/// An old leader with a long log of uncommitted entries requests the vote of a peer whose log is
+/// shorter but more up to date.
 ///
 /// Finds a voter that compares logs by length, or not at all.
 pub fn longer_stale_log_2b(theatre: Theatre) {
@@ -82,7 +82,7 @@ pub fn late_append_2b(theatre: Theatre) {
 /// A follower's acknowledgement arrives when its leader has lost those entries, leads again, and has
 /// another entry at the same index.
 ///
-/// Finds a leader that believes a reply to a request of an earlier term, and one that keeps
+/// Finds a leader that accepts a reply to a request of an earlier term, and one that keeps
 /// `matchIndex` from an earlier term.
 pub fn late_append_reply_2b(theatre: Theatre) {
     let stage =
@@ -102,7 +102,8 @@ pub fn late_append_reply_2b(theatre: Theatre) {
         stage.connect(leader);
         wait_until(WAIT_MAX, || stage.state(leader).last_index() < last);
 
-        // With one real copy and the imagined one, the new entry would seem to have a majority.
+        // If the leader counted the stale acknowledgement, the new entry would seem to be on a
+        // majority, although only one follower has it.
         if stage.elect(leader, &[a, b, c]) {
             stage.connect_only(&[leader, a]);
             stage.submit(leader, 1);

@@ -46,7 +46,7 @@ fn with_one_key(group: VersionedGroup, name: &'static str) -> GroupCluster {
     cluster
 }
 
-/// Random threads of all replicas stall between two holds of a lock, while callers submit.
+/// Random threads of all replicas stall between two critical sections, while callers submit.
 ///
 /// Finds a caller that misses its output, because it begins to wait too late.
 pub fn stalls_at_random_6a(theatre: RsmTheatre) {
@@ -98,7 +98,7 @@ pub fn refused_puts_6b(theatre: RsmTheatre) {
 
 /// A leader copies a put to its followers, is deposed, and tells the clerk so. The next leader commits the put.
 ///
-/// Finds a clerk that doubts a put only after a lost message.
+/// Finds a clerk that returns `Maybe` only after a lost message.
 pub fn put_of_a_deposed_leader_6b(theatre: RsmTheatre) {
     let RsmTheatre { group, simulated, .. } = theatre;
     let cluster = with_one_key(group, "(6B, scene): the put of a deposed leader is committed");
@@ -154,10 +154,11 @@ pub fn lagging_replica_6c(theatre: RsmTheatre) {
     cluster.end();
 }
 
-/// Random threads of all replicas stall between two holds of a lock, and all replicas crash as soon as one has a new
-/// snapshot.
+/// Random threads of all replicas stall between two critical sections, and all replicas crash as
+/// soon as one has a new snapshot.
 ///
-/// Finds a snapshot that is encoded in a later hold than the one in which its index was read.
+/// Finds a snapshot that is encoded in a later critical section than the one in which its index was
+/// read.
 pub fn stalls_at_random_6c(theatre: RsmTheatre) {
     const ROUNDS_MAX: Duration = Duration::from_secs(70);
     let RsmTheatre { rsms, simulated, .. } = theatre;
@@ -166,7 +167,7 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
     let read = || cluster.try_submit(Op::Null).expect("no replica has answered in 10 s");
     read();
 
-    // Only a snapshot with commands behind it can hold too many.
+    // A snapshot can wrongly include later commands only if commands after its index are committed.
     let seen = [(); SERVERS].map(|()| Cell::new(0));
     let has_new_snapshot = |server: usize| {
         let state = simulated.state(server);
@@ -181,7 +182,7 @@ pub fn stalls_at_random_6c(theatre: RsmTheatre) {
             for _ in 0..CALLERS {
                 scope.spawn(|| count_until(&cluster, || is_over.load(SeqCst)));
             }
-            // The next snapshot would replace a wrong one.
+            // Crash at once, because the next snapshot would overwrite a wrong one.
             simulated.stall_at_random(SERVERS, || {
                 wait_until(WAIT_MAX, || (0..SERVERS).any(has_new_snapshot));
                 is_over.store(true, SeqCst);

@@ -1,4 +1,4 @@
-//! The means of a scene, on top of those of a Raft cluster.
+//! The operations that scenes use, on top of those of a Raft cluster.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::trace;
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time for a few heartbeats.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(500);
-/// How much faster the clock of a peer runs that is to win an election.
+/// How much faster a peer's clock runs when a scene wants that peer to win an election.
 const CLOCK_SPEEDUP: u32 = 10;
-/// The time between two looks at the peers. It is less than any election takes.
+/// The interval at which a scene polls the peers. It is shorter than any election.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The time between two duplicates of a request. It is less than any election time-out.
 const REPEAT_EVERY: Duration = Duration::from_millis(50);
@@ -103,7 +103,8 @@ impl Stage {
         }
     }
 
-    /// Gives `leader` `count` commands at once, and returns the index of the last that it accepted.
+    /// Submits `count` commands to `leader` without waiting, and returns the index of the last one
+    /// that it accepted.
     pub(super) fn submit(&self, leader: usize, count: usize) -> Index {
         let starts = (0..count).filter_map(|_| self.start(leader, self.command()));
         starts.map(|start| start.index).max().unwrap_or(0)
@@ -145,7 +146,8 @@ impl Stage {
             .change_faults(|faults| faults.latency_micros = micros..=micros + micros / 10);
     }
 
-    /// Whether one leg of the calls from `from` to `to` is held back from now on.
+    /// Sets whether the requests or the replies (`leg`) of the calls from `from` to `to` are held
+    /// back.
     pub(super) fn hold(&self, from: usize, to: usize, leg: Leg, is_holding: bool) {
         self.simulated.network.set_holding((from, to, leg), is_holding);
     }
@@ -174,7 +176,8 @@ impl Stage {
     pub(super) fn campaigns_in_spite_of(&self, peer: usize, request: &Request) -> bool {
         self.disconnect(peer);
         trace!("TEST", "S{peer} gets nothing but duplicates of one request");
-        // Only a candidate or a leader calls.
+        // Only a candidate or a leader sends requests, so a new request shows that the peer
+        // campaigns.
         let last_call = || (0..self.n).filter_map(|to| Some(self.last_request(peer, to)?.0)).max();
         let before = last_call();
         let deadline = now() + WAIT_MAX;
@@ -253,7 +256,7 @@ pub(super) fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> boo
 pub(super) fn require(holds: bool, rule: &str, servers: &[usize], what: String) {
     if !holds {
         fail(Failure::rule_violation(rule, what, servers));
-        // The thread ends here.
+        // The run is over, so this call into the runtime unwinds the thread.
         sleep(Duration::ZERO);
     }
 }

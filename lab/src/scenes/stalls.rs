@@ -1,8 +1,10 @@
-//! Scenes in which a thread stalls between two holds of a lock, while its peer changes its term, its
-//! role or its log. They find code that acts in one hold on what it has read in an earlier one.
+//! Scenes in which a thread stalls between two critical sections, while its peer's term, role or
+//! log changes. They find code that acts in one critical section on a value that it read in an
+//! earlier one.
 //!
-//! A scene does not know where a Raft takes its locks. So it plays its story again and again, and
-//! stalls the threads at another place each time, until they reach no new place.
+//! A scene does not know where a Raft takes its locks. So it repeats its scenario in rounds, and
+//! stalls the threads at a different window (see `rt/stalls.rs`) in each round, until they reach no
+//! new window.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +58,8 @@ impl<'a> Trap<'a> {
         window
     }
 
-    /// Lets the stalled threads go on, once their peer has the term and the log of `model`.
+    /// Resumes the stalled threads once their peer has the same term and last entry as the peer
+    /// `model`.
     fn open_when_like(&self, model: usize) {
         let Self { stage, process } = self;
         let peer = process.server;
@@ -83,8 +86,8 @@ impl<'a> Trap<'a> {
     }
 }
 
-/// Plays `round` until it stalls no thread. It is given the windows of the earlier rounds, and
-/// returns its own.
+/// Repeats `round` until it stalls no thread. `round` is given the windows that earlier rounds have
+/// tried, and returns the window at which it stalled a thread.
 fn in_each_window(stage: &Stage, round: impl Fn(&BTreeSet<Window>) -> Option<Window>) {
     let deadline = now() + ROUNDS_MAX;
     for _ in 0..SWEEPS {
@@ -117,7 +120,7 @@ fn replace(stage: &Stage, old: usize) -> Option<usize> {
 
 /// A thread of a candidate stalls until another peer leads.
 ///
-/// Finds a candidate that counts its votes in one hold of the lock, and begins to lead in the next.
+/// Finds a candidate that counts its votes in one critical section, and begins to lead in the next.
 pub fn stalled_candidate_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): a stalled thread of a candidate", THREE));
     in_each_window(&stage, |tried| {
@@ -137,7 +140,7 @@ pub fn stalled_candidate_2a(theatre: Theatre) {
 
 /// A thread of a voter stalls until the voter has elected another candidate.
 ///
-/// Finds a voter that decides in one hold of the lock, and notes its vote in the next.
+/// Finds a voter that decides in one critical section, and notes its vote in the next.
 pub fn stalled_voter_2a(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2A, scene): a stalled thread of a voter", THREE));
     in_each_window(&stage, |tried| {
@@ -160,8 +163,8 @@ pub fn stalled_voter_2a(theatre: Theatre) {
 
 /// A leader gets a command, and one of its threads stalls until the peer follows another leader.
 ///
-/// Finds a `start` that checks the role in one hold of the lock and appends in the next, and a
-/// thread that fills a request or believes a reply without checking the role and the term again.
+/// Finds a `start` that checks the role in one critical section and appends in the next, and a
+/// thread that builds a request or handles a reply without checking the role and the term again.
 pub fn stalled_leader_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): a stalled thread of a leader", THREE));
     in_each_window(&stage, |tried| {
@@ -184,7 +187,7 @@ pub fn stalled_leader_2b(theatre: Theatre) {
 
 /// A follower gets an entry, and one of its threads stalls until the next leader has another entry.
 ///
-/// Finds a follower that checks a request in one hold of the lock, and changes its log in the next.
+/// Finds a follower that checks a request in one critical section, and changes its log in the next.
 pub fn stalled_follower_2b(theatre: Theatre) {
     let stage = theatre.open(Setup::new("(2B, scene): a stalled thread of a follower", THREE));
     in_each_window(&stage, |tried| {
@@ -211,8 +214,8 @@ pub fn stalled_follower_2b(theatre: Theatre) {
 
 /// A thread of a follower stalls until a snapshot has replaced the follower's log.
 ///
-/// Finds an applier that counts an entry as applied in a later hold of the lock, and a snapshot that
-/// overtakes an entry on the apply channel.
+/// Finds an applier that counts an entry as applied in a later critical section, and a snapshot
+/// that overtakes an entry on the apply channel.
 pub fn stalled_applier_2d(theatre: Theatre) {
     /// Enough for one snapshot.
     const COMMANDS: usize = 10;
@@ -237,7 +240,7 @@ pub fn stalled_applier_2d(theatre: Theatre) {
 
 /// Random threads of all peers stall, while leaders come and go and the services take snapshots.
 ///
-/// Finds races between two holds of a lock at which no other scene aims.
+/// Finds races between two critical sections that no other scene targets.
 pub fn stalls_at_random_2d(theatre: Theatre) {
     const ROUNDS: usize = 20;
     const COMMANDS: usize = 10;

@@ -1,5 +1,5 @@
-//! Inspects the Raft peers whenever all threads wait, records their changes, and has the rules
-//! checked for each cluster.
+//! Inspects the Raft peers whenever all threads wait, records their changes, and checks the Raft
+//! rules for each cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

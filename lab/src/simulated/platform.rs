@@ -57,7 +57,7 @@ impl Simulated {
         ends.iter().map(|&end| self.end_of(end)).collect()
     }
 
-    /// Has `start` make a server in a new process, and puts the server on the network.
+    /// Calls `start` to create a server in a new process, and puts the server on the network.
     pub(super) fn boot<S>(
         &self,
         origin: &Origin<'_>,
@@ -77,7 +77,7 @@ impl Simulated {
         Running { process, server }
     }
 
-    /// Has a Raft peer inspected from now on, until its server is cut.
+    /// Registers a Raft peer with the inspector, until its server is crashed.
     pub(super) fn watch(&self, origin: &Origin<'_>, running: &Running<impl LabRaft>) {
         let raft = running.server.clone();
         self.inspector.watch(origin, &running.process, Box::new(move || raft.inspect()));
@@ -94,8 +94,9 @@ impl Simulated {
         leaders.max_by_key(|&server| self.state(server).term)
     }
 
-    /// Tells the checks that a peer may take several steps unseen. A thread that was stalled does
-    /// so if the peer's messages have queued up for it.
+    /// Tells the rule checks that a peer may change its state several times between two
+    /// inspections. That happens when a stalled thread resumes and handles all the messages that
+    /// have queued up for it.
     pub(crate) fn note_gap(&self) {
         self.inspector.note_gap();
     }

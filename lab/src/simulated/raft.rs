@@ -8,7 +8,7 @@ use crate::raft::{ApplyMsg, LabRaft, Term};
 use crate::raw_mutex::RawMutex;
 use crate::rt::{self, Receiver};
 
-/// The service of one incarnation. A crash takes it away, so that it applies nothing more.
+/// The service of one incarnation. A crash sets it to `None`, so that it applies nothing more.
 type Service = Arc<RawMutex<Option<Applier>>>;
 
 struct SimulatedRaft<R> {

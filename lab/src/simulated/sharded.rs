@@ -1,4 +1,4 @@
-//! Runs the servers of a sharded service, in either of its forms, and overhears their network.
+//! Runs the servers of a sharded service, in either of its forms, and captures their requests.
 
 use std::sync::Arc;
 

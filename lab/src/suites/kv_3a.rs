@@ -27,7 +27,7 @@ const COMPLETION_MAX: Duration = Duration::from_secs(3);
 
 /// `TestBasic3A`
 ///
-/// Goal: one client's calls are answered, and answered right.
+/// Goal: one client's calls are answered, with the right results.
 /// Method: [`Scenario::run`].
 pub fn basic_3a(stores: Stores) {
     Scenario::new("(3A): one client", 1, FIVE).run(stores);
@@ -92,7 +92,7 @@ pub fn unreliable_one_key_3a(stores: Stores) {
 /// `TestOnePartition3A`
 ///
 /// Goal: a majority serves its clients, a minority serves none, and calls that wait there are
-/// answered when it is over.
+/// answered when the partition heals.
 /// Method: cut the leader off with one follower; a put and a get there must not end before all
 /// servers are connected again, and then soon. The get begins as soon as the majority has answered a
 /// put, while the old leader still leads.
@@ -197,7 +197,7 @@ fn depose_leader(cluster: &KvCluster) -> [KvClient<'_>; 3] {
 
 /// `TestManyPartitionsOneClient3A`
 ///
-/// Goal: one client is served right while servers are cut off from each other.
+/// Goal: one client is served correctly while servers are cut off from each other.
 /// Method: [`Scenario::run`] with partitions.
 pub fn many_partitions_one_client_3a(stores: Stores) {
     Scenario::new("(3A): partitions, one client", 1, FIVE).partitions().run(stores);
@@ -213,7 +213,7 @@ pub fn many_partitions_many_clients_3a(stores: Stores) {
 
 /// `TestPersistOneClient3A`
 ///
-/// Goal: answered writes survive the crash of all servers.
+/// Goal: acknowledged writes survive the crash of all servers.
 /// Method: [`Scenario::run`] with crashes.
 pub fn persist_one_client_3a(stores: Stores) {
     Scenario::new("(3A): restarts, one client", 1, FIVE).crash().run(stores);

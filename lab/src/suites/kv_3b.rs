@@ -96,7 +96,7 @@ pub fn speed_3b(stores: Stores) {
 
 /// `TestSnapshotRecover3B`
 ///
-/// Goal: answered writes survive the crash of all servers, in snapshots.
+/// Goal: acknowledged writes survive the crash of all servers, in snapshots.
 /// Method: [`Scenario::run`] with crashes and snapshots.
 pub fn snapshot_recover_3b(stores: Stores) {
     Scenario::new("(3B): restarts, snapshots, one client", 1, FIVE)

@@ -1,5 +1,5 @@
 //! The course's tests (MIT 6.824, spring 2022, and those that later years added). Each test's first
-//! line names the Go test that it follows, number by number.
+//! line names the Go test that it follows, with the same parameters.
 
 mod common;
 pub mod kv_3a;

@@ -239,7 +239,7 @@ pub fn rejoin_2b(rafts: Rafts) {
 
 /// `TestBackup2B`
 ///
-/// Goal: a leader finds quickly where a follower's log parts from its own.
+/// Goal: a leader finds quickly where a follower's log diverges from its own.
 /// Method: two groups of servers get fifty commands each that they cannot commit, in different
 /// terms, and must then follow each other.
 pub fn backup_2b(rafts: Rafts) {

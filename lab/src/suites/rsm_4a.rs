@@ -177,7 +177,7 @@ pub fn restart_submit_4a(rsms: Rsms) {
 
 /// `TestSnapshot4C` (2025)
 ///
-/// Goal: snapshots keep the Raft state small, and stand for the operations they cover.
+/// Goal: snapshots keep the Raft state small, and replace the operations they cover.
 /// Method: count, look at the size, restart all servers, and count on.
 pub fn snapshot_4c(rsms: Rsms) {
     let cluster =

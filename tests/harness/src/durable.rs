@@ -31,7 +31,7 @@ const SLOW: Duration = Duration::from_millis(20);
 pub(crate) struct Durable {
     server: usize,
     medium: Medium,
-    /// The line of the running incarnation, or of the last one if the server is down.
+    /// The running incarnation, or the last one if the server is down.
     incarnation: Arc<Incarnation>,
 }
 
@@ -44,7 +44,8 @@ enum Medium {
     },
 }
 
-/// Connects one incarnation of a server to its medium. A crash cuts the line.
+/// The state that the harness shares with the persister of one incarnation of a server: whether it
+/// has been crashed, and the sizes that it has persisted.
 #[derive(Default)]
 struct Incarnation {
     cut: AtomicBool,
@@ -144,7 +145,8 @@ impl Incarnation {
     }
 }
 
-/// A persister whose line can be cut. The harness can read its sizes while a peer owns it.
+/// A persister that fails all writes once its server has been crashed. The harness can read its
+/// sizes while a peer owns it.
 struct CrashablePersister {
     inner: Box<dyn Persister>,
     recovered: Option<Recovered>,

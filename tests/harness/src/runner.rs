@@ -81,7 +81,8 @@ pub fn run_in_executable(executable: &Path, runs_alone: bool) {
         command.env(virtual_time::TIME_VARIABLE, "virtual");
     }
 
-    // A test that waits to be alone does not keep others from starting: it runs when they are done.
+    // A test that waits for the exclusive lock does not keep other tests from starting. It runs
+    // when they are done.
     let _turn = if runs_alone && !virtual_time::is_enabled() {
         (None, Some(MACHINE.write()))
     } else {

@@ -1,5 +1,5 @@
 //! The known mistakes, each with a test that finds it and with what that test then says; and the
-//! habits of other right Rafts, which no test may take for mistakes.
+//! harmless variations of other correct Rafts, which no test may report as mistakes.
 
 use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;

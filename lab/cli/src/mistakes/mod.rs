@@ -26,7 +26,8 @@ use super::schedule::Schedule;
 use super::summary::show_progress;
 use super::tally::Tally;
 
-/// How the failure begins if the suites do not know a mistake. Such a failure is no finding.
+/// The prefix of the failure message if the suites do not know a mistake. Such a failure does not
+/// count as finding it.
 const NO_SUCH_MISTAKE: &str = "OARLOCK_MISTAKE=";
 
 /// Plant known bugs in Raft, one at a time, and see which tests find them.

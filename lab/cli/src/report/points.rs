@@ -58,8 +58,8 @@ impl Points {
     }
 }
 
-/// The text of a file in UTF-8 or UTF-16, without its byte-order mark. Any other encoding differs only
-/// in the comments.
+/// The text of a file in UTF-8 or UTF-16, without its byte-order mark. Other encodings are decoded
+/// lossily, which can only affect comments.
 fn text_of(bytes: &[u8]) -> String {
     let of_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();

@@ -1,5 +1,5 @@
-//! Builds a `src` against fresh copies of the suites. The crate for that stays below the folder of the
-//! logs, so that the next build finds the suites and their dependencies compiled.
+//! Builds a `src` against fresh copies of the suites. The crate for that build is kept inside the
+//! log folder, so that the next build finds the suites and their dependencies compiled.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -49,7 +49,7 @@ fn remove(folder: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Tells the suites of this program from those of other versions.
+/// A hash that distinguishes the suites of this program from those of other versions.
 fn scaffolding_hash() -> u64 {
     let mut hasher = DefaultHasher::new();
     files::scaffolding().for_each(|file| file.hash(&mut hasher));

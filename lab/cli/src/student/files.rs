@@ -18,7 +18,7 @@ pub(crate) fn skeleton() -> impl Iterator<Item = (&'static str, &'static str)> {
     FILES.iter().copied().filter(|(path, _)| !path.starts_with("answers/"))
 }
 
-/// The files of a new crate but for `src`, which is the student's.
+/// The files of a new crate except for `src`, which is the student's.
 pub(crate) fn scaffolding() -> impl Iterator<Item = (&'static str, &'static str)> {
     skeleton().filter(|(path, _)| !path.starts_with("src/"))
 }

@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use self::columns::Columns;
 use self::line::Event;
 
-/// The width of a line if standard output is no terminal.
+/// The width of a line if standard output is not a terminal.
 const DEFAULT_WIDTH: usize = 160;
 
 /// Show the trace of a test, with a column for each server.

@@ -12,7 +12,8 @@ use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B, Data};
 use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
 
-/// Lets the leader of `group` commit nothing during the move that `begin` begins, and then crashes it.
+/// Isolates the leader of `group`, so that it cannot commit anything during the migration that
+/// `begin` starts, and then crashes it.
 fn lose_uncommitted(
     simulated: &Simulated,
     cluster: &ShardCluster,

@@ -12,8 +12,8 @@ use crate::suites::{ELECTION_TIMEOUT, lab_2022, lab_2025};
 use crate::trace;
 
 /// Cuts the leader of `servers` off from the other servers, and from all clerks but `reader`. As
-/// soon as they have answered `write`, `read` begins at the old leader. A second later all are
-/// connected again.
+/// soon as the other servers have acknowledged `write`, `read` begins at the old leader. A second
+/// later all are connected again.
 fn read_at_deposed_leader(
     simulated: &Simulated,
     cluster: &ShardCluster,

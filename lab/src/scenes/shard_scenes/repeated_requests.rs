@@ -47,7 +47,7 @@ pub fn repeated_entry_4b(theatre: ShardTheatre<Shards>) {
 /// A clerk repeats an append, as if the reply had been lost. Meanwhile the append has gone into a
 /// snapshot, and all servers of its group have restarted.
 ///
-/// Finds a snapshot without the record of the clerks' requests.
+/// Finds a snapshot without the deduplication table.
 pub fn repeat_after_restart_4b(theatre: ShardTheatre<Shards>) {
     /// Enough for several snapshots.
     const PUTS: usize = 100;
@@ -66,7 +66,7 @@ pub fn repeat_after_restart_4b(theatre: ShardTheatre<Shards>) {
         sleep(SETTLE_TIME);
     };
 
-    // A group that detects no repeat at all must not be told to mend its snapshots.
+    // Check this first, so that a group without any deduplication is not told to fix its snapshots.
     repeat();
     other.check(KEY, ONCE);
     (0..PUTS).for_each(|nth| other.put("1", &nth.to_string()));

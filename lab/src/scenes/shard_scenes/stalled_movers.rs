@@ -13,8 +13,8 @@ use crate::shards::{GroupId, SHARDS};
 use crate::simulated::Simulated;
 use crate::suites::lab_2022::{A, B, Data, Lab};
 
-/// No mover stalls much longer. It may hold a lock, and a thread that waits for that lock must not be
-/// taken for deadlocked.
+/// The approximate limit of a mover's stall. The mover may hold a lock, so this must be shorter
+/// than the time after which a wait for a lock counts as a deadlock.
 const STALL_MAX: Duration = Duration::from_secs(7);
 
 /// A mover stalls while group B joins. Its server is deposed, the next leader finishes that move and

@@ -80,7 +80,7 @@ pub(super) fn join_with_late_replies(
     group: GroupId,
     other: GroupId,
 ) {
-    // `other` gets the configuration first, so that its replies are no refusals.
+    // `other` gets the configuration first, so that its replies are not refusals.
     join_with_late_query(simulated, lab, group);
     simulated.network.stop_holding();
 
@@ -92,8 +92,9 @@ pub(super) fn join_with_late_replies(
     sleep(SETTLE_TIME);
 }
 
-/// Runs `scenario`, and lets the held messages arrive when it is over. They arrive after `timeout` at
-/// the latest, because in a right service the story may wait for one of them.
+/// Runs `scenario`, and releases the held messages when it is over. They are released after
+/// `timeout` at the latest, because in a correct service the scenario may be waiting for one of
+/// them.
 pub(super) fn release_after(
     simulated: &Simulated,
     timeout: Duration,

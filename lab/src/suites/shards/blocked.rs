@@ -15,9 +15,10 @@ const SLOW_CALL_MAX: Duration = Duration::from_secs(20);
 
 /// Returns the keys that are served while `group` is down, in ascending order.
 ///
-/// Crashes the group, and runs `check` for each of the keys `0..keys` at once. A key counts as served
-/// if its check returns before [`SILENCE`] sets in. The first `awaited` checks may be slower in real
-/// time. Then restarts the group, so that the remaining checks return too.
+/// Crashes the group, and runs `check` for each of the keys `0..keys` at once. A key counts as
+/// served if its check returns before no call has returned for [`SILENCE`]. The first `awaited`
+/// checks may be slower in real time. Then restarts the group, so that the remaining checks return
+/// too.
 pub(super) fn served_without(
     cluster: &ShardCluster,
     group: GroupId,

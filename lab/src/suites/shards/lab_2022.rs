@@ -211,8 +211,9 @@ fn describe(call: &str, key: &str) -> String {
     format!("{call}({key:?}) of shard {}", shard_of(key))
 }
 
-/// Names the piece that `found` lacks or has too much, if that is all that differs. The value does not
-/// show why: a piece is missing after a lost write, and also in a stale read.
+/// Names the substring that is missing from `found`, or extra in it, if that is the only
+/// difference. The value does not show the reason: a substring is missing both after a lost write
+/// and in a stale read.
 fn difference(found: &str, expected: &str) -> String {
     let extra_piece = |long: &str, short: &str| {
         let same = long.bytes().zip(short.bytes()).take_while(|(a, b)| a == b).count();
@@ -290,8 +291,8 @@ impl<'a> Data<'a> {
         }
     }
 
-    /// Checks that group A serves exactly its own keys to clerks that take it for the owner of all.
-    /// Those clerks ask a second controller, which knows only group A.
+    /// Checks that group A serves exactly its own keys to clerks that believe that it owns all
+    /// shards. Those clerks ask a second controller, which knows only group A.
     #[track_caller]
     pub fn check_rejection(&self, config: &Config) {
         let lab = self.client.lab;

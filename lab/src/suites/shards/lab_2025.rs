@@ -279,7 +279,7 @@ impl Lab {
                     Err(PutError::Maybe) => _ = doubtful.fetch_add(1, SeqCst),
                     Err(PutError::Version) => {}
                     Err(PutError::NoKey) => self.fail(&format!(
-                        "{} at version {version}, returned NoKey, though a get has found that \
+                        "{} at version {version} returned NoKey, though a get has found that \
                          version",
                         describe("Put", &key)
                     )),

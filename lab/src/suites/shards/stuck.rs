@@ -84,7 +84,8 @@ pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) 
         if !is_join {
             lab.toggle(group);
         }
-        // With the shards' old group down no shard is frozen yet, and with their new group some are.
+        // If the shards' old group is down, the controller gets stuck before it has frozen any
+        // shard. If their new group is down, it has frozen some.
         let down = if round % 4 < 2 { FIRST } else { group };
         let old = Change::stuck_at(lab, down, group);
         old.supersede(down);
@@ -107,7 +108,7 @@ pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) 
     }
 }
 
-/// Lets controllers come back whose changes another has finished.
+/// Reconnects the controllers whose changes were finished by another controller.
 fn reconnect<'a>(lab: &Lab, superseded: impl IntoIterator<Item = Change<'a>>) {
     let current = lab.query();
     lab.set_hint(

@@ -1,5 +1,5 @@
-//! Sits between the clients and the servers, to overhear their requests, to repeat them later, and
-//! to hold those of controllers back.
+//! Intercepts the requests from clients to servers, so that a test can capture them, deliver them
+//! again later, and hold back those of controllers.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) struct Interceptor {
 
 #[derive(Default)]
 struct State {
-    /// All requests since a scene began to listen; `None` if none listens.
+    /// The requests captured so far; `None` unless a scene is capturing them.
     overheard: Option<Vec<Overheard>>,
     /// Controllers' requests of at least this many bytes are held back.
     hold_from: Option<usize>,
@@ -45,7 +45,7 @@ impl Interceptor {
         Arc::new(Self { repeater: ClientEnds::new(network), state: Mutex::default() })
     }
 
-    /// The function with which `from` creates ends in `ends` that go through this tap.
+    /// The function with which `from` creates ends in `ends` that go through this interceptor.
     pub(super) fn connect(self: &Arc<Self>, from: Party, ends: Arc<ClientEnds>) -> Connect {
         let interceptor = Arc::clone(self);
         Arc::new(move |_, name| {
@@ -67,8 +67,8 @@ impl Interceptor {
         self.state.lock().overheard.take().unwrap_or_default()
     }
 
-    /// Holds back controllers' requests of at least `bytes` bytes from now on. Those held so far go
-    /// on.
+    /// Holds back controllers' requests of at least `bytes` bytes from now on. Requests that were
+    /// held so far are released.
     pub(crate) fn hold_from(&self, bytes: Option<usize>) {
         let mut state = self.state.lock();
         state.hold_from = bytes;

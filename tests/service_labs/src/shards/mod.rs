@@ -7,7 +7,7 @@
 //! - [`service`] runs the servers, and has what both forms of the lab share.
 //! - [`replicated`] has the clients of the replicated controller of 2022.
 //! - [`stored`] has the controllers and the clerks of 2025.
-//! - [`interceptor`] overhears, repeats and holds back requests.
+//! - [`interceptor`] captures, repeats and holds back requests.
 
 mod interceptor;
 mod replicated;
