@@ -9,7 +9,7 @@ const BAND_HEIGHT = 14;
 const FONT = "11px system-ui, 'DejaVu Sans', sans-serif";
 // Below this zoom labels would cover each other.
 const LABEL_ZOOM_MIN = 0.95;
-// More arrows than this in view would be one blot.
+// With more arrows than this in view, they could not be told apart.
 const ARROWS_MAX = 4000;
 
 const rootStyle = getComputedStyle(document.documentElement);
@@ -198,8 +198,8 @@ class Chart {
     for (const message of inView) this.drawMessage(pen, message);
   }
 
-  // A message that did not arrive is a stump: with a cross if it was lost, and without one if it
-  // was still under way at the end.
+  // A message that did not arrive is drawn as a short stub: with a cross if it was lost, and
+  // without one if it was still under way at the end.
   drawMessage(pen, message) {
     const down = Math.sign(message.to - message.from);
     const from = [this.xOf(message.sent), this.yOf(message.from) + (down * BAND_HEIGHT) / 2];

@@ -1,8 +1,8 @@
-// Gives each shown event its place from left to right.
+// Assigns a horizontal position to each visible event.
 //
 // In virtual time a whole election may take no time, and then nothing happens for seconds. So the
-// places keep the order of events, but a pause gets room by the logarithm of its length, and each
-// label gets the room that it needs in its lane.
+// positions keep the order of events, but a pause gets a width that is logarithmic in its length,
+// and each label gets the space that it needs in its lane.
 
 const CHARACTER_WIDTH = 6.4;
 const ARROW_WIDTH_MIN = 22;

@@ -307,13 +307,13 @@ class Reader {
     const event = this.add(line, 'state', me, text, changes.join(', '));
     this.enter(event, now);
 
-    // A heartbeat that changes its receiver is part of the story.
+    // Show a heartbeat that changes the state of its receiver, even while heartbeats are hidden.
     const cause = lane.lastArrival?.arrival.at === line.t ? lane.lastArrival : null;
     if (cause) reveal(cause.request ?? cause);
     event.cause = cause;
   }
 
-  // Follows the event to which the failure goes back.
+  // Follows the event that caused the failure.
   cause(line) {
     const event = this.events.at(-1);
     if (event.message) reveal(event.message.request ?? event.message);

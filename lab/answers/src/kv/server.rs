@@ -11,8 +11,8 @@ use super::request::{Reply, Request};
 use super::store::Store;
 use crate::raft::Raft;
 
-/// A request that is not applied in this time goes back to its clerk. The server may be a leader
-/// that is cut off, or a new leader may have replaced the request's entry.
+/// A request that is not applied in this time fails, and its clerk tries another server. The server
+/// may be a leader that is cut off, or a new leader may have replaced the request's entry.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// The handlers that wait for their requests, by clerk and number. They are not kept by index,

@@ -22,7 +22,7 @@ impl Store {
         let Request { clerk, number, key, operation } = request;
         let is_repeat = self.last_writes.get(&clerk).is_some_and(|&last| number <= last);
         match operation {
-            // A repeated get may as well read again.
+            // A duplicate get changes nothing, so it can simply read again.
             Operation::Get => return self.data.get(&key).cloned().unwrap_or_default(),
             _ if is_repeat => return String::new(),
             Operation::Put(value) => _ = self.data.insert(key, value),

@@ -40,8 +40,8 @@ impl State {
         earliest.filter(|_| self.role == Role::Leader)
     }
 
-    /// The message for `peer`, if one is due. A heartbeat is no special message: it carries all
-    /// that the peer lacks, and so repeats what the network has lost.
+    /// The message for `peer`, if one is due. A heartbeat is an ordinary message: it carries
+    /// everything that the peer lacks, and so also resends what the network has lost.
     pub(super) fn take_message(&mut self, peer: usize) -> Option<Message> {
         if !self.is_send_due(peer) {
             return None;
@@ -81,7 +81,7 @@ impl State {
             // The log may have grown since the request, so count from the request.
             return self.note_match(peer, args.prev_log_index + args.entries.len() as Index);
         }
-        // A late refusal must not take back what is known to match.
+        // A delayed rejection must not move the next index below what is known to match.
         let progress = &mut self.progress[peer];
         progress.next_index = reply.try_from.clamp(progress.match_index + 1, progress.next_index);
         progress.is_awaited = false;
@@ -139,8 +139,8 @@ impl State {
         AppendEntriesReply { term, success: true, try_from: last_new + 1 }
     }
 
-    /// The index from which a leader should send whose log differs at `prev`: a whole term earlier,
-    /// not one entry.
+    /// The index from which the leader should resend, if its log differs from this one at `prev`.
+    /// It goes back by a whole term, not by one entry.
     fn first_to_try(&self, prev: Index) -> Index {
         let Some(conflict) = self.log.term_at(prev) else { return self.log.last_index() + 1 };
         let is_of_conflict = |&index: &Index| self.log.term_at(index) == Some(conflict);

@@ -36,7 +36,8 @@ impl State {
         }
     }
 
-    /// Saves the shorter log and the snapshot in one step, so that a crash cannot part them.
+    /// Saves the shorter log and the snapshot in one step, so that a crash cannot leave one without
+    /// the other.
     fn save_snapshot(&mut self, index: Index, term: Term, snapshot: Vec<u8>) {
         self.log.rebase(index, term);
         self.persister.save(self.encode(), snapshot);

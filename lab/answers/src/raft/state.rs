@@ -122,8 +122,8 @@ impl State {
         self.role == role && self.current_term == request_term
     }
 
-    /// Only three things do this: a request of the current leader, a vote that is granted, and the
-    /// time-out itself.
+    /// Only three things reset the election timer: a request of the current leader, a vote that is
+    /// granted, and the time-out itself.
     pub(super) fn reset_election_timer(&mut self) {
         self.election_deadline = rt::now() + election_timeout();
     }

@@ -8,7 +8,7 @@ use oarlock_lab::{End, LabMachine, LabRaft, LabRsm, Persister, Term};
 use super::replica::{Machine, Replica};
 use crate::raft::Raft;
 
-/// Raft does not announce a new term, so a caller that waits looks this often.
+/// Raft does not announce a new term, so a caller that waits polls at this interval.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl<M: LabMachine> Machine for M {

@@ -1,5 +1,5 @@
-//! A replicated state machine: all of a service on Raft that does not depend on what the service
-//! does. The answers to labs 4 to 6 build their services on it.
+//! A replicated state machine: the part of a service on Raft that does not depend on what the
+//! service does. The answers to labs 4 to 6 build their services on it.
 //!
 //! A [`Replica`] puts commands into the log, applies the log to a [`Machine`], and takes snapshots.
 //! A [`Caller`] finds the replica that leads.

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::Raft;
 
-/// A command that is not applied in this time goes back to its sender. The server may be a leader
-/// that is cut off, or a new leader may have replaced the command's entry.
+/// A command that is not applied in this time fails, so that its sender can retry. The server may
+/// be a leader that is cut off, or a new leader may have replaced the command's entry.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// The state of a service. A snapshot is the whole value.

@@ -9,7 +9,7 @@ use oarlock_lab::{LabLock, LabVersionedClerk, rt};
 
 use super::clerk::Clerk;
 
-/// The pause between two looks at a lock that another contender holds.
+/// The pause between two polls of a lock that another contender holds.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// One contender for a lock.
