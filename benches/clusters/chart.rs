@@ -13,7 +13,7 @@ const TOP: f64 = 44.0;
 const DRAWN_RATIO_MAX: f64 = 1.6;
 
 /// A bar for each of the `ratios`, with a line at 1. The texts must need no escaping.
-pub(crate) fn of_ratios(title: &str, ratios: &[(&str, f64)]) -> String {
+pub(crate) fn draw_ratios(title: &str, ratios: &[(&str, f64)]) -> String {
     let mut bars = String::new();
     let mut top = TOP;
     for (name, ratio) in ratios {

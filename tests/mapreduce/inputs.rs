@@ -159,17 +159,23 @@ fn a_limit_on_address_space_is_heeded() {
     assert!(error.contains("long, line 1: a record of more than"), "{error}");
 }
 
-/// Checks that counting `text` with `args` draws a `warning`, which names the last of `cure`, and
-/// that `cure` gives the `cured` result without a word.
+/// Checks that counting `text` with `args` draws a `warning`, which names the last of `fix`, and
+/// that `fix` gives the `fixed` result without a word.
 #[track_caller]
-pub(crate) fn check_cure(text: &str, args: &[&str], warning: &str, cure: &[&str], cured: &str) {
+pub(crate) fn check_warning_and_fix(
+    text: &str,
+    args: &[&str],
+    warning: &str,
+    fix: &[&str],
+    fixed: &str,
+) {
     let folder = folder_with(&[("in", text.as_bytes())]);
     let args = [&["count", "in"], args].concat();
 
     let (counts, said) = printed_and_said(folder.path(), &args);
-    assert!(said.contains(warning) && said.contains(cure[cure.len() - 1]), "{said}");
-    assert_ne!(counts, cured);
-    assert_eq!(printed(folder.path(), &[&args, cure].concat()), cured);
+    assert!(said.contains(warning) && said.contains(fix[fix.len() - 1]), "{said}");
+    assert_ne!(counts, fixed);
+    assert_eq!(printed(folder.path(), &[&args, fix].concat()), fixed);
 }
 
 #[test]
@@ -182,10 +188,22 @@ fn keys_that_differ_only_in_spelling_are_named_and_can_be_merged() {
     ] {
         let example = format!("{other:?}");
         let table = format!("id,city\n1,köln\n2,\"{other}\"\n3,köln\n");
-        check_cure(&table, &["--csv", "city"], &example, &[option], "köln\t3\n");
+        check_warning_and_fix(&table, &["--csv", "city"], &example, &[option], "köln\t3\n");
     }
-    check_cure("a\nA\n", &["--lines"], "only in case", &["-i", "--trim", "--exact"], "a\t2\n");
-    check_cure("Row row é e\u{301}", &[], "Unicode", &["--normalize"], "Row\t1\nrow\t1\né\t2\n");
+    check_warning_and_fix(
+        "a\nA\n",
+        &["--lines"],
+        "only in case",
+        &["-i", "--trim", "--exact"],
+        "a\t2\n",
+    );
+    check_warning_and_fix(
+        "Row row é e\u{301}",
+        &[],
+        "Unicode",
+        &["--normalize"],
+        "Row\t1\nrow\t1\né\t2\n",
+    );
 
     let folder = folder_with(&[("a", "É".as_bytes()), ("b", "E\u{301}".as_bytes())]);
     assert!(printed_and_said(folder.path(), &["index", "a", "b"]).1.contains("--normalize"));
@@ -206,8 +224,14 @@ fn spellings_are_also_found_among_many_keys() {
 
 #[test]
 fn blank_lines_are_named_and_can_be_left_out() {
-    check_cure("a\n\n \t\r\na\n", &["--lines"], "counted (2)", &["--skip-empty"], "a\t2\n");
-    check_cure("1 a\n2\n", &["--field", "2"], "is missing", &["--skip-empty"], "a\t1\n");
+    check_warning_and_fix(
+        "a\n\n \t\r\na\n",
+        &["--lines"],
+        "counted (2)",
+        &["--skip-empty"],
+        "a\t2\n",
+    );
+    check_warning_and_fix("1 a\n2\n", &["--field", "2"], "is missing", &["--skip-empty"], "a\t1\n");
 }
 
 #[test]
@@ -223,12 +247,12 @@ fn rows_without_data_are_named_and_can_be_left_out() {
         ("", "\u{feff}id,city,n\n", "", "`city`, is also among its values (1)"),
     ] {
         let table = format!("id,city,n\r\n{above}{rows}{between}{rows}{below}");
-        let cured = if below.contains("Eve") { "\t1\nOslo\t200\n" } else { "Oslo\t200\n" };
-        check_cure(&table, &["--csv", "city"], warning, &["--data-only"], cured);
+        let fixed = if below.contains("Eve") { "\t1\nOslo\t200\n" } else { "Oslo\t200\n" };
+        check_warning_and_fix(&table, &["--csv", "city"], warning, &["--data-only"], fixed);
     }
 
     let joined = "\u{feff}\"city\",\"kind\"\r\n\"Oslo\",\"new\"\r\n".repeat(2);
-    check_cure(
+    check_warning_and_fix(
         &joined,
         &["--csv", "city"],
         "also among its values (1)",
@@ -237,9 +261,15 @@ fn rows_without_data_are_named_and_can_be_left_out() {
     );
 
     let table = format!("id,city,n\n{rows}");
-    check_cure(&table, &["--csv", "2"], "looks like a header", &["--header"], "Oslo\t100\n");
+    check_warning_and_fix(
+        &table,
+        &["--csv", "2"],
+        "looks like a header",
+        &["--header"],
+        "Oslo\t100\n",
+    );
     let args = ["--csv", "2", "--header"];
-    check_cure(
+    check_warning_and_fix(
         &format!("Who,,What\n{table}"),
         &args,
         "second row",

@@ -1,6 +1,6 @@
 //! `oarlock mr count` on logs and tables: no record is lost or misread in silence.
 
-use crate::inputs::{check_cure, folder_with, printed_and_said};
+use crate::inputs::{check_warning_and_fix, folder_with, printed_and_said};
 use crate::program::{printed, printed_of, refused};
 
 const SKIP: &str = "--skip-bad-records";
@@ -104,12 +104,18 @@ fn rows_between_two_stray_quotes_do_not_vanish_in_silence() {
     }
 
     let headless = "1,\"a\nb\",2\n3,c\n";
-    let cured = "1\t1\n3\t1\nb\"\t1\n";
-    check_cure(headless, &["--csv", "1", "--no-header"], "like rows", &["--no-quotes"], cured);
+    let fixed = "1\t1\n3\t1\nb\"\t1\n";
+    check_warning_and_fix(
+        headless,
+        &["--csv", "1", "--no-header"],
+        "like rows",
+        &["--no-quotes"],
+        fixed,
+    );
 
     let list = "t\n\"a\nb\"\n";
-    let cured = "\"a\t1\nb\"\t1\n";
-    check_cure(list, &["--csv", "t"], "line 2: a quoted field", &["--no-quotes"], cured);
+    let fixed = "\"a\t1\nb\"\t1\n";
+    check_warning_and_fix(list, &["--csv", "t"], "line 2: a quoted field", &["--no-quotes"], fixed);
     assert_eq!(count(list, &["--csv", "t", "--quotes"]), "a\\nb\t1\n");
     assert_eq!(count("a\tb\r\"x\t1\ry\t1\r", &["--csv", "b", "--no-quotes"]), "1\t2\n");
 
@@ -148,9 +154,21 @@ fn a_name_with_a_comma_comes_before_a_list_of_columns() {
 #[test]
 fn each_of_several_columns_has_its_own_spellings() {
     let args = ["--csv", "a,b"];
-    check_cure("a,b\nx.,y\nx,y\n", &args, "\"x\" and \"x.\"", &["--trim-dot"], "x\ty\t2\n");
-    check_cure("a,b\nx,y \nx,y\n", &args, "\"y\" and \"y \"", &["--trim"], "x\ty\t2\n");
-    check_cure("a,b\nx,y\na,b\n", &args, "also among its values", &["--data-only"], "x\ty\t1\n");
+    check_warning_and_fix(
+        "a,b\nx.,y\nx,y\n",
+        &args,
+        "\"x\" and \"x.\"",
+        &["--trim-dot"],
+        "x\ty\t2\n",
+    );
+    check_warning_and_fix("a,b\nx,y \nx,y\n", &args, "\"y\" and \"y \"", &["--trim"], "x\ty\t2\n");
+    check_warning_and_fix(
+        "a,b\nx,y\na,b\n",
+        &args,
+        "also among its values",
+        &["--data-only"],
+        "x\ty\t1\n",
+    );
     assert_eq!(count("a,b\nx,\n,x\n,y\nY,\n", &args).lines().count(), 4);
 }
 
@@ -158,8 +176,8 @@ fn each_of_several_columns_has_its_own_spellings() {
 fn a_member_that_is_nested_in_some_records_and_dotted_in_others_is_pointed_out() {
     let nested = r#"{"a":{"b":{"c":1}}}"#;
     let others = "{}\n".repeat(9);
-    let cured = "1\t2\nnull\t9\n";
-    let cure = ["--merge-dotted"];
+    let fixed = "1\t2\nnull\t9\n";
+    let fix = ["--merge-dotted"];
     for dotted in [
         r#"{"a.b.c":1}"#,
         r#"{"a":{"b.c":1}}"#,
@@ -167,10 +185,16 @@ fn a_member_that_is_nested_in_some_records_and_dotted_in_others_is_pointed_out()
         r#"{"a":[{"b.\u0063":1}]}"#,
     ] {
         let text = format!("{nested}\n{others}{dotted}\n");
-        check_cure(&text, &["--json", "a.b.c"], "line 11: this record has a dotted", &cure, cured);
+        check_warning_and_fix(
+            &text,
+            &["--json", "a.b.c"],
+            "line 11: this record has a dotted",
+            &fix,
+            fixed,
+        );
     }
 
     let text = format!("{{\"a.b.c\":1}}\n{others}{nested}\n");
-    check_cure(&text, &["--json", "/a.b.c"], "line 11", &cure, cured);
-    assert_eq!(count("{\"a.b\":[1]}\n", &["--json", "a.b[]", cure[0]]), "1\t1\n");
+    check_warning_and_fix(&text, &["--json", "/a.b.c"], "line 11", &fix, fixed);
+    assert_eq!(count("{\"a.b\":[1]}\n", &["--json", "a.b[]", fix[0]]), "1\t1\n");
 }

@@ -127,9 +127,15 @@ fn made_by(nodes: &Nodes, id: usize) -> Vec<String> {
 #[virtual_time::test]
 fn one_node_makes_each_scheduled_backup_and_only_old_scheduled_ones_are_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let shelf = dir.path().join("backups");
-    let args =
-        ["--backup-dir", shelf.to_str().unwrap(), "--backup-every", "1s", "--backup-keep", "2"];
+    let backup_dir = dir.path().join("backups");
+    let args = [
+        "--backup-dir",
+        backup_dir.to_str().unwrap(),
+        "--backup-every",
+        "1s",
+        "--backup-keep",
+        "2",
+    ];
     let mut nodes =
         Nodes::start_in(dir, Start { args: args.map(str::to_owned).into(), ..Start::default() });
     wait_for("a complaint", || {
@@ -137,7 +143,7 @@ fn one_node_makes_each_scheduled_backup_and_only_old_scheduled_ones_are_removed(
     });
     wait_for("a write", || nodes.redis(1).set::<_, _, ()>("key", "1").ok());
 
-    let foreign = shelf.join("scheduled-2020-01-01T00-00-00Z");
+    let foreign = backup_dir.join("scheduled-2020-01-01T00-00-00Z");
     fs::create_dir_all(&foreign).unwrap();
     wait_for("backups of node 1", || (made_by(&nodes, 1).len() >= 2).then_some(()));
     nodes.kill(1);
@@ -159,9 +165,9 @@ fn one_node_makes_each_scheduled_backup_and_only_old_scheduled_ones_are_removed(
 #[virtual_time::test]
 fn a_backup_is_not_passed_over_by_a_roll_back_or_by_a_new_bootstrap() {
     let mut nodes = Nodes::start();
-    let shelf = nodes.path().join("backups");
-    let backup = shelf.join("scheduled-2020-01-01T00-00-00Z");
-    fs::create_dir(&shelf).unwrap();
+    let backup_dir = nodes.path().join("backups");
+    let backup = backup_dir.join("scheduled-2020-01-01T00-00-00Z");
+    fs::create_dir(&backup_dir).unwrap();
     run_ok(&["backup", backup.to_str().unwrap(), "--addr", &nodes.client_addr(1)]);
 
     // The second start with an id finds the directory of the first.
@@ -171,7 +177,8 @@ fn a_backup_is_not_passed_over_by_a_roll_back_or_by_a_new_bootstrap() {
             "listed" => Serve::without_id(&dir, addrs).flag("--members", addrs.peer),
             _ => Serve::new(1, &dir, addrs).flag("--cluster-id", 7),
         };
-        let mut command = serve.flag("--backup-dir", shelf.display()).command(oarlock::<&str>([]));
+        let mut command =
+            serve.flag("--backup-dir", backup_dir.display()).command(oarlock::<&str>([]));
         let empty =
             Process::start(&mut command, nodes.path().join(format!("empty-{nth}.log"))).unwrap();
         empty.log().wait_for("bootstraps no new cluster beside the backup");
@@ -194,16 +201,16 @@ fn a_backup_is_not_passed_over_by_a_roll_back_or_by_a_new_bootstrap() {
 fn empty_nodes_bootstrap_no_cluster_whose_backups_are_on_another_machine() {
     for flags in [&[][..], &["--no-archive"]] {
         let dir = tempfile::tempdir().unwrap();
-        let shelves = [1, 2, 3].map(|id| dir.path().join(format!("backups-{id}")));
-        let through = shelves.each_ref().map(|shelf| {
-            fs::create_dir(shelf).unwrap();
-            vec!["env".to_owned(), format!("OARLOCK_BACKUP_DIR={}", shelf.display())]
+        let backup_dirs = [1, 2, 3].map(|id| dir.path().join(format!("backups-{id}")));
+        let through = backup_dirs.each_ref().map(|backup_dir| {
+            fs::create_dir(backup_dir).unwrap();
+            vec!["env".to_owned(), format!("OARLOCK_BACKUP_DIR={}", backup_dir.display())]
         });
         let args = flags.iter().map(ToString::to_string).collect();
         let mut nodes = Nodes::start_in(dir, Start { through, args, ..Start::default() });
         nodes.log(1).wait_for("made the backup");
-        for shelf in &shelves {
-            wait_for("a trace of the cluster", || shelf.read_dir().unwrap().next().map(drop));
+        for backup_dir in &backup_dirs {
+            wait_for("a trace of the cluster", || backup_dir.read_dir().unwrap().next().map(drop));
         }
 
         (1..=3).for_each(|id| nodes.kill(id));
@@ -220,12 +227,12 @@ fn empty_nodes_bootstrap_no_cluster_whose_backups_are_on_another_machine() {
 #[virtual_time::test]
 fn two_machines_have_each_backup_and_another_is_made_when_one_of_them_loses_it() {
     let dir = tempfile::tempdir().unwrap();
-    let shelves = [1, 2, 3].map(|id| dir.path().join(format!("backups-{id}")));
-    let through = shelves.clone().map(|shelf| {
-        fs::create_dir(&shelf).unwrap();
+    let backup_dirs = [1, 2, 3].map(|id| dir.path().join(format!("backups-{id}")));
+    let through = backup_dirs.clone().map(|backup_dir| {
+        fs::create_dir(&backup_dir).unwrap();
         vec![
             "env".to_owned(),
-            format!("OARLOCK_BACKUP_DIR={}", shelf.display()),
+            format!("OARLOCK_BACKUP_DIR={}", backup_dir.display()),
             "OARLOCK_BACKUP_EVERY=365d".to_owned(),
         ]
     });
@@ -258,9 +265,9 @@ fn two_machines_have_each_backup_and_another_is_made_when_one_of_them_loses_it()
     nodes.kill(2);
     wait_for_holders(&[1, 3]);
     // The others know its address for clients only if it has led.
-    let cures = [nodes.client_addr(2), nodes.peer_addr(2)].map(|it| format!("Node 2 is at {it}."));
+    let hints = [nodes.client_addr(2), nodes.peer_addr(2)].map(|it| format!("Node 2 is at {it}."));
     wait_for("its address", || {
         let shown = String::from_utf8(run(&["health", "--addr", &addr]).stdout).unwrap();
-        cures.iter().any(|cure| shown.contains(cure)).then_some(())
+        hints.iter().any(|hint| shown.contains(hint)).then_some(())
     });
 }

@@ -39,7 +39,7 @@ impl Tracker {
     }
 }
 
-fn of_key(key: &str) -> Value {
+fn invalidation_of(key: &str) -> Value {
     Value::Array(vec![Value::BulkString(key.into())])
 }
 
@@ -54,10 +54,10 @@ fn a_cache_outlives_the_leader_and_its_keys_are_invalidated_when_there_is_none()
 
     nodes.kill(leader);
     wait_for("a new leader", || query::<()>(&mut nodes.redis(third), "SET a 1").ok());
-    assert_eq!(tracker.next_invalidation(), of_key("a"));
+    assert_eq!(tracker.next_invalidation(), invalidation_of("a"));
 
     nodes.kill(third);
-    assert_eq!(tracker.next_invalidation(), of_key("b"));
+    assert_eq!(tracker.next_invalidation(), invalidation_of("b"));
 }
 
 #[virtual_time::test]
@@ -77,10 +77,10 @@ fn a_cache_follows_its_keys_to_a_group_on_another_node() {
         execute(&mut tracker.redis, "INCR a");
         assert_eq!(tracker.invalidations_before("PING"), [], "{read}");
         execute(&mut writer, "INCR a");
-        assert_eq!(tracker.next_invalidation(), of_key("a"), "{read}");
+        assert_eq!(tracker.next_invalidation(), invalidation_of("a"), "{read}");
     }
 
     execute(&mut tracker.redis, "GET a");
     nodes.kill(1);
-    assert_eq!(tracker.next_invalidation(), of_key("a"));
+    assert_eq!(tracker.next_invalidation(), invalidation_of("a"));
 }

@@ -322,16 +322,17 @@ fn fill_and_free_disks() {
 #[test]
 #[ignore = "needs mount namespaces"]
 fn a_full_disk_for_backups_is_no_reason_to_restart_a_node() {
-    let shelves = tempfile::tempdir().expect("a temporary directory");
-    let disks = SmallDisks::mount(shelves.path()).expect("this machine allows mount namespaces");
-    let shelf = shelves.path().join("node-1");
+    let backup_dirs = tempfile::tempdir().expect("a temporary directory");
+    let disks =
+        SmallDisks::mount(backup_dirs.path()).expect("this machine allows mount namespaces");
+    let backup_dir = backup_dirs.path().join("node-1");
     // A backup's first segment does not fit beside this file.
     let filler = vec![1; (DISK_MIB as usize - 1) << 20];
-    fs::write(disks.path(&shelf.join("filler")), filler).expect("it fits");
+    fs::write(disks.path(&backup_dir.join("filler")), filler).expect("it fits");
 
-    let shelf = shelf.display().to_string();
+    let backup_dir = backup_dir.display().to_string();
     let through = [(); 3].map(|()| disks.enter.clone());
-    let args = ["--backup-dir", &shelf, "--backup-every", "1s"].map(str::to_owned).into();
+    let args = ["--backup-dir", &backup_dir, "--backup-every", "1s"].map(str::to_owned).into();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let nodes = Nodes::start_in(dir, Start { through, args, ..Start::default() });
 
@@ -340,7 +341,8 @@ fn a_full_disk_for_backups_is_no_reason_to_restart_a_node() {
         log.lines().find(|line| line.contains("backup has failed")).map(str::to_owned)
     })];
     for tool in ["backup", "export"] {
-        let output = disks.run(&[tool, &format!("{shelf}/copy"), "--addr", &nodes.client_addr(2)]);
+        let output =
+            disks.run(&[tool, &format!("{backup_dir}/copy"), "--addr", &nodes.client_addr(2)]);
         errors.push(String::from_utf8_lossy(&output.stderr).into_owned());
     }
     for error in errors {

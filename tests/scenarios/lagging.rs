@@ -21,7 +21,7 @@ struct Roles {
 
 impl Roles {
     /// Waits until the leaders are spread, as they stay from then on: group 2 gets the node after the leader of group 1.
-    fn of(nodes: &Nodes) -> Self {
+    fn wait_for(nodes: &Nodes) -> Self {
         wait_for("the leaders are spread", || {
             let leader_in = |row: &str| {
                 let mut numbers = row.split_whitespace().map(|cell| cell.parse::<usize>().ok());
@@ -56,7 +56,7 @@ fn log_in(nodes: &Nodes, id: usize) -> Connection {
 fn a_deleted_user_gets_nothing_at_a_node_that_is_cut_off_from_the_first_group() {
     let (nodes, links) = start_with(&[]);
     run_at(&nodes, 1, "group add");
-    let roles = Roles::of(&nodes);
+    let roles = Roles::wait_for(&nodes);
     let mut admin = nodes.redis(roles.first_leader);
     execute(&mut admin, "ACL SETUSER app on >a ~* +@all");
     let mut app = log_in(&nodes, roles.follower);
@@ -80,7 +80,7 @@ fn a_deleted_user_gets_nothing_at_a_node_that_is_cut_off_from_the_first_group() 
 fn a_deleted_user_gets_no_later_message_of_another_group_at_such_a_node() {
     let (nodes, links) = start_with(&[]);
     run_at(&nodes, 1, "group add");
-    let roles = Roles::of(&nodes);
+    let roles = Roles::wait_for(&nodes);
     let mut admin = nodes.redis(roles.first_leader);
     execute(&mut admin, "ACL SETUSER app on >a &* +@all");
     let mut app = log_in(&nodes, roles.follower);
@@ -99,7 +99,7 @@ fn a_deleted_user_gets_no_later_message_of_another_group_at_such_a_node() {
 fn a_node_that_is_cut_off_from_the_leader_of_a_further_group_names_no_master() {
     let (nodes, links) = start_with(&[]);
     run_at(&nodes, 1, "group add");
-    let roles = Roles::of(&nodes);
+    let roles = Roles::wait_for(&nodes);
     let wait_until_master_is = |id, is_named: bool| {
         let mut redis = nodes.redis(id);
         wait_for("the node's answer as a Sentinel", || {
@@ -115,7 +115,7 @@ fn a_node_that_is_cut_off_from_the_leader_of_a_further_group_names_no_master() {
     wait_until_master_is(roles.first_leader, true);
     wait_until_master_is(roles.second_leader, true);
 
-    links.mend(roles.second_leader, roles.follower);
+    links.heal(roles.second_leader, roles.follower);
     wait_until_master_is(roles.follower, true);
 }
 
@@ -146,7 +146,7 @@ fn a_subscriber_gets_the_last_messages_of_a_removed_group_or_is_disconnected() {
     run_at(&nodes, 1, "group add");
     run_at(&nodes, 1, "group move 1-16383 1");
     run_at(&nodes, 1, "group move 0 2");
-    let roles = Roles::of(&nodes);
+    let roles = Roles::wait_for(&nodes);
     let [mut cut_off, mut sound] = [roles.follower, roles.second_leader].map(|id| nodes.redis(id));
     let mut subscribers = [cut_off.as_pubsub(), sound.as_pubsub()];
     for subscriber in &mut subscribers {

@@ -82,7 +82,7 @@ fn a_write_that_a_link_has_held_back_is_not_executed() {
     assert_eq!(error.code(), Some("UNKNOWNRESULT"));
     write_until_answered(&nodes, leader, "order", "shipped");
     thread::sleep(OUTAGE / 2);
-    links.mend(follower, leader);
+    links.heal(follower, leader);
 
     // This write follows the one that was held back.
     write_until_answered(&nodes, follower, "later", "1");

@@ -32,13 +32,13 @@ fn one_node_holds_the_level_of_all_groups_until_it_lets_go() {
     run_ok(&["put", "k", "v", "--addr", &addr]);
     run_ok(&["group", "add", "--addr", &addr]);
 
-    let cure = "node 3 holds level 1 (start it without `--hold-level`)";
+    let hint = "node 3 holds level 1 (start it without `--hold-level`)";
     let status = run_ok(&["status", "--addr", &addr]);
     let cells = format!("{}    1\n", env!("CARGO_PKG_VERSION"));
-    assert!(status.contains(cure) && status.matches(&cells).count() == 3, "{status}");
-    wait_for("INFO names the node", || info(&nodes, 2).contains(cure).then_some(()));
+    assert!(status.contains(hint) && status.matches(&cells).count() == 3, "{status}");
+    wait_for("INFO names the node", || info(&nodes, 2).contains(hint).then_some(()));
     let refusal = config_set(&nodes, 2).unwrap_err().to_string();
-    assert!(refusal.contains(cure), "{refusal}");
+    assert!(refusal.contains(hint), "{refusal}");
     assert_eq!(nodes.full_status(1).unwrap()["group_levels"], json!({"1": 1, "2": 1}));
 
     nodes.terminate(3);

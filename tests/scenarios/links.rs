@@ -84,7 +84,7 @@ impl Links {
     }
 
     /// Ends all faults between the two nodes.
-    pub(crate) fn mend(&self, one: usize, other: usize) {
+    pub(crate) fn heal(&self, one: usize, other: usize) {
         for lane in LANES {
             self.flows.link(one, other, lane).heal();
             self.flows.link(other, one, lane).heal();
@@ -134,7 +134,7 @@ fn leader_whose_links_are_cut_is_replaced_and_follows_when_they_are_mended() {
     assert!(leader_at(old.id).is_none_or(|it| it.id != new.id || it.term < new.term));
 
     for &other in &others {
-        links.mend(old.id, other);
+        links.heal(old.id, other);
         links.slow(other, old.id, Duration::from_millis(1));
     }
     wait_for("news of the election", || leader_at(old.id).filter(|it| it.term >= new.term));

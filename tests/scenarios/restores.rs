@@ -30,21 +30,22 @@ const TOOL_HOST: Host = Host::new(u8::MAX);
 /// Three nodes that share the returned directory, once that has their first backup.
 fn archiving_nodes() -> (Nodes, String) {
     let dir = tempfile::tempdir().unwrap();
-    let shelf = dir.path().join("backups").display().to_string();
-    fs::create_dir(&shelf).unwrap();
-    let args = ["--backup-dir", &shelf, "--backup-every", "365d", "--snapshot-log-bytes", "65536"];
+    let backup_dir = dir.path().join("backups").display().to_string();
+    fs::create_dir(&backup_dir).unwrap();
+    let args =
+        ["--backup-dir", &backup_dir, "--backup-every", "365d", "--snapshot-log-bytes", "65536"];
     let nodes =
         Nodes::start_in(dir, Start { args: args.map(str::to_owned).into(), ..Start::default() });
     nodes.wait_for_bootstrap();
-    wait_until_restorable(&shelf);
-    (nodes, shelf)
+    wait_until_restorable(&backup_dir);
+    (nodes, backup_dir)
 }
 
-fn wait_until_restorable(shelf: &str) {
+fn wait_until_restorable(backup_dir: &str) {
     let now = SystemTime::now();
     wait_for("the present can be restored", || {
         let list: serde_json::Value =
-            serde_json::from_slice(&run(&["backup", "list", shelf, "--json"]).stdout).ok()?;
+            serde_json::from_slice(&run(&["backup", "list", backup_dir, "--json"]).stdout).ok()?;
         let end =
             humantime::parse_rfc3339(list["spans"].as_array()?.last()?["to"].as_str()?).unwrap();
         (end > now).then_some(())
@@ -89,7 +90,7 @@ fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 #[virtual_time::test]
 fn each_moment_has_the_writes_answered_by_then_and_no_later_one_through_changes_of_leaders_and_groups()
  {
-    let (mut nodes, shelf) = archiving_nodes();
+    let (mut nodes, backup_dir) = archiving_nodes();
     let leader = nodes.leader();
     let addr = nodes.client_addr(leader % 3 + 1);
 
@@ -122,15 +123,15 @@ fn each_moment_has_the_writes_answered_by_then_and_no_later_one_through_changes_
     is_over.store(true, Ordering::SeqCst);
     let moments = writer.join().unwrap();
     let last_fencing_number = fencing_number(&nodes, leader, "a");
-    wait_until_restorable(&shelf);
+    wait_until_restorable(&backup_dir);
 
-    let flushes = before_flushes(&shelf);
+    let flushes = before_flushes(&backup_dir);
     assert_eq!(flushes.len(), 2, "{flushes:?}");
     let times = (0..moments.len()).step_by(moments.len().div_ceil(10));
     let times =
         times.map(|nth| (humantime::format_rfc3339_micros(moments[nth]).to_string(), nth + 1));
     for (until, count) in times.chain(flushes.into_iter().map(|entry| (entry, moments.len()))) {
-        let new = restore(&mut nodes, &shelf, &until);
+        let new = restore(&mut nodes, &backup_dir, &until);
         let mut keys: Vec<usize> = nodes.redis(new).keys("*").unwrap();
         keys.sort_unstable();
         assert!(
@@ -143,22 +144,24 @@ fn each_moment_has_the_writes_answered_by_then_and_no_later_one_through_changes_
     }
 
     (1..=3).for_each(|id| nodes.terminate(id));
-    let archive = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+    let archive =
+        fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
     fs::remove_dir_all(archive.join("group-3")).unwrap();
-    let error = run_err(&["restore", &shelf, "--dir", &format!("{shelf}-new")]);
+    let error = run_err(&["restore", &backup_dir, "--dir", &format!("{backup_dir}-new")]);
     assert!(error.contains("no copy of group 3") && error.contains("--with"), "{error}");
 }
 
 #[virtual_time::test]
 fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
-    let (mut nodes, shelf) = archiving_nodes();
+    let (mut nodes, backup_dir) = archiving_nodes();
     let mut redis = nodes.redis(1);
     redis.set::<_, _, ()>("key", "v").unwrap();
     let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
 
     // A node writes its last archived entry and all later ones again, so one that is behind would leave no gap.
     redis.set::<_, _, ()>("key", "marker").unwrap();
-    let archive = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+    let archive =
+        fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
     let has_marker = |bytes: &Vec<u8>| bytes.windows(6).any(|it| it == b"marker");
     wait_for("each node has archived the marker", || {
         let files = fs::read_dir(archive.join("group-1"))
@@ -166,10 +169,10 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
             .filter_map(|it| fs::read(it.ok()?.path()).ok());
         (files.filter(has_marker).count() >= 3).then_some(())
     });
-    wait_until_restorable(&shelf);
+    wait_until_restorable(&backup_dir);
 
-    let aside = format!("{shelf}-aside");
-    fs::rename(&shelf, &aside).unwrap();
+    let aside = format!("{backup_dir}-aside");
+    fs::rename(&backup_dir, &aside).unwrap();
     let health = || {
         String::from_utf8(run(&["health", "--json", "--addr", &nodes.client_addr(1)]).stdout)
             .unwrap()
@@ -179,9 +182,9 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
     });
     redis.set::<_, _, ()>("meanwhile", "v").unwrap();
     fs::remove_dir_all(Path::new(&aside).join(archive.file_name().unwrap())).unwrap();
-    fs::rename(&aside, &shelf).unwrap();
+    fs::rename(&aside, &backup_dir).unwrap();
 
-    wait_until_restorable(&shelf);
+    wait_until_restorable(&backup_dir);
     assert!((1..=3).any(|id| nodes.log(id).text().contains("has a gap before entry")));
     wait_for("no finding", || (!health().contains("archive_")).then_some(()));
     for (until, cause) in [
@@ -191,10 +194,10 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
         ("13:20", "A time is written"),
         ("2001-01-01T00:00:00Z", "before"),
     ] {
-        let error = run_err(&["restore", &shelf, "--until", until, "--dir", &aside]);
+        let error = run_err(&["restore", &backup_dir, "--until", until, "--dir", &aside]);
         assert!(error.contains(cause) && !Path::new(&aside).exists(), "{until}: {error}");
     }
-    let new = restore(&mut nodes, &shelf, "end");
+    let new = restore(&mut nodes, &backup_dir, "end");
     assert_eq!(nodes.redis(new).exists::<_, u32>(["key", "meanwhile"].as_slice()).unwrap(), 2);
 }
 
@@ -232,11 +235,11 @@ fn a_stopped_node_is_restored_from_its_older_snapshot_and_stays_unchanged() {
 
 #[virtual_time::test]
 fn a_part_of_a_source_does_not_pass_for_the_whole() {
-    let (mut nodes, shelf) = archiving_nodes();
-    let [backup, new] = ["backup", "new"].map(|name| format!("{shelf}-{name}"));
+    let (mut nodes, backup_dir) = archiving_nodes();
+    let [backup, new] = ["backup", "new"].map(|name| format!("{backup_dir}-{name}"));
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
     run_ok(&["backup", &backup, "--addr", &nodes.client_addr(1)]);
-    wait_until_restorable(&shelf);
+    wait_until_restorable(&backup_dir);
     (1..=3).for_each(|id| nodes.kill(id));
 
     fs::remove_file(format!("{backup}/IDENTITY")).unwrap();
@@ -246,22 +249,22 @@ fn a_part_of_a_source_does_not_pass_for_the_whole() {
             .contains("only one group")
     );
 
-    run_ok(&["backup", "list", &shelf]);
+    run_ok(&["backup", "list", &backup_dir]);
     let paths = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let archive = paths(shelf.as_ref()).min().unwrap();
+    let archive = paths(backup_dir.as_ref()).min().unwrap();
     for file in paths(&archive).filter(|it| it.is_dir()).flat_map(|folder| paths(&folder)) {
         fs::write(file, [1; 4096]).unwrap();
     }
-    assert!(run_err(&["backup", "list", &shelf]).contains("the last writes cannot"));
+    assert!(run_err(&["backup", "list", &backup_dir]).contains("the last writes cannot"));
 
     fs::remove_dir_all(archive).unwrap();
-    let said = String::from_utf8(run(&["restore", &shelf, "--dir", &new]).stderr).unwrap();
+    let said = String::from_utf8(run(&["restore", &backup_dir, "--dir", &new]).stderr).unwrap();
     assert!(said.contains("no archived log was read"), "{said}");
 }
 
-/// The folder of `group` in the archive on the `shelf`.
-fn archived(shelf: &str, group: u64) -> PathBuf {
-    let paths = fs::read_dir(shelf).unwrap().map(|entry| entry.unwrap().path());
+/// The folder of `group` in the archive on the `backup_dir`.
+fn archived(backup_dir: &str, group: u64) -> PathBuf {
+    let paths = fs::read_dir(backup_dir).unwrap().map(|entry| entry.unwrap().path());
     paths.min().unwrap().join(format!("group-{group}"))
 }
 
@@ -288,14 +291,15 @@ impl<F: Fn(String)> Observer for OnProgress<F> {
 
 #[virtual_time::test]
 fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
-    let (mut nodes, shelf) = archiving_nodes();
+    let (mut nodes, backup_dir) = archiving_nodes();
     // So far the backup alone may have all entries, and a cut would lose none.
-    wait_until_restorable(&shelf);
+    wait_until_restorable(&backup_dir);
     (1..=3).for_each(|id| nodes.kill(id));
-    let files = files_in(&archived(&shelf, 1));
+    let files = files_in(&archived(&backup_dir, 1));
     let warnings = |name: &str, flags: &[&str]| {
         let output =
-            run(&[&["restore", &shelf, "--dir", &format!("{shelf}-{name}")], flags].concat());
+            run(&[&["restore", &backup_dir, "--dir", &format!("{backup_dir}-{name}")], flags]
+                .concat());
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stderr).unwrap()
     };
@@ -303,11 +307,11 @@ fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
     for (path, bytes) in &files {
         fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
     }
-    let new = format!("{shelf}-new");
+    let new = format!("{backup_dir}-new");
     for command in [
-        &["restore", &shelf, "--dir", &new][..],
-        &["backup", "list", &shelf],
-        &["log", "dump", &shelf],
+        &["restore", &backup_dir, "--dir", &new][..],
+        &["backup", "list", &backup_dir],
+        &["log", "dump", &backup_dir],
     ] {
         let error = run_err(command);
         assert!(error.contains("it is cut off"), "{command:?}: {error}");
@@ -324,22 +328,22 @@ fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
 
 #[virtual_time::test]
 fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
-    let (mut nodes, shelf) = archiving_nodes();
+    let (mut nodes, backup_dir) = archiving_nodes();
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
-    wait_until_restorable(&shelf);
-    let short = files_in(&archived(&shelf, 1));
+    wait_until_restorable(&backup_dir);
+    let short = files_in(&archived(&backup_dir, 1));
     let short_end = SystemTime::now();
     while short_end.elapsed().unwrap() < Duration::from_secs(11) {
-        wait_until_restorable(&shelf);
+        wait_until_restorable(&backup_dir);
     }
-    wait_until_restorable(&shelf);
+    wait_until_restorable(&backup_dir);
     (1..=3).for_each(|id| nodes.kill(id));
-    let whole = files_in(&archived(&shelf, 1));
+    let whole = files_in(&archived(&backup_dir, 1));
 
     let restore_behind_by = |seconds: i32, flags: &[&str]| {
         with_clock_ahead(TOOL_HOST, -seconds, |wrapper| {
             let mut command = program().through(wrapper).command();
-            command.args(["restore", &shelf, "--dir", &format!("{shelf}-{seconds}")]);
+            command.args(["restore", &backup_dir, "--dir", &format!("{backup_dir}-{seconds}")]);
             command.args(flags).output().unwrap()
         })
     };
@@ -355,9 +359,13 @@ fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
             write_files(&whole);
         }
     });
-    let sources =
-        Sources::choose(&[shelf.clone().into()], &BucketOptions::default(), None, Until::Latest)
-            .unwrap();
+    let sources = Sources::choose(
+        &[backup_dir.clone().into()],
+        &BucketOptions::default(),
+        None,
+        Until::Latest,
+    )
+    .unwrap();
     replay(&sources, Until::Latest, &scratch(&nodes), &grow).unwrap();
 
     let at_once = String::from_utf8(restore_behind_by(1, &[]).stderr).unwrap();
@@ -370,7 +378,7 @@ fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
 
 #[virtual_time::test]
 fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
-    let (mut nodes, shelf) = archiving_nodes();
+    let (mut nodes, backup_dir) = archiving_nodes();
     // A refused removal stays in the log, as a cancelled one does.
     let node = TcpEnd::connect(EndOptions::client(nodes.client_addr(1))).unwrap();
     let removal = GroupsCall(Some((1, GroupChange::Remove(GroupId(2)))));
@@ -378,14 +386,14 @@ fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
     assert!(matches!(reply, Ok(Some(GroupsReply(Err(_))))));
 
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
-    wait_until_restorable(&shelf);
-    let short = files_in(&archived(&shelf, 2));
+    wait_until_restorable(&backup_dir);
+    let short = files_in(&archived(&backup_dir, 2));
     let short_end = SystemTime::now();
-    wait_until_restorable(&shelf);
+    wait_until_restorable(&backup_dir);
     (1..=3).for_each(|id| nodes.kill(id));
     write_files(&short);
 
-    let list = run(&["backup", "list", &shelf, "--json"]).stdout;
+    let list = run(&["backup", "list", &backup_dir, "--json"]).stdout;
     let list: serde_json::Value = serde_json::from_slice(&list).unwrap();
     let end = humantime::parse_rfc3339(list["spans"][0]["to"].as_str().unwrap()).unwrap();
     assert!(end <= short_end, "{list}");
@@ -393,12 +401,14 @@ fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
 
 #[virtual_time::test]
 fn a_survey_turns_to_the_backup_that_has_replaced_the_only_one() {
-    let (nodes, shelf) = archiving_nodes();
-    let newer = fs::read_dir(&shelf).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
-    let older = Path::new(&shelf).join("scheduled-2020-01-01T00-00-00Z");
+    let (nodes, backup_dir) = archiving_nodes();
+    let newer =
+        fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
+    let older = Path::new(&backup_dir).join("scheduled-2020-01-01T00-00-00Z");
     fs::rename(&newer, &older).unwrap();
     let sources =
-        Sources::choose(&[shelf.into()], &BucketOptions::default(), None, Until::Latest).unwrap();
+        Sources::choose(&[backup_dir.into()], &BucketOptions::default(), None, Until::Latest)
+            .unwrap();
     fs::rename(older, &newer).unwrap();
 
     let found = survey(&sources, &scratch(&nodes), &OnProgress(drop::<String>));

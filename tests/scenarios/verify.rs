@@ -34,12 +34,12 @@ fn critical_finding(nodes: &Nodes, id: usize, kind: &str) -> Value {
 }
 
 /// Starts a new node, and types the command of `finding` with its addresses. Returns the new node.
-fn cure(nodes: &mut Nodes, sound: usize, finding: &Value) -> usize {
-    nodes.join_by(sound);
+fn apply_fix(nodes: &mut Nodes, healthy: usize, finding: &Value) -> usize {
+    nodes.join_by(healthy);
     let new = nodes.start_joining();
     let command = finding["command"].as_str().unwrap();
     let command = command.replace(&format!("{new}=HOST:PORT/HOST:PORT"), &nodes.member(new));
-    let addr = nodes.client_addr(sound);
+    let addr = nodes.client_addr(healthy);
     let words: Vec<&str> = command.split(' ').skip(1).chain(["--addr", &addr]).collect();
     run_ok(&words);
     new
@@ -110,7 +110,7 @@ fn a_replica_with_one_wrong_value_is_named_in_the_background_and_replaced() {
         Err(hang_up) => assert!(!hang_up.is_timeout(), "{hang_up}"),
     }
 
-    let new = cure(&mut nodes, 1, &finding);
+    let new = apply_fix(&mut nodes, 1, &finding);
     assert_eq!(verify_all(&nodes, new).0, 0);
     wait_for("no finding", || (ask(&nodes, new, "health").0 == 0).then_some(()));
     assert_eq!(nodes.redis(new).get::<_, String>("key").unwrap(), "the right value");
@@ -136,7 +136,7 @@ fn a_log_that_rots_in_a_further_group_is_named_and_its_node_is_replaced() {
     assert!(finding["sentence"].as_str().unwrap().contains(segment.to_str().unwrap()), "{finding}");
     assert_eq!(ask(&nodes, 1, "health").1["verdict"]["may_stop_one_more"], false);
 
-    let new = cure(&mut nodes, 1, &finding);
+    let new = apply_fix(&mut nodes, 1, &finding);
     assert_eq!(verify_all(&nodes, new).0, 0);
 }
 
@@ -198,10 +198,10 @@ fn a_move_takes_no_rotten_value_to_the_new_group() {
         (read != value || nodes.leader() != odd).then_some(())
     });
 
-    let sound = odd % 3 + 1;
+    let healthy = odd % 3 + 1;
     let slot = oarlock::kvserver::key_slot(b"bar").to_string();
-    run_ok(&["group", "move", &slot, "2", "--addr", &nodes.client_addr(sound)]);
-    let moved: Vec<u8> = wait_for("a read", || nodes.redis(sound).get("bar").ok());
+    run_ok(&["group", "move", &slot, "2", "--addr", &nodes.client_addr(healthy)]);
+    let moved: Vec<u8> = wait_for("a read", || nodes.redis(healthy).get("bar").ok());
     assert!(moved == value, "the rotten value has moved");
 
     wait_for("the node stops", || nodes.ended(odd));

@@ -59,32 +59,32 @@ fn has_file(folder: &Path) -> bool {
 impl Site {
     fn new(mode: u32) -> Self {
         let site = Self { node: None, addrs: Addrs::free(), dir: tempfile::tempdir().unwrap() };
-        fs::create_dir(site.shelf()).unwrap();
-        set_mode(&site.shelf(), mode);
+        fs::create_dir(site.backup_dir()).unwrap();
+        set_mode(&site.backup_dir(), mode);
         site
     }
 
     /// A site whose node will run as a user outside the group of its directory for backups.
-    fn of_other_user(mode: u32) -> Self {
+    fn for_other_user(mode: u32) -> Self {
         let site = Self::new(mode);
         chown(site.dir.path(), Some(NODE_USER), None).unwrap();
-        chown(site.shelf(), Some(NODE_USER), Some(JOB_GROUP)).unwrap();
-        set_mode(&site.shelf(), mode);
+        chown(site.backup_dir(), Some(NODE_USER), Some(JOB_GROUP)).unwrap();
+        set_mode(&site.backup_dir(), mode);
         site
     }
 
-    fn shelf(&self) -> PathBuf {
+    fn backup_dir(&self) -> PathBuf {
         self.dir.path().join("backups")
     }
 
     fn group(&self) -> u32 {
-        self.shelf().metadata().unwrap().gid()
+        self.backup_dir().metadata().unwrap().gid()
     }
 
     fn start(&mut self, program: &Program, flags: &[&str]) {
         let serve = Serve::new(1, &self.dir.path().join("node"), self.addrs);
         let serve = serve.flag("--segment-bytes", 1 << 16).flags(flags);
-        let serve = serve.flag("--backup-dir", self.shelf().display());
+        let serve = serve.flag("--backup-dir", self.backup_dir().display());
         let mut command = serve.command(with_umask(program, "077").command());
         self.node = Some(Process::start(&mut command, self.dir.path().join("log")).unwrap());
         wait_for("a write", || redis_at(self.addrs.client).set::<_, _, ()>("k", "v").ok());
@@ -118,7 +118,7 @@ impl Site {
 
     /// A node that stops while it verifies a backup may leave that under its temporary name.
     fn contents(&self) -> Vec<PathBuf> {
-        let paths = fs::read_dir(self.shelf()).unwrap().map(|entry| entry.unwrap().path());
+        let paths = fs::read_dir(self.backup_dir()).unwrap().map(|entry| entry.unwrap().path());
         paths.filter(|path| path.extension().is_none_or(|it| it != "incomplete")).collect()
     }
 }
@@ -140,17 +140,17 @@ fn private_backups_open_to_the_group_once_the_directory_does() {
     let mut site = Site::new(0o715);
     site.start(&program(), &["--backup-every", "1s"]);
     let old = site.stop_after(1);
-    assert!(old.iter().all(|path| is_private(path)), "{:?}", rights_in(&site.shelf()));
+    assert!(old.iter().all(|path| is_private(path)), "{:?}", rights_in(&site.backup_dir()));
 
     // Neither a file of the operator's nor the target of a link is the node's to open.
-    let foreign = site.shelf().join("notes");
+    let foreign = site.backup_dir().join("notes");
     fs::write(&foreign, "").unwrap();
     set_mode(&foreign, 0o600);
-    symlink(&foreign, site.shelf().join("scheduled-2020-01-01T00-00-00Z")).unwrap();
-    fs::hard_link(&foreign, site.shelf().join("scheduled-2020-01-02T00-00-00Z")).unwrap();
+    symlink(&foreign, site.backup_dir().join("scheduled-2020-01-01T00-00-00Z")).unwrap();
+    fs::hard_link(&foreign, site.backup_dir().join("scheduled-2020-01-02T00-00-00Z")).unwrap();
 
     site.start(&program(), &["--backup-every", "1s", "--backup-keep", "1000"]);
-    set_mode(&site.shelf(), 0o750);
+    set_mode(&site.backup_dir(), 0o750);
     wait_for("the group reads the old backups", || {
         old.iter().all(|path| is_read_by(site.group(), path)).then_some(())
     });
@@ -206,7 +206,7 @@ mod as_root {
     #[test]
     #[ignore = "needs root"]
     fn backups_get_the_group_of_the_directory_in_place_of_the_nodes_own() {
-        let mut site = Site::of_other_user(0o750);
+        let mut site = Site::for_other_user(0o750);
         site.start(&program(), &["--backup-every", "1s"]);
         for path in site.stop_after(2) {
             assert!(is_read_by(JOB_GROUP, &path), "{:?}", rights_in(&path));
@@ -216,7 +216,7 @@ mod as_root {
     #[test]
     #[ignore = "needs root and setpriv"]
     fn a_node_outside_the_group_passes_it_on_from_a_directory_with_the_set_group_id_bit() {
-        let mut site = Site::of_other_user(0o2750);
+        let mut site = Site::for_other_user(0o2750);
         site.start_as_other_user(&["--backup-every", "1s"]);
         for path in site.stop_after(2) {
             assert!(is_read_by(JOB_GROUP, &path), "{:?}", rights_in(&path));
@@ -226,7 +226,7 @@ mod as_root {
     #[test]
     #[ignore = "needs root and setpriv"]
     fn a_node_that_cannot_give_its_backups_the_group_keeps_them_private_and_warns() {
-        let mut site = Site::of_other_user(0o755);
+        let mut site = Site::for_other_user(0o755);
         site.start_as_other_user(&["--backup-every", "1s"]);
         site.node.as_ref().unwrap().log().wait_for("Add this user to that group");
         for path in site.stop_after(2) {
@@ -237,11 +237,11 @@ mod as_root {
     #[test]
     #[ignore = "needs root"]
     fn backups_that_another_group_reads_stay_with_that_group() {
-        let mut site = Site::of_other_user(0o755);
+        let mut site = Site::for_other_user(0o755);
         site.start(&program(), &["--backup-every", "1s"]);
         let old = site.stop_after(1);
 
-        chown(site.shelf(), None, Some(JOB_GROUP + 1)).unwrap();
+        chown(site.backup_dir(), None, Some(JOB_GROUP + 1)).unwrap();
         site.start(&program(), &["--backup-every", "1s"]);
         let is_new_backup =
             |path: &PathBuf| path.to_str().unwrap().contains("scheduled-") && !old.contains(path);

@@ -24,7 +24,7 @@ pub(crate) fn start(size: usize, count: u16, replicas: Option<u8>, dir: &Path) -
         nodes.operate(&["group", "replicas", &replicas.to_string()]);
     }
 
-    let groups = Groups::of(&nodes);
+    let groups = Groups::fetch(&nodes);
     if count > 1 {
         // Slots move only once if all groups come in one change, which `oarlock group` does not offer.
         let settled = groups.report().settled;
@@ -39,7 +39,7 @@ pub(crate) fn start(size: usize, count: u16, replicas: Option<u8>, dir: &Path) -
 pub(crate) struct Groups(TcpEnd);
 
 impl Groups {
-    pub(crate) fn of(nodes: &Nodes) -> Self {
+    pub(crate) fn fetch(nodes: &Nodes) -> Self {
         Self(TcpEnd::connect(EndOptions::client(nodes.addr(0))).expect("the address is valid"))
     }
 

@@ -51,7 +51,7 @@ pub(crate) struct Routes {
 impl Routes {
     /// Those of cluster clients.
     pub(crate) fn to_leaders(nodes: &Nodes) -> Self {
-        Self { addrs: nodes.addrs().collect(), of_slots: Groups::of(nodes).leaders_of_slots() }
+        Self { addrs: nodes.addrs().collect(), of_slots: Groups::fetch(nodes).leaders_of_slots() }
     }
 
     pub(crate) fn to_one(addr: &str) -> Self {

@@ -27,7 +27,7 @@ const JOBS: usize = 4000;
 const TEST_JOBS: usize = 100;
 
 /// A cluster, and the addresses at which clients use it.
-struct Place<'a> {
+struct Target<'a> {
     name: &'static str,
     nodes: &'a Nodes,
     proxy: DelayProxy,
@@ -46,30 +46,31 @@ pub(crate) fn three_zones(plan: &Plan) -> String {
 
     assert!(!plan.writes || valkey.is_some(), "the page compares with Valkey: install it");
 
-    let mut places = vec![
-        Place::new("Oarlock, at the leader", &oarlock, [oarlock.addr(oarlock.leader())]),
-        Place::new("Oarlock, at a gateway in its zone", &oarlock, [gateway.addr.clone()]),
-        Place::new("Oarlock, at all nodes", &oarlock, oarlock.addrs()),
+    let mut targets = vec![
+        Target::new("Oarlock, at the leader", &oarlock, [oarlock.addr(oarlock.leader())]),
+        Target::new("Oarlock, at a gateway in its zone", &oarlock, [gateway.addr.clone()]),
+        Target::new("Oarlock, at all nodes", &oarlock, oarlock.addrs()),
     ];
-    places.extend(valkey.iter().map(|it| Place::new("Valkey, at the primary", it, it.addrs())));
-    places.extend(etcd.iter().map(|it| Place::new("etcd, at all nodes", it, it.addrs())));
+    targets.extend(valkey.iter().map(|it| Target::new("Valkey, at the primary", it, it.addrs())));
+    targets.extend(etcd.iter().map(|it| Target::new("etcd, at all nodes", it, it.addrs())));
 
     let clusters = [Some(&oarlock), valkey.as_ref(), etcd.as_ref()].into_iter().flatten();
     let versions: Vec<_> = clusters.filter_map(|it| it.system.version()).collect();
     let mut table = format!("Versions: {}.\n\n| a second (p99 ms) |", versions.join(", "));
-    for place in &places {
-        _ = write!(table, " {} |", place.name);
+    for target in &targets {
+        _ = write!(table, " {} |", target.name);
     }
-    _ = writeln!(table, "\n|---|{}", "---|".repeat(places.len()));
+    _ = writeln!(table, "\n|---|{}", "---|".repeat(targets.len()));
 
     for (name, kind, reads) in REQUESTS {
         for clients in CLIENTS {
-            let cells = in_turns(plan, &places, |it| Some(it.requests(plan, kind, clients, reads)));
+            let cells =
+                in_turns(plan, &targets, |it| Some(it.requests(plan, kind, clients, reads)));
             _ = writeln!(table, "| {name}, {clients} clients | {cells} |");
         }
     }
     if bullmq::is_installed() {
-        _ = writeln!(table, "| BullMQ job | {} |", in_turns(plan, &places, |it| it.jobs(plan)));
+        _ = writeln!(table, "| BullMQ job | {} |", in_turns(plan, &targets, |it| it.jobs(plan)));
     }
     table
 }
@@ -81,23 +82,23 @@ fn has_synced_replicas(nodes: &Nodes) -> bool {
     wait.arg(1).arg(2).arg(WITHIN_MILLIS).query(&mut connect(&nodes.addr(0))).ok() == Some((1, 2))
 }
 
-/// Lets all `places` take a `turn` in each round, and returns the cells with their medians.
+/// Lets all `targets` take a `turn` in each round, and returns the cells with their medians.
 fn in_turns(
     plan: &Plan,
-    places: &[Place<'_>],
-    turn: impl Fn(&Place<'_>) -> Option<Turn>,
+    targets: &[Target<'_>],
+    turn: impl Fn(&Target<'_>) -> Option<Turn>,
 ) -> String {
     let rounds: Vec<Vec<_>> =
-        (0..plan.rounds).map(|_| places.iter().map(&turn).collect()).collect();
+        (0..plan.rounds).map(|_| targets.iter().map(&turn).collect()).collect();
     let cell = |nth: usize| {
         let turns: Vec<Turn> = rounds.iter().map(|round| round[nth]).collect::<Option<_>>()?;
         let [rate, p99] = [0, 1].map(|figure| median(turns.iter().map(|it| it[figure]).collect()));
         Some(format!("{} ({p99:.1})", grouped(rate)))
     };
-    (0..places.len()).map(|nth| cell(nth).unwrap_or_default()).collect::<Vec<_>>().join(" | ")
+    (0..targets.len()).map(|nth| cell(nth).unwrap_or_default()).collect::<Vec<_>>().join(" | ")
 }
 
-impl<'a> Place<'a> {
+impl<'a> Target<'a> {
     fn new(name: &'static str, nodes: &'a Nodes, addrs: impl IntoIterator<Item = String>) -> Self {
         let port_of = |addr: String| addr.parse::<SocketAddr>().expect("it is an address").port();
         let ports: Vec<u16> = addrs.into_iter().map(port_of).collect();

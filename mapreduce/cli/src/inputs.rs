@@ -44,9 +44,9 @@ pub(super) fn no_files_in(paths: &[PathBuf]) -> String {
 /// Warns of binary files and of unusual line ends among the input of commands. Returns the paths
 /// of the binary files.
 pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let survey = input::survey_bytes(files)?;
-    report_warnings(&survey.warnings);
-    Ok(survey.binary_files)
+    let report = input::inspect_bytes(files)?;
+    report_warnings(&report.warnings);
+    Ok(report.binary_files)
 }
 
 /// Checks that the timeline can be written to `path`, and would overwrite at most an earlier

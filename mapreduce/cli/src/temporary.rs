@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 /// A cleanup script. It waits until its standard input closes, which happens however this program
 /// exits, and then removes the folder `$1`.
-const JANITOR_SCRIPT: &str = r#"read -r _; rm -rf -- "$1""#;
+const CLEANUP_SCRIPT: &str = r#"read -r _; rm -rf -- "$1""#;
 
 pub(super) struct TemporaryFolder {
     folder: TempDir,
@@ -23,7 +23,7 @@ impl TemporaryFolder {
         let folder = tempfile::Builder::new().prefix("oarlock-mr-").tempdir_in(parent)?;
 
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", JANITOR_SCRIPT, "sh"]).arg(folder.path());
+        shell.args(["-c", CLEANUP_SCRIPT, "sh"]).arg(folder.path());
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // In its own group, the janitor survives a signal to the program's group.
         let janitor = shell.process_group(0).spawn()?;

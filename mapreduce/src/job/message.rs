@@ -189,7 +189,7 @@ pub(super) struct FileStamp {
 
 impl FileStamp {
     /// The stamp of the file at `path`, if there is such a file.
-    pub(super) fn of(path: &Path) -> Option<Self> {
+    pub(super) fn from_path(path: &Path) -> Option<Self> {
         let metadata = std::fs::metadata(path).ok()?;
         let modified = metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
         Some(Self { bytes: metadata.len(), modified: modified.as_nanos() as u64 })
@@ -243,7 +243,7 @@ impl Inputs {
     pub(super) fn new(splits: Vec<Split>) -> Self {
         let stamps_of = |split: &Split| {
             let paths = split.pieces.iter().map(|piece| &piece.path);
-            paths.map(|path| FileStamp::of(path).unwrap_or_default()).collect()
+            paths.map(|path| FileStamp::from_path(path).unwrap_or_default()).collect()
         };
         let stamps = splits.iter().map(stamps_of).collect();
         Self { splits, stamps }

@@ -241,7 +241,7 @@ impl RunningJob {
     /// Starts the workers of this process. They end by themselves when the job does.
     fn start_workers(&self, count: usize) -> io::Result<()> {
         let _entered = self.coordinator.thread_supervisor().enter();
-        let pool = WorkerPool::of_coordinator(
+        let pool = WorkerPool::for_coordinator(
             &self.description,
             self.service(),
             Arc::clone(&self.program),

@@ -187,7 +187,7 @@ fn a_node_without_the_secret_takes_no_part() {
 fn a_list_that_cannot_work_is_refused_before_anything_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    for (flags, cure) in [
+    for (flags, hint) in [
         ("--members localhost", "--expect"),
         ("--members 127.0.0.1,127.0.0.2 --expect 3", "list all nodes"),
         ("--members 127.0.0.1,127.0.0.2", "--peer-addr"),
@@ -197,7 +197,7 @@ fn a_list_that_cannot_work_is_refused_before_anything_is_written() {
         let mut args = vec!["serve", "--dir", data.to_str().unwrap()];
         args.extend(flags.split(' '));
         let error = run_err(&args);
-        assert!(error.contains(cure), "{flags}: {error}");
+        assert!(error.contains(hint), "{flags}: {error}");
     }
     assert!(!data.exists());
 }

@@ -168,7 +168,7 @@ fn a_leader_or_a_follower_whose_links_are_cut_goes_unnoticed() {
             wait_for("one receiver", || {
                 (gateway.redis().publish(&channel, "x") == Ok(1)).then_some(())
             });
-            others.for_each(|other| links.mend(cut_off, other));
+            others.for_each(|other| links.heal(cut_off, other));
         }
     });
 }

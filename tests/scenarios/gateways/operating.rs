@@ -156,13 +156,13 @@ fn wrong_settings_are_refused_with_their_cure() {
     let taken = TcpListener::bind(free_addr()).unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     let (open, free) = (format!("0.0.0.0:{}", free_addr().port()), free_addr().to_string());
-    for (flags, code, cure) in [
+    for (flags, code, hint) in [
         (["--client-addr", &open, "--wait", "2s"], 2, "--client-password-file"),
         (["--client-addr", &free, "--wait", "10ms"], 2, "give 1s to 300s"),
         (["--client-addr", &taken, "--wait", "2s"], 1, &taken),
     ] {
         let output = run(&[&["gateway", "--join", &free_addr().to_string()], &flags[..]].concat());
         let error = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.code() == Some(code) && error.contains(cure), "{flags:?}: {error}");
+        assert!(output.status.code() == Some(code) && error.contains(hint), "{flags:?}: {error}");
     }
 }

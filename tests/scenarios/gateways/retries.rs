@@ -157,6 +157,6 @@ fn a_restricted_users_change_of_settings_goes_around_a_cut_link() {
         thread::sleep(OUTAGE * 3);
         links.cut(one, other);
         execute(&mut client, "CONFIG SET notify-keyspace-events Ex");
-        links.mend(one, other);
+        links.heal(one, other);
     }
 }

@@ -148,7 +148,7 @@ fn longest_wait_ms(writes: &[TimedWrite], counts: impl Fn(&TimedWrite) -> bool) 
 
 /// Polls a node until `is_done`, and records when the third group gets which slots.
 fn watch_owners(nodes: &Nodes, is_done: impl Fn() -> bool) -> Vec<OwnerChange> {
-    let groups = Groups::of(nodes);
+    let groups = Groups::fetch(nodes);
     let mut changes: Vec<OwnerChange> = Vec::new();
     let mut previous_poll = Instant::now();
     loop {

@@ -72,7 +72,7 @@ pub(crate) fn beside_redis(plan: &Plan) -> String {
         let title = format!(
             "The rate of three nodes ÷ that of {other} with two replicas, for which it does not wait"
         );
-        std::fs::write(CHART, chart::of_ratios(&title, &of_three))
+        std::fs::write(CHART, chart::draw_ratios(&title, &of_three))
             .expect("the chart can be written");
     }
     table

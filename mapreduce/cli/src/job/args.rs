@@ -49,7 +49,7 @@ pub(crate) struct JobArgs {
 
 impl JobArgs {
     /// Whether workers on other machines may join.
-    pub(crate) fn has_helpers(&self) -> bool {
+    pub(crate) fn accepts_remote_workers(&self) -> bool {
         self.listen.is_some()
     }
 

@@ -25,7 +25,7 @@ pub(super) struct StableHash(SipHasher13);
 
 impl StableHash {
     /// The hash of `value` as JSON.
-    fn of(value: &impl Serialize) -> u64 {
+    fn hash_json(value: &impl Serialize) -> u64 {
         let mut hash = Self::default();
         hash.add_bytes(&serde_json::to_vec(value).expect("plain data can be encoded"));
         hash.finish()
@@ -45,7 +45,7 @@ impl StableHash {
     }
 
     /// Adds a file's length, and the time of its last change.
-    pub(super) fn add_stamp(&mut self, metadata: &fs::Metadata) {
+    pub(super) fn add_metadata(&mut self, metadata: &fs::Metadata) {
         self.add_number(metadata.len());
         self.add_number(metadata.mtime().cast_unsigned());
         self.add_number(metadata.mtime_nsec().cast_unsigned());
@@ -72,7 +72,7 @@ pub(crate) struct Identity {
 impl Identity {
     /// A non-zero hash of this identity, which distinguishes this job from other jobs.
     pub(super) fn number(&self) -> u64 {
-        StableHash::of(self).max(1)
+        StableHash::hash_json(self).max(1)
     }
 }
 
@@ -92,7 +92,7 @@ impl Phase {
     pub(crate) fn new(settings: &impl Serialize, files: impl IntoIterator<Item = PathBuf>) -> Self {
         let with_hash = |path: PathBuf| Some((path.to_str()?.to_owned(), hash_file(&path)?));
         let files = files.into_iter().filter_map(with_hash).collect();
-        Self { settings: StableHash::of(settings), files, surroundings: BTreeMap::new() }
+        Self { settings: StableHash::hash_json(settings), files, surroundings: BTreeMap::new() }
     }
 
     /// Adds the `values` of the commands' variables and patterns, each with its description.
@@ -100,7 +100,7 @@ impl Phase {
         mut self,
         values: impl Iterator<Item = (String, Vec<u8>)>,
     ) -> Self {
-        self.surroundings.extend(values.map(|(name, value)| (name, StableHash::of(&value))));
+        self.surroundings.extend(values.map(|(name, value)| (name, StableHash::hash_json(&value))));
         self
     }
 
@@ -141,7 +141,7 @@ fn hash_file(path: &Path) -> Option<u64> {
     if metadata.len() <= HASHED_BYTES_MAX {
         hash.add_bytes(&fs::read(path).ok()?);
     } else {
-        hash.add_stamp(&metadata);
+        hash.add_metadata(&metadata);
     }
     Some(hash.finish())
 }

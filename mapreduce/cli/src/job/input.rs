@@ -51,7 +51,7 @@ impl JobInput {
 
             if file.bytes.is_some() {
                 let metadata = fs::metadata(&file.path);
-                hash.add_stamp(&metadata.with_context(|| file.path.display().to_string())?);
+                hash.add_metadata(&metadata.with_context(|| file.path.display().to_string())?);
             } else {
                 let copy =
                     copy_stream(&file.path, &copies.join(format!("input-{index}")), &mut hash);

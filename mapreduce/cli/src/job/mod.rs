@@ -50,7 +50,7 @@ pub(super) fn run(
     plan: impl FnOnce(&JobInput, &StoppedJob) -> anyhow::Result<PlannedJob> + Send + 'static,
 ) -> anyhow::Result<()> {
     ensure!(
-        args.has_local_workers() || args.has_helpers(),
+        args.has_local_workers() || args.accepts_remote_workers(),
         "with --workers 0, workers on other machines must run the tasks: add --listen HOST:PORT"
     );
     if let Some(path) = &args.timeline {
@@ -60,22 +60,22 @@ pub(super) fn run(
 
     let stop_requests = signals::stop_requests().context("cannot install the signal handlers")?;
     let workspace = Arc::new(Workspace::new(args.output.as_deref(), args.force)?);
-    let course = Course { args, workspace, stop_requests };
+    let runner = JobRunner { args, workspace, stop_requests };
 
-    let result = course.run(plan);
-    if !course.workspace.is_resumable() {
-        course.workspace.remove();
+    let result = runner.run(plan);
+    if !runner.workspace.is_resumable() {
+        runner.workspace.remove();
     }
     result
 }
 
-struct Course<'a> {
+struct JobRunner<'a> {
     args: &'a JobArgs,
     workspace: Arc<Workspace>,
     stop_requests: Receiver<()>,
 }
 
-impl Course<'_> {
+impl JobRunner<'_> {
     fn run(
         &self,
         plan: impl FnOnce(&JobInput, &StoppedJob) -> anyhow::Result<PlannedJob> + Send + 'static,

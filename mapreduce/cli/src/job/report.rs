@@ -19,14 +19,14 @@ pub(super) fn progress_line(job: &Job, progress: &ProgressReporter) -> String {
     let reduces = done_of_all(job.reduces());
 
     let processes = job.processes().values();
-    let helpers = processes.filter(|process| process.address.is_some() && !process.is_gone);
-    let helpers = match helpers.count() {
+    let remote_workers = processes.filter(|process| process.address.is_some() && !process.is_gone);
+    let remote_workers = match remote_workers.count() {
         0 => String::new(),
         1 => ", 1 other process helps".to_owned(),
         count => format!(", {count} other processes help"),
     };
 
-    let line = format!("{maps} map tasks done, {reduces} reduce tasks{helpers}");
+    let line = format!("{maps} map tasks done, {reduces} reduce tasks{remote_workers}");
     if progress.is_terminal() { format!("{line}, {}", clock(progress.elapsed())) } else { line }
 }
 

@@ -127,11 +127,11 @@ fn reusable_tasks(identity: &mut Identity, workspace: &Workspace) -> Option<Reus
     Some(Reuse::AllTasks)
 }
 
-/// Prints `news`, and explains how to start over, because a command may have dependencies that the
+/// Prints `message`, and explains how to start over, because a command may have dependencies that the
 /// job cannot detect.
-fn announce_reuse(news: &str, workspace: &Workspace) {
+fn announce_reuse(message: &str, workspace: &Workspace) {
     output::remark(format!(
-        "{news}; finished tasks are reused, so if they would now give other results, remove {} to \
+        "{message}; finished tasks are reused, so if they would now give other results, remove {} to \
          start over",
         workspace.folder().display()
     ));

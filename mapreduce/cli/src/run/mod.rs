@@ -215,9 +215,9 @@ impl Args {
         }
 
         let program = CommandProgram::streaming(streaming.clone(), here);
-        if self.job.has_helpers() {
-            streaming.variables = self.variables_for_helpers(&streaming, here);
-            streaming.commands = self.commands_for_helpers(here)?;
+        if self.job.accepts_remote_workers() {
+            streaming.variables = self.variables_for_remote_workers(&streaming, here);
+            streaming.commands = self.commands_for_remote_workers(here)?;
         }
         let identity = Identity {
             input: input.hash,
@@ -288,7 +288,7 @@ impl Args {
     }
 
     /// The variables that workers on other machines compare with their own.
-    fn variables_for_helpers(&self, streaming: &Streaming, here: &Path) -> Vec<Variable> {
+    fn variables_for_remote_workers(&self, streaming: &Streaming, here: &Path) -> Vec<Variable> {
         let variables = streaming.used_variables(here);
         if !self.job.has_peers() {
             return variables;
@@ -308,7 +308,7 @@ impl Args {
     }
 
     /// The commands with the files that workers on other machines need.
-    fn commands_for_helpers(&self, here: &Path) -> anyhow::Result<Commands> {
+    fn commands_for_remote_workers(&self, here: &Path) -> anyhow::Result<Commands> {
         let commands = self.commands().attach_files(here, &self.extra_files)?;
         let bytes: usize = commands.files.iter().map(|file| file.bytes.len()).sum();
         ensure!(

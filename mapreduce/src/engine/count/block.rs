@@ -74,7 +74,7 @@ pub(super) enum JsonFraming {
 }
 
 /// A record that is invalid, or that may have been misread.
-pub(super) struct Flaw {
+pub(super) struct InputProblem {
     /// The offset of the record in the text that was examined.
     pub(super) at: usize,
     /// The cause, and how to fix it.
@@ -87,9 +87,9 @@ pub(super) struct Found {
     /// The number of offsets that were written to the spans: two for each key.
     pub(super) span_numbers: usize,
     /// Records that may have been misread: the first one of each kind.
-    pub(super) suspects: Vec<Flaw>,
+    pub(super) suspects: Vec<InputProblem>,
     /// The first bad record that was left out, and the number of all such records.
-    pub(super) skipped: Option<(Flaw, u64)>,
+    pub(super) skipped: Option<(InputProblem, u64)>,
 }
 
 /// Whole records, followed by the keys that had to be rewritten, for example to undo escapes.

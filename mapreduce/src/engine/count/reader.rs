@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
-use super::block::{Block, Flaw, Layout};
+use super::block::{Block, InputProblem, Layout};
 use super::keys::Keys;
 use super::reading::Reading;
 use crate::engine::Error;
@@ -197,7 +197,8 @@ impl BlockReader {
 
         if self.layout.is_none() {
             let head = keys.read_head(text, reading);
-            let head = head.map_err(|Flaw { at, why }| self.source.error(at as u64, why))?;
+            let head =
+                head.map_err(|InputProblem { at, why }| self.source.error(at as u64, why))?;
             let Some(head) = head else { return Ok(None) };
 
             self.layout = Some(head.layout);

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::block::{Block, Flaw};
+use super::block::{Block, InputProblem};
 use super::counts::Run;
 use super::findings::{Findings, Mismatch, Suspect};
 use super::keys::Keys;
@@ -47,16 +47,16 @@ impl<'a> Tally<'a> {
         let keys = self.keys;
         let block_offset = block.offset;
         let found = keys.find(block, self.reading, spans);
-        let found =
-            found.map_err(|Flaw { at, why }| source.error(block_offset + at as u64, why))?;
+        let found = found
+            .map_err(|InputProblem { at, why }| source.error(block_offset + at as u64, why))?;
 
-        let suspect_of = |Flaw { at, why }| Suspect {
+        let suspect_of = |InputProblem { at, why }| Suspect {
             source: source.clone(),
             offset: block_offset + at as u64,
             why,
         };
-        for flaw in found.suspects {
-            self.findings.add_suspect(suspect_of(flaw));
+        for problem in found.suspects {
+            self.findings.add_suspect(suspect_of(problem));
         }
         if let Some((first, records)) = found.skipped {
             self.findings.add_skipped(suspect_of(first), records);

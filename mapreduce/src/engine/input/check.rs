@@ -37,7 +37,7 @@ pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
 #[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Survey {
+pub struct InputReport {
     /// The files that have no lines: archives, other binary files, UTF-16, and compressed files
     /// that are read without decompression. Cutting or joining them would damage them.
     pub binary_files: BTreeSet<PathBuf>,
@@ -51,7 +51,7 @@ pub struct Survey {
 /// A file that begins with a UTF-16 byte-order mark is still rejected, because
 /// [`Piece::open`](super::Piece::open) rejects it.
 #[doc(hidden)]
-pub fn survey_bytes(files: &[InputFile]) -> Result<Survey, Error> {
+pub fn inspect_bytes(files: &[InputFile]) -> Result<InputReport, Error> {
     examine(files, |format, file, head| {
         let change = change_of_bytes(file, head);
         let text =
@@ -76,7 +76,7 @@ fn change_of_bytes(file: &InputFile, head: &[u8]) -> &'static str {
 fn examine(
     files: &[InputFile],
     on_binary: impl Fn(Format, &InputFile, &[u8]) -> Result<Warning, Error>,
-) -> Result<Survey, Error> {
+) -> Result<InputReport, Error> {
     let mut binary_files = BTreeSet::new();
     let mut warnings = Vec::new();
     let mut windows_files = Vec::new();
@@ -118,5 +118,5 @@ fn examine(
                     equal lines different; `tr -d '\\r' |` before the map command makes them alike";
         warnings.extend(windows_files.into_iter().map(|path| Warning::new(path, text)));
     }
-    Ok(Survey { binary_files, warnings })
+    Ok(InputReport { binary_files, warnings })
 }

@@ -23,18 +23,18 @@ const ICONV_UTF_32: &str = "`iconv -f UTF-32 -t UTF-8 {}` writes it as text that
 pub(super) struct Format {
     pub(super) name: &'static str,
     /// What the user can do. `{}` stands for the file.
-    cure: &'static str,
+    hint: &'static str,
 }
 
-const fn format(name: &'static str, cure: &'static str) -> Format {
-    Format { name, cure }
+const fn format(name: &'static str, hint: &'static str) -> Format {
+    Format { name, hint }
 }
 
 impl Format {
     /// The error for the input at `path`, which has this format.
     pub(super) fn refusal(self, path: &Path) -> Error {
-        let cure = self.cure.replace("{}", &shell_word(path));
-        Error::Unsupported { path: path.to_owned(), why: format!("it is {}; {cure}", self.name) }
+        let hint = self.hint.replace("{}", &shell_word(path));
+        Error::Unsupported { path: path.to_owned(), why: format!("it is {}; {hint}", self.name) }
     }
 }
 

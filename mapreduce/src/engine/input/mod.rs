@@ -42,7 +42,7 @@ mod warning;
 mod zstd;
 
 #[doc(hidden)]
-pub use check::{Survey, survey_bytes};
+pub use check::{InputReport, inspect_bytes};
 pub use check::{check_bytes, check_text};
 pub use compression::{Compression, Compression as Packing};
 pub(crate) use decoded::Decoded;

@@ -26,7 +26,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// How long the workers in a coordinator's own process keep trying if no coordinator answers.
-const LOCAL_PATIENCE: Duration = Duration::from_secs(30);
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time-out of a request, well above the time for which a coordinator may park it.
 const CALL_TIMEOUT: Duration = PARKED_MAX.saturating_mul(3);
@@ -85,9 +85,9 @@ impl Coordinators {
         let mut connections =
             vec![Connection { node_id, address: None, end: Box::new(LocalEnd(service)) }];
         for (peer, address) in description.other_coordinators() {
-            connections.push(dial(me, *peer, address, secret)?);
+            connections.push(connect(me, *peer, address, secret)?);
         }
-        Ok(Self::new(connections, LOCAL_PATIENCE))
+        Ok(Self::new(connections, LOCAL_TIMEOUT))
     }
 
     /// Gets the job's description from one of `addresses`, and connects to all coordinators that
@@ -104,10 +104,10 @@ impl Coordinators {
         let mut connections = Vec::new();
         if description.has_several_coordinators() {
             for (node_id, address) in &description.coordinators {
-                connections.push(dial(me, *node_id, address, secret)?);
+                connections.push(connect(me, *node_id, address, secret)?);
             }
         } else {
-            connections.push(dial(me, description.node_id, &address, secret)?);
+            connections.push(connect(me, description.node_id, &address, secret)?);
         }
         Ok((Self::new(connections, patience), description))
     }
@@ -168,7 +168,7 @@ impl Coordinators {
 }
 
 /// Connects to a coordinator as a peer, so that the coordinator notices a disconnection.
-fn dial(
+fn connect(
     me: Identity,
     node_id: u64,
     address: &str,

@@ -124,7 +124,7 @@ pub(super) struct WorkerPool {
 impl WorkerPool {
     /// The workers in a coordinator's own process. They call its `service` directly, and write
     /// into the job's folder.
-    pub(super) fn of_coordinator(
+    pub(super) fn for_coordinator(
         description: &Description,
         service: Arc<dyn Service>,
         program: Arc<dyn Program>,

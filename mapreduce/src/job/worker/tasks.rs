@@ -128,7 +128,7 @@ impl TaskRunner {
         piece: &Piece,
         stamp: FileStamp,
     ) -> Result<LocalPiece, Failure> {
-        if FileStamp::of(&piece.path) == Some(stamp) {
+        if FileStamp::from_path(&piece.path) == Some(stamp) {
             return Ok(LocalPiece { piece: piece.clone(), _copy: None });
         }
 

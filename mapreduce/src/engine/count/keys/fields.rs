@@ -25,11 +25,11 @@ pub(super) fn has_match(text: &[u8], number: usize, delimiter: Option<u8>) -> bo
 pub(super) fn mismatch(text: &[u8], number: usize) -> Option<String> {
     let line = filled_lines(text).next()?;
     let fits = |&delimiter: &u8| delimited(line, number, delimiter).is_some();
-    let cure = match DELIMITERS.into_iter().find(fits) {
+    let hint = match DELIMITERS.into_iter().find(fits) {
         Some(delimiter) => format!("try {}, or --csv {number}", delimiter_option(delimiter)),
         None => "fields count from 1, and --delimiter names the character between them".to_owned(),
     };
-    Some(format!("no line has a field {number}; one line is `{}`; {cure}", excerpt(line)))
+    Some(format!("no line has a field {number}; one line is `{}`; {hint}", excerpt(line)))
 }
 
 /// Warns if `head` looks like a table with a delimiter, and splitting it at blanks gives another

@@ -10,7 +10,7 @@ pub(crate) mod words;
 
 pub use self::csv::Column;
 pub use self::json::EACH_ELEMENT;
-use super::block::{Block, Flaw, Found, JsonFraming, Layout};
+use super::block::{Block, Found, InputProblem, JsonFraming, Layout};
 use super::reading::Reading;
 use crate::engine::input::line_ends;
 
@@ -105,7 +105,7 @@ impl Keys {
         &self,
         text: &mut [u8],
         reading: &Reading,
-    ) -> Result<Option<Head>, Flaw> {
+    ) -> Result<Option<Head>, InputProblem> {
         let mut head = Head::default();
         match self {
             Self::Words => {}
@@ -170,7 +170,7 @@ impl Keys {
         block: &mut Block,
         reading: &Reading,
         spans: &mut Vec<u32>,
-    ) -> Result<Found, Flaw> {
+    ) -> Result<Found, InputProblem> {
         // The search for words overwrites old spans, which is faster than to push new ones.
         if *self != Self::Words {
             spans.clear();

@@ -78,9 +78,9 @@ impl Checker<'_> {
         } else if self.runs_here && !stage.sets_path {
             let lookup = self.run_shell(&["-c", r#"command -v -- "$1""#, "sh", program]);
             if lookup.is_err() {
-                let cure =
+                let hint =
                     if path.is_file() { format!("; write ./{program}") } else { String::new() };
-                return Err(format!("{program} is not found in PATH{cure}"));
+                return Err(format!("{program} is not found in PATH{hint}"));
             }
         }
 

@@ -70,7 +70,7 @@ impl FromStr for FieldRange {
 
 impl FieldRange {
     /// The bytes of these fields, with the separators between them. Missing fields are empty.
-    fn of(self, line: &[u8], separator: u8) -> &[u8] {
+    fn extract(self, line: &[u8], separator: u8) -> &[u8] {
         let start = match self.first {
             1 => 0,
             first => (end_of_field(line, separator, first - 1) + 1).min(line.len()),
@@ -123,7 +123,7 @@ impl KeyFormat {
             hasher.update(self.key(line));
         }
         for range in &self.partition_by {
-            let fields = range.of(line, self.separator);
+            let fields = range.extract(line, self.separator);
             if range.is_numeric {
                 let mut number = Vec::new();
                 encode_number(fields, &mut number);
@@ -140,7 +140,7 @@ impl KeyFormat {
     fn encode_sort_key(&self, line: &[u8], out: &mut Vec<u8>) {
         for range in &self.sort_by {
             let start = out.len();
-            let fields = range.of(line, self.separator);
+            let fields = range.extract(line, self.separator);
             if range.is_numeric {
                 encode_number(fields, out);
             } else {

@@ -153,7 +153,8 @@ impl CommandProgram {
         let blame = self.find_blame(&self.map, &error, input.file(), &replay);
         self.is_map_faulty.fetch_or(blame != Blame::Unknown, Ordering::Relaxed);
 
-        let place = place_of(blame, &input.name(), |number| input.name_line(number), &replay);
+        let place =
+            failure_location(blame, &input.name(), |number| input.name_line(number), &replay);
         describe(&self.map, error, &place)
     }
 
@@ -291,7 +292,7 @@ impl Program for CommandProgram {
             command.run(&self.groups, None, &mut |to| replay(to), take).map_err(|error| {
                 let blame = self.find_blame(command, &error, None, &replay);
                 let name_line = |number| Some(format!("{SORTED_INPUT}, line {number}"));
-                describe(command, error, &place_of(blame, SORTED_INPUT, name_line, &replay))
+                describe(command, error, &failure_location(blame, SORTED_INPUT, name_line, &replay))
             })?
         } else {
             let run = command.run(&self.groups, None, &mut feed, take);
@@ -356,7 +357,7 @@ fn record_stderr(command: &Launcher, stderr: Stderr, summary: &mut TaskSummary) 
 }
 
 /// Describes where in the input `input_name` the command fails.
-fn place_of(
+fn failure_location(
     blame: Blame,
     input_name: &str,
     name_line: impl FnOnce(u64) -> Option<String>,

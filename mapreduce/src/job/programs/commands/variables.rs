@@ -68,14 +68,14 @@ impl Streaming {
             if own == *checksum {
                 continue;
             }
-            let cure = format!("--env {name} gives all workers the job's value");
+            let hint = format!("--env {name} gives all workers the job's value");
             if own.is_none() && *is_required {
                 return Err(Failure(format!(
-                    "a command uses ${name}, which a worker lacks; {cure}"
+                    "a command uses ${name}, which a worker lacks; {hint}"
                 )));
             }
             summary.warn(&format!(
-                "a worker ran its tasks with another value of ${name} than the job has; {cure}"
+                "a worker ran its tasks with another value of ${name} than the job has; {hint}"
             ));
         }
         Ok(())

@@ -42,7 +42,7 @@ pub(super) struct CommandFailure {
 
 /// Decides whether a run of one command has failed.
 #[derive(Default)]
-pub(super) struct Judge {
+pub(super) struct ExitChecker {
     /// The stages that write into a pipe. A stage reports under its index in this list.
     watched: Vec<WatchedStage>,
     /// Whether the command's own exit code is always that of a `grep`.
@@ -55,10 +55,10 @@ struct WatchedStage {
     program: String,
 }
 
-impl Judge {
-    /// Returns the `Judge` for the shell command `text`, and the instrumented command that the
+impl ExitChecker {
+    /// Returns the checker for the shell command `text`, and the instrumented command that the
     /// shell must run instead of `text`.
-    pub(super) fn of_shell_command(text: &str) -> (Self, String) {
+    pub(super) fn for_shell_command(text: &str) -> (Self, String) {
         let Some(script) = Script::parse(text) else { return (Self::default(), text.to_owned()) };
 
         let mut watched = Vec::new();
@@ -94,7 +94,7 @@ impl Judge {
     }
 
     /// Judges one run, from the exit status of the whole command and from its standard error.
-    pub(super) fn judge(&self, status: ExitStatus, stderr: &Stderr) -> Result<(), CommandFailure> {
+    pub(super) fn check(&self, status: ExitStatus, stderr: &Stderr) -> Result<(), CommandFailure> {
         let found_no_match = self.ends_with_grep && status.code() == Some(CODE_ONE);
         let (status, code) = if status.success() || found_no_match {
             let Some((stage, code)) = self.failed_stage(stderr) else { return Ok(()) };
@@ -161,10 +161,10 @@ mod tests {
 
     /// Runs `text` in the shell. Returns its output, or how it failed.
     fn run(text: &str) -> Result<String, String> {
-        let (judge, wrapped) = Judge::of_shell_command(text);
+        let (exit_checker, wrapped) = ExitChecker::for_shell_command(text);
         let output = Command::new("/bin/sh").args(["-c", &wrapped]).output().unwrap();
         let stderr = Stderr::read(&*output.stderr).unwrap();
-        judge.judge(output.status, &stderr).map_err(|failure| failure.status)?;
+        exit_checker.check(output.status, &stderr).map_err(|failure| failure.status)?;
         Ok(String::from_utf8(output.stdout).unwrap())
     }
 

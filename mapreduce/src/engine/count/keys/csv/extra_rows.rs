@@ -125,7 +125,7 @@ fn is_row_count(row: &[u8]) -> bool {
 
 /// The warning if `row`, which is skipped as a row of totals, could well be data, such as the row
 /// of a company named Total.
-pub(super) fn doubt_about(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
+pub(super) fn warning_for(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
     let is_header = layout.header.is_some_and(|header| header.matches(row));
     if is_header || classify(row, layout) != Some(TOTALS) {
         return None;
@@ -156,7 +156,7 @@ pub(super) fn find_near_ends(text: &[u8], layout: CsvLayout) -> Option<(usize, &
 
 impl HeaderMark {
     /// The mark of the header `row`.
-    pub(super) fn of(row: &[u8], names: NamesMark) -> Self {
+    pub(super) fn new(row: &[u8], names: NamesMark) -> Self {
         let row = row.trim_ascii_end();
         Self { bytes: row.len(), checksum: crc32fast::hash(row), names }
     }

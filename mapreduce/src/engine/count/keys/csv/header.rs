@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::dialect::{self, NO_DELIMITER, Row, Sample};
 use super::extra_rows::{continues_header, looks_like_header};
-use crate::engine::count::block::{CsvLayout, Flaw, HeaderMark, NamesMark};
+use crate::engine::count::block::{CsvLayout, HeaderMark, InputProblem, NamesMark};
 use crate::engine::count::keys::lines::{DELIMITERS, delimiter_option, excerpt};
 use crate::engine::count::reading::Reading;
 use crate::engine::spelling::is_same_name;
@@ -110,7 +110,7 @@ pub(in super::super) fn find_table(
     column: &Column,
     delimiter: Option<u8>,
     reading: &Reading,
-) -> Result<Option<Table>, Flaw> {
+) -> Result<Option<Table>, InputProblem> {
     let (announced, skipped) = announced_delimiter(text).unzip();
     let skipped = skipped.unwrap_or(0);
     let samples = Samples::new(&text[skipped..], delimiter.or(announced), reading);
@@ -125,7 +125,7 @@ pub(in super::super) fn find_table(
         return Ok(None);
     }
 
-    let mut table = samples.find(column).map_err(|why| Flaw { at: skipped, why })?;
+    let mut table = samples.find(column).map_err(|why| InputProblem { at: skipped, why })?;
     table.rows_start += skipped;
     for layout in &mut table.layouts {
         layout.is_data_only = reading.is_data_only;
@@ -330,8 +330,8 @@ impl<'a> Samples<'a> {
         let header = &rows[0];
         table.rows_start = header.end;
         let layout = &mut table.layouts[0];
-        let names = NamesMark::of(header, layout.column);
-        layout.header = Some(HeaderMark::of(self.text_of(header), names));
+        let names = NamesMark::new(header, layout.column);
+        layout.header = Some(HeaderMark::new(self.text_of(header), names));
         let name = header.cells().nth(layout.column).map(Cow::into_owned);
         let name = name.filter(|name| !name.is_empty() && !self.is_data_only);
         table.column_names = name.map(|name| vec![name]);

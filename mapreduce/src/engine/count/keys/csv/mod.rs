@@ -18,7 +18,7 @@ pub(super) use self::header::find_table;
 pub(super) use self::split::replace_lone_returns;
 use self::split::{FieldEnds, each_field, unquoted};
 use super::lines::{self, without_return};
-use crate::engine::count::block::{Block, CsvLayout, CsvSyntax, Flaw};
+use crate::engine::count::block::{Block, CsvLayout, CsvSyntax, InputProblem};
 use crate::engine::count::reading::Reading;
 use crate::engine::simd;
 
@@ -50,7 +50,11 @@ pub(super) fn last_end(text: &[u8], syntax: CsvSyntax) -> Option<usize> {
 
 /// Appends the spans of the counted columns, row by row. Returns the rows that may have been
 /// misread.
-pub(super) fn find(block: &mut Block, reading: &Reading, spans: &mut Vec<u32>) -> Vec<Flaw> {
+pub(super) fn find(
+    block: &mut Block,
+    reading: &Reading,
+    spans: &mut Vec<u32>,
+) -> Vec<InputProblem> {
     let layouts = block.layout.csv.clone();
     if let [layout] = layouts[..] {
         return find_column(block, layout, reading, spans);
@@ -84,7 +88,7 @@ fn find_column(
     layout: CsvLayout,
     reading: &Reading,
     spans: &mut Vec<u32>,
-) -> Vec<Flaw> {
+) -> Vec<InputProblem> {
     let text = block.text();
 
     let mut picker = ColumnPicker::new(text, layout, spans);
@@ -134,7 +138,7 @@ fn find_column(
     }
 
     let suspects = odd_row.into_iter().chain(swallowed.flatten());
-    suspects.map(|(at, why)| Flaw { at, why: why.to_owned() }).collect()
+    suspects.map(|(at, why)| InputProblem { at, why: why.to_owned() }).collect()
 }
 
 /// Receives every field, and keeps the spans of those in one column.
@@ -195,7 +199,7 @@ impl<'a> ColumnPicker<'a> {
     /// Ends the current row at the line feed `end`, and keeps only the first `span_numbers`.
     fn skip_row(&mut self, end: usize, span_numbers: usize) {
         let row = self.text[self.row_start..end].trim_ascii_end();
-        if let Some(doubt) = extra_rows::doubt_about(row, self.layout) {
+        if let Some(doubt) = extra_rows::warning_for(row, self.layout) {
             self.odd_row.get_or_insert((self.row_start, doubt));
         }
 

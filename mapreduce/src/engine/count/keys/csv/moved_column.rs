@@ -17,7 +17,7 @@ const EXAMINED_LINES_MAX: usize = 32;
 
 impl NamesMark {
     /// The mark of `header`, whose `column` is counted.
-    pub(super) fn of(header: &Row, column: usize) -> Self {
+    pub(super) fn new(header: &Row, column: usize) -> Self {
         let mut mark = Self::default();
         for (at, name) in header.cells().enumerate() {
             mark.filter |= filter_bits(&name);

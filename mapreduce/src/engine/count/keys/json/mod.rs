@@ -19,7 +19,7 @@ pub use self::path::EACH_ELEMENT;
 use self::records::Records;
 pub(super) use self::records::{framing, last_end};
 use super::lines::excerpt;
-use crate::engine::count::block::{Block, Flaw, Found, JsonFraming};
+use crate::engine::count::block::{Block, Found, InputProblem, JsonFraming};
 use crate::engine::count::reading::Reading;
 use crate::engine::spelling::is_same_name;
 
@@ -44,7 +44,7 @@ pub(super) fn find(
     path: &[String],
     reading: &Reading,
     spans: &mut Vec<u32>,
-) -> Result<Found, Flaw> {
+) -> Result<Found, InputProblem> {
     let text = block.text();
     let framing = block.layout.json;
     let mut search = Search::new(path, reading);
@@ -69,18 +69,18 @@ pub(super) fn find(
         });
         let Err(error) = added else { continue };
 
-        let flaw = || flaw(text, record.start, &error);
+        let problem = || problem(text, record.start, &error);
         if !records::can_skip(&text[record.clone()], framing) {
-            return Err(flaw());
+            return Err(problem());
         }
         if !reading.skips_bad_records {
-            let Flaw { at, why } = flaw();
+            let InputProblem { at, why } = problem();
             let why = format!("{why}; --skip-bad-records counts the other records");
-            return Err(Flaw { at, why });
+            return Err(InputProblem { at, why });
         }
         spans.truncate(before.0);
         rewritten.truncate(before.1);
-        skipped.get_or_insert_with(|| (flaw(), 0)).1 += 1;
+        skipped.get_or_insert_with(|| (problem(), 0)).1 += 1;
     }
 
     let suspects = search.suspects;
@@ -102,7 +102,7 @@ struct Search<'a> {
     /// The number of records that were searched for a misspelt name.
     searched_records: usize,
     /// The first record for each warning.
-    suspects: Vec<Flaw>,
+    suspects: Vec<InputProblem>,
 }
 
 impl<'a> Search<'a> {
@@ -146,7 +146,7 @@ impl<'a> Search<'a> {
 
     fn warn(&mut self, at: usize, why: &str) {
         if !self.suspects.iter().any(|old| old.why == why) {
-            self.suspects.push(Flaw { at, why: why.to_owned() });
+            self.suspects.push(InputProblem { at, why: why.to_owned() });
         }
     }
 }
@@ -239,10 +239,10 @@ fn compact(json: &str) -> String {
 }
 
 /// Returns the position and the message for an error in the record that begins at `record_start`.
-fn flaw(text: &[u8], record_start: usize, error: &serde_json::Error) -> Flaw {
+fn problem(text: &[u8], record_start: usize, error: &serde_json::Error) -> InputProblem {
     if error.is_eof() {
         let why = "the JSON value does not end on its line; `jq -c .` writes each on one line";
-        return Flaw { at: record_start, why: why.to_owned() };
+        return InputProblem { at: record_start, why: why.to_owned() };
     }
 
     // The error counts lines and columns from the beginning of the record.
@@ -255,5 +255,5 @@ fn flaw(text: &[u8], record_start: usize, error: &serde_json::Error) -> Flaw {
     let cause = message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause);
     let why =
         format!("it is not JSON: {cause} at character {} of `{}`", error.column(), excerpt(line));
-    Flaw { at: line_start, why }
+    InputProblem { at: line_start, why }
 }

@@ -12,7 +12,7 @@ use oarlock_sync::threads::{ScopedJoinHandle, Thread};
 pub(super) use self::process_groups::ProcessGroups;
 use super::check::check_program_file;
 use super::stderr::Stderr;
-use super::verdict::{CommandFailure, Judge};
+use super::verdict::{CommandFailure, ExitChecker};
 
 /// The variables that name the file that a map command reads, in later and earlier Hadoop versions.
 const INPUT_FILE_VARIABLES: [&str; 2] = ["mapreduce_map_input_file", "map_input_file"];
@@ -46,7 +46,7 @@ pub(super) struct Launcher {
     /// Environment variables that the command gets in addition to those of this process.
     environment: Vec<(String, String)>,
     executable: Executable,
-    judge: Judge,
+    exit_checker: ExitChecker,
 }
 
 enum Executable {
@@ -59,18 +59,18 @@ enum Executable {
 impl Launcher {
     pub(super) fn new(text: &str, folder: &Path, environment: &[(String, String)]) -> Self {
         let path = folder.join(text);
-        let (judge, executable) = if path.is_file() {
-            (Judge::default(), Executable::File(std::path::absolute(&path).unwrap_or(path)))
+        let (exit_checker, executable) = if path.is_file() {
+            (ExitChecker::default(), Executable::File(std::path::absolute(&path).unwrap_or(path)))
         } else {
-            let (judge, wrapped) = Judge::of_shell_command(text);
-            (judge, Executable::Shell(wrapped))
+            let (exit_checker, wrapped) = ExitChecker::for_shell_command(text);
+            (exit_checker, Executable::Shell(wrapped))
         };
         Self {
             text: text.to_owned(),
             folder: folder.to_owned(),
             environment: environment.to_vec(),
             executable,
-            judge,
+            exit_checker,
         }
     }
 
@@ -107,7 +107,7 @@ impl Launcher {
         let status = groups.wait(&mut child)?;
 
         let stderr = stderr?;
-        self.judge.judge(status, &stderr).map_err(RunError::Command)?;
+        self.exit_checker.check(status, &stderr).map_err(RunError::Command)?;
         Ok(stderr)
     }
 
