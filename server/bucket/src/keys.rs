@@ -12,16 +12,16 @@ const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SES
 /// standard AWS credentials file.
 pub(crate) fn find(named: Option<&Path>) -> Result<Credentials, String> {
     if let Some(path) = named {
-        return of_file(path);
+        return from_file(path);
     }
-    if let Some(keys) = of_values(NAMES.map(|name| variable(&[name]))) {
+    if let Some(keys) = from_values(NAMES.map(|name| variable(&[name]))) {
         return Ok(keys);
     }
 
     let at_home = || Some(Path::new(&variable(&["HOME"])?).join(".aws/credentials"));
     let usual = variable(&["AWS_SHARED_CREDENTIALS_FILE"]).map(PathBuf::from);
     match usual.or_else(|| at_home().filter(|path| path.exists())) {
-        Some(path) => of_file(&path),
+        Some(path) => from_file(&path),
         None => Err(format!(
             "there are no keys; set {} and {}, or give --s3-keys-file",
             NAMES[0], NAMES[1]
@@ -29,7 +29,7 @@ pub(crate) fn find(named: Option<&Path>) -> Result<Credentials, String> {
     }
 }
 
-fn of_file(path: &Path) -> Result<Credentials, String> {
+fn from_file(path: &Path) -> Result<Credentials, String> {
     let name = path.display();
     let text =
         read_text(path).map_err(|error| format!("cannot read the keys in {name}: {error}"))?;
@@ -58,10 +58,10 @@ fn parse(text: &str, profile: &str) -> Option<Credentials> {
             }
         }
     }
-    of_values(values)
+    from_values(values)
 }
 
-fn of_values([id, secret, token]: [Option<String>; 3]) -> Option<Credentials> {
+fn from_values([id, secret, token]: [Option<String>; 3]) -> Option<Credentials> {
     Some(match token {
         Some(token) => Credentials::new_with_token(id?, secret?, token),
         None => Credentials::new(id?, secret?),

@@ -311,16 +311,19 @@ pub(super) fn ask_all<T: Wire + Send + 'static>(
     question: &impl Wire,
     done: impl FnOnce(BTreeMap<u64, T>) + Send + 'static,
 ) {
-    let gathering =
-        Gathering { answers: BTreeMap::new(), done: Some(Box::new(done)), _ends: peers.clone() };
-    let gathering = Arc::new(parking_lot::Mutex::new(gathering));
+    let pending = PendingReplies {
+        answers: BTreeMap::new(),
+        done: Some(Box::new(done)),
+        _ends: peers.clone(),
+    };
+    let pending = Arc::new(parking_lot::Mutex::new(pending));
 
     for (&peer, end) in peers {
-        let gathering = Arc::clone(&gathering);
+        let pending = Arc::clone(&pending);
         let args = codec::encode(question).expect("a few numbers fit");
         let on_reply = Completion::new(move |bytes| {
             if let Some(answer) = bytes.and_then(|bytes| codec::decode(&bytes).ok()) {
-                gathering.lock().answers.insert(peer.node().0, answer);
+                pending.lock().answers.insert(peer.node().0, answer);
             }
         });
         end.start_inquiry(method, args, on_reply);
@@ -331,7 +334,7 @@ type OnAnswers<T> = Box<dyn FnOnce(BTreeMap<u64, T>) + Send>;
 
 /// The replies collected so far. Each call in flight holds a reference. When the last reference is dropped, `done` is
 /// called with the replies.
-struct Gathering<T> {
+struct PendingReplies<T> {
     answers: BTreeMap<u64, T>,
     done: Option<OnAnswers<T>>,
     /// Keeps the connections open. Raft drops its own `End` when a member's address changes, which would fail the call
@@ -339,7 +342,7 @@ struct Gathering<T> {
     _ends: Peers,
 }
 
-impl<T> Drop for Gathering<T> {
+impl<T> Drop for PendingReplies<T> {
     fn drop(&mut self) {
         if let Some(done) = self.done.take() {
             done(std::mem::take(&mut self.answers));

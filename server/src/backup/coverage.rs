@@ -19,7 +19,7 @@ impl Obstacle {
         }
     }
 
-    pub(super) fn cure(self) -> &'static str {
+    pub(super) fn advice(self) -> &'static str {
         match self {
             Self::Changing => "try again when that is done",
             Self::NoMajority => "you can copy a stopped node's directory instead",
@@ -39,12 +39,12 @@ pub(super) fn has_leader(cluster: &ClusterStatus) -> bool {
 /// The nodes with a healthy replica, in order of preference: the node that was asked comes first, and the leader last.
 pub(super) fn donors(cluster: &ClusterStatus) -> Vec<u64> {
     let voters = cluster.members.iter().filter(|member| member.role == MemberRole::Voter);
-    let mut sound: Vec<&NodeStatus> = voters.filter_map(sound_status).collect();
-    sound.sort_by_key(|it| (it.id.0 != cluster.asked, it.leader == Some(it.id)));
-    sound.iter().map(|status| status.id.0).collect()
+    let mut healthy: Vec<&NodeStatus> = voters.filter_map(healthy_status).collect();
+    healthy.sort_by_key(|it| (it.id.0 != cluster.asked, it.leader == Some(it.id)));
+    healthy.iter().map(|status| status.id.0).collect()
 }
 
-fn sound_status(member: &MemberReport) -> Option<&NodeStatus> {
+fn healthy_status(member: &MemberReport) -> Option<&NodeStatus> {
     member.status.as_ref().filter(|status| status.trouble.is_none())
 }
 
@@ -52,7 +52,7 @@ fn sound_status(member: &MemberReport) -> Option<&NodeStatus> {
 pub(super) fn needed_index(cluster: &ClusterStatus) -> Result<u64, Obstacle> {
     let roles: Vec<_> = cluster.members.iter().map(|member| (member.id, member.role)).collect();
     let witness = |member| {
-        let status = sound_status(member)?;
+        let status = healthy_status(member)?;
         let role = |it: &MemberStatus| (it.id.0, it.role);
         let agrees = voters(status.members.iter().map(role)).eq(voters(roles.iter().copied()));
         Some(Witness { last_index: status.last_index, agrees })

@@ -452,7 +452,7 @@ fn candidates(cluster: &ClusterStatus, group: Option<GroupId>) -> Vec<Option<u64
 fn why_not_begun(cluster: &ClusterStatus, group: Option<GroupId>) -> Error {
     let needed = needed_index(cluster);
     let why = match (needed, further(group)) {
-        (Err(obstacle), None) => format!("{}; {}", obstacle.cause(), obstacle.cure()),
+        (Err(obstacle), None) => format!("{}; {}", obstacle.cause(), obstacle.advice()),
         (Err(obstacle), Some(group)) => {
             format!("{group}: {}; see `oarlock health`", obstacle.cause())
         }

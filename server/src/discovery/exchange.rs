@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::report::{Replies, Report, peer_of};
 use crate::admin::messages::serves_clients;
 use crate::config::ListedMembers;
-use crate::health::picture::Listing;
+use crate::health::view::Listing;
 
 /// Takes the caller's [`Report`], and replies with the receiver's.
 const MEET: Method = Method::urgent("Discovery.Meet");

@@ -21,12 +21,12 @@ const BACKUP_GRACE: Duration = Duration::from_secs(60);
 #[expect(clippy::cast_precision_loss, reason = "a Unix time in seconds has far fewer than 52 bits")]
 pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut Notes) {
     let Some(every) = schedule.every else { return };
-    let standing = schedule.standing();
+    let schedule_state = schedule.schedule_state();
     notes.gauges.extend([
         Gauge {
             name: "backup_last_success_timestamp_seconds",
             help: "When the newest scheduled backup of any node began; 0 if none is known",
-            value: standing.newest.unwrap_or(0) as f64,
+            value: schedule_state.newest.unwrap_or(0) as f64,
         },
         Gauge {
             name: "backup_period_seconds",
@@ -36,21 +36,21 @@ pub(crate) fn note(me: u64, schedule: &Schedule, uptime: Duration, notes: &mut N
         Gauge {
             name: "backup_failed",
             help: "Whether this node's last attempt at a scheduled backup has failed",
-            value: standing.error.is_some().into(),
+            value: schedule_state.error.is_some().into(),
         },
     ]);
 
     note_archive(me, schedule, every, notes);
     note_place(me, schedule, notes);
     let age_of = |began| (UNIX_EPOCH + Duration::from_secs(began)).elapsed().unwrap_or_default();
-    if is_overdue(standing.newest.map(age_of), uptime, every) {
+    if is_overdue(schedule_state.newest.map(age_of), uptime, every) {
         let sentence = format!("Node {me} knows of no scheduled backup from the last two periods.");
         let cure = "The nodes' logs say what a backup waits for. If one takes that long, raise --backup-every.";
         notes
             .findings
             .push(Finding { node: Some(me), ..Finding::new(Kind::BackupOverdue, sentence, cure) });
     }
-    if let Some(error) = standing.error {
+    if let Some(error) = schedule_state.error {
         let sentence = format!("A scheduled backup has failed at node {me}: {error}.");
         let cure = "The node retries automatically, and other nodes take over meanwhile. If its disk or its bucket \
              is the cause, check its --backup-dir.";

@@ -39,7 +39,7 @@ impl Holder {
     }
 
     /// The advice for the operator, as part of a sentence.
-    pub(crate) fn cure(self) -> &'static str {
+    pub(crate) fn advice(self) -> &'static str {
         match self {
             Self::Node | Self::Intermediate | Self::Spare => {
                 "renew its files, --tls-cert and --tls-key"
@@ -73,8 +73,10 @@ pub(crate) fn note(me: u64, expiry: Expiry, now: SystemTime, notes: &mut Notes) 
     };
     let end = humantime::format_rfc3339_seconds(expires_at.max(SystemTime::UNIX_EPOCH));
     let sentence = format!("The {} of node {me} {verb} at {end}.", expiry.of.noun());
-    let cure =
-        format!("{}. The node reloads the files without a restart.", capitalized(expiry.of.cure()));
+    let cure = format!(
+        "{}. The node reloads the files without a restart.",
+        capitalized(expiry.of.advice())
+    );
     notes.findings.push(Finding { severity, ..Finding::new(kind, sentence, cure) });
 }
 

@@ -104,7 +104,7 @@ impl Finding {
 
     /// Returns the same finding with a command for the operator to run.
     #[must_use]
-    pub fn typing(self, command: impl Into<String>) -> Self {
+    pub fn with_command(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
     }
 }

@@ -1,10 +1,10 @@
 //! The health of a cluster, as one node sees it.
 //!
 //! Once a second, each node asks the others for a report (see the module `reports`). The latest reports and the node's
-//! own current state form its *picture* of the cluster. A pure function turns the picture into *findings*, a verdict on
+//! own current state form its *view* of the cluster. A pure function turns the view into *findings*, a verdict on
 //! whether a node can be stopped safely, and the node's readiness. `oarlock health`, the HTTP endpoints and the front
 //! end's `INFO`, `CLUSTER` and `SENTINEL` all use the result of that function, so they agree with each other. Reading
-//! that result never waits for another node. Neither Raft nor the execution of a command on data depends on the picture.
+//! that result never waits for another node. Neither Raft nor the execution of a command on data depends on the view.
 //! The front end does use it to send Sentinel clients and subscribers away from a node that is cut off from a leader.
 //!
 //! To add a finding, give it a `Kind` in `finding.rs`, and a rule, a message and advice in `rules`. Test it in
@@ -13,12 +13,12 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `monitor` | updates the node's picture with each round of reports |
+//! | `monitor` | updates the node's view with each round of reports |
 //! | `peers` | keeps the other nodes' latest reports |
 //! | `calls` | the calls by which a tool asks for the health, or for a node's turn to stop |
 //! | `trends` | tracks how long a fault has lasted |
-//! | `picture` | what a node knows about all members of all groups |
-//! | `rules` | the pure function from a picture to the health |
+//! | `view` | what a node knows about all members of all groups |
+//! | `rules` | the pure function from a view to the health |
 //! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
 //! | `stop_turn` | makes nodes that are about to be stopped take turns |
 //! | `gateways`, `restorable` | the connected gateways, and what the backups can restore |
@@ -35,9 +35,9 @@ pub(crate) mod monitor;
 pub(crate) mod other_cluster;
 pub(crate) mod pause;
 pub(crate) mod peers;
-pub(crate) mod picture;
 pub mod restorable;
 mod rules;
 mod set_aside;
 mod stop_turn;
 mod trends;
+pub(crate) mod view;

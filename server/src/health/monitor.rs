@@ -23,14 +23,14 @@ use super::assessment::Health;
 use super::finding::Finding;
 use super::gateways::Gateway;
 use super::peers::Peers;
-use super::picture::{
-    Contact, Integrity, Listing, MemberReport, NodeReport, Picture, Resources, StopStage,
-};
 use super::restorable::Restorable;
 use super::rules::{DEAD_AFTER, assess, is_cut_off};
 use super::set_aside;
 use super::stop_turn::StopTurn;
 use super::trends::Trends;
+use super::view::{
+    ClusterView, Contact, Integrity, Listing, MemberReport, NodeReport, Resources, StopStage,
+};
 use crate::reports::rounds::Rounds;
 
 /// At most this many health requests wait for the next round. Additional ones are answered from the last round.
@@ -110,7 +110,7 @@ impl Monitor {
             move || monitor.health().for_redis_clients()
         };
         let monitor = Arc::clone(self);
-        front.follow_health(summary, move || is_cut_off(&monitor.picture_with_trends()));
+        front.follow_health(summary, move || is_cut_off(&monitor.view_with_trends()));
 
         let advice = set_aside::advice(self.me, &dir);
         self.add_source(move |notes| notes.advice.extend(advice()));
@@ -164,14 +164,14 @@ impl Monitor {
 
     /// The health of the cluster, as far as this node knows it now.
     pub(crate) fn health(&self) -> Health {
-        assess(&self.picture_with_trends())
+        assess(&self.view_with_trends())
     }
 
-    fn picture_with_trends(&self) -> Picture {
+    fn view_with_trends(&self) -> ClusterView {
         let now = Instant::now();
-        let mut picture = self.picture(now);
-        self.trends.lock().add_to(&mut picture, now);
-        picture
+        let mut view = self.view(now);
+        self.trends.lock().add_to(&mut view, now);
+        view
     }
 
     /// Like [`health`](Self::health), with what only tools and the console show: the gateways, and the backups.
@@ -279,20 +279,20 @@ impl Monitor {
         }
     }
 
-    /// The picture without its trends.
-    fn picture(&self, now: Instant) -> Picture {
+    /// The view without its trends.
+    fn view(&self, now: Instant) -> ClusterView {
         let mut nodes = self.peers.contacts(now);
         nodes.insert(self.me, Contact::Answers(Arc::new(self.own_report())));
         let unused_id = self.groups.first().replicated().raft().configuration().unused_id().0;
         let has_member_list = self.has_member_list.load(Ordering::Relaxed);
         let is_out_of_step = !Store::is_in_step(&*self.groups.first().client());
-        Picture {
+        ClusterView {
             me: self.me,
             unused_id,
             has_member_list,
             is_out_of_step,
             nodes,
-            ..Picture::default()
+            ..ClusterView::default()
         }
     }
 
@@ -307,13 +307,13 @@ impl Monitor {
     pub(crate) fn end_round(&self, began: Instant, askers: Vec<ReplySlot>) {
         self.peers.end_round(began);
         let now = Instant::now();
-        let mut picture = self.picture(now);
-        self.trends.lock().observe(&picture, self.groups.is_moving(), began);
-        let overview = self.overview(&picture);
+        let mut view = self.view(now);
+        self.trends.lock().observe(&view, self.groups.is_moving(), began);
+        let overview = self.overview(&view);
         self.trends.lock().observe_reconciliation(overview, began);
 
-        self.trends.lock().add_to(&mut picture, now);
-        self.stop_turn.lock().advance(&picture, now);
+        self.trends.lock().add_to(&mut view, now);
+        self.stop_turn.lock().advance(&view, now);
 
         if !askers.is_empty() {
             let health = serde_json::to_vec(&self.full_health()).ok();
@@ -324,10 +324,10 @@ impl Monitor {
     }
 
     /// The controller's overview, if it looks after the replicas of any group.
-    fn overview(&self, picture: &Picture) -> Option<Overview> {
+    fn overview(&self, view: &ClusterView) -> Option<Overview> {
         let reconciles =
             self.groups.first().level() >= Level::TWO && self.groups.slot_counts().len() > 1;
-        let answering = picture.reports().map(|(node, _)| PeerId(node)).collect();
+        let answering = view.reports().map(|(node, _)| PeerId(node)).collect();
         reconciles.then(|| self.groups.overview_knowing(&answering))
     }
 

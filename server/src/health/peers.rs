@@ -8,7 +8,7 @@ use std::time::Instant;
 use oarlock_kvserver::NodeStatus;
 use parking_lot::Mutex;
 
-use super::picture::{Contact, MemberReport, NodeReport};
+use super::view::{Contact, MemberReport, NodeReport};
 
 /// The latest replies of the other nodes. A reply is used whenever it arrives, even after its round has ended.
 #[derive(Clone, Debug, Default)]
@@ -131,7 +131,7 @@ impl Peer {
 
         Contact::Answers(self.report.clone().unwrap_or_else(|| {
             let member = |(group, status): (&u64, &NodeStatus)| {
-                (*group, MemberReport::of_status(status.clone()))
+                (*group, MemberReport::from_status(status.clone()))
             };
             let members = self.statuses.iter().map(member).collect();
             Arc::new(NodeReport { members, ..NodeReport::default() })

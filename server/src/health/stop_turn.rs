@@ -14,8 +14,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::picture::{Contact, Picture, StopStage};
 use super::rules::assess;
+use super::view::{ClusterView, Contact, StopStage};
 
 /// A node forgets a stop request that the tool has not repeated for this long. The tool polls four times per second.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
@@ -84,47 +84,46 @@ impl StopTurn {
     /// Advances the pending request by one stage at most, unless the whole cluster is shutting down.
     ///
     /// Call this once at the end of each round of reports, so that a complete round separates a claim from its grant.
-    pub(super) fn advance(&mut self, picture: &Picture, now: Instant) {
+    pub(super) fn advance(&mut self, view: &ClusterView, now: Instant) {
         self.forget_old(now);
         let Some(stop) = &mut self.asked else { return };
 
-        let all_ask = picture.reports().all(|(_, report)| report.asks_to_stop);
+        let all_ask = view.reports().all(|(_, report)| report.asks_to_stop);
         stop.all_ask_since = all_ask.then(|| stop.all_ask_since.unwrap_or(now));
         stop.is_of_all = stop.all_ask_since.is_some_and(|since| now >= since + ALL_ASK_FOR)
-            && are_silent_nodes_absent(picture);
-        stop.stage =
-            if stop.is_of_all { StopStage::Granted } else { next_stage(stop.stage, picture) };
+            && are_silent_nodes_absent(view);
+        stop.stage = if stop.is_of_all { StopStage::Granted } else { next_stage(stop.stage, view) };
     }
 }
 
-fn next_stage(stage: StopStage, picture: &Picture) -> StopStage {
+fn next_stage(stage: StopStage, view: &ClusterView) -> StopStage {
     use StopStage::{Claimed, Granted, Waiting};
 
     let claims = |_, stage| stage != Waiting;
-    let goes_first = |node, stage| stage == Granted || (stage == Claimed && node < picture.me);
+    let goes_first = |node, stage| stage == Granted || (stage == Claimed && node < view.me);
     match stage {
-        Waiting if is_spare_without(picture, claims) => Claimed,
-        Claimed | Granted if is_spare_without(picture, claims) => Granted,
-        Claimed | Granted if is_spare_without(picture, goes_first) => Claimed,
+        Waiting if is_spare_without(view, claims) => Claimed,
+        Claimed | Granted if is_spare_without(view, claims) => Granted,
+        Claimed | Granted if is_spare_without(view, goes_first) => Claimed,
         _ => Waiting,
     }
 }
 
 /// Whether every node that this one cannot reach has been unreachable for `ABSENT_AFTER`, and is unreachable from all
 /// other nodes too.
-fn are_silent_nodes_absent(picture: &Picture) -> bool {
-    picture.nodes.iter().all(|(node, contact)| match contact {
+fn are_silent_nodes_absent(view: &ClusterView) -> bool {
+    view.nodes.iter().all(|(node, contact)| match contact {
         Contact::Answers(_) => true,
         Contact::Silent(time) => {
-            *time >= ABSENT_AFTER && picture.reports().all(|(_, it)| it.misses(*node) == Some(true))
+            *time >= ABSENT_AFTER && view.reports().all(|(_, it)| it.misses(*node) == Some(true))
         }
     })
 }
 
 /// Whether this node may be stopped together with the nodes for which `stops` holds.
-fn is_spare_without(picture: &Picture, stops: impl Fn(u64, StopStage) -> bool) -> bool {
-    let mut picture = picture.clone();
-    for (&node, contact) in &mut picture.nodes {
+fn is_spare_without(view: &ClusterView, stops: impl Fn(u64, StopStage) -> bool) -> bool {
+    let mut view = view.clone();
+    for (&node, contact) in &mut view.nodes {
         if let Contact::Answers(report) = contact
             && report.stop_stage.is_some_and(|stage| stops(node, stage))
         {
@@ -132,7 +131,7 @@ fn is_spare_without(picture: &Picture, stops: impl Fn(u64, StopStage) -> bool) -
         }
     }
 
-    let health = assess(&picture);
-    let is_member = health.nodes.iter().any(|node| node.id == picture.me);
-    !is_member || health.verdict.may_stop.contains(&picture.me)
+    let health = assess(&view);
+    let is_member = health.nodes.iter().any(|node| node.id == view.me);
+    !is_member || health.verdict.may_stop.contains(&view.me)
 }

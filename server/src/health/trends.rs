@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use oarlock_kvserver::MemberRole;
 use oarlock_shards::node::Overview;
 
-use super::picture::{Picture, Reconciliation, Release, Trend};
+use super::view::{ClusterView, Reconciliation, Release, Trend};
 
 /// A member lags if it has not applied what another member had applied this long ago.
 const LAG_MAX: Duration = Duration::from_secs(3);
@@ -16,7 +16,7 @@ const LAG_ENTRIES_MAX: u64 = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct Trends {
-    groups: BTreeMap<u64, GroupPast>,
+    groups: BTreeMap<u64, GroupHistory>,
     /// During a slot migration: the number of slots of each group, and since when those numbers have not changed.
     moving: Option<(BTreeMap<u64, usize>, Instant)>,
     /// The slot ranges that had been released but not yet taken over in the last round, and since when.
@@ -26,7 +26,7 @@ pub(super) struct Trends {
 }
 
 #[derive(Debug, Default)]
-struct GroupPast {
+struct GroupHistory {
     /// The highest applied index of each round, the oldest first. Only the first may be older than
     /// [`LAG_MAX`].
     applied: VecDeque<(Instant, u64)>,
@@ -37,18 +37,18 @@ struct GroupPast {
 
 impl Trends {
     /// Records the cluster view from the round of reports that started at `began`.
-    pub(super) fn observe(&mut self, picture: &Picture, is_moving: bool, began: Instant) {
-        let slots = picture.slots();
+    pub(super) fn observe(&mut self, view: &ClusterView, is_moving: bool, began: Instant) {
+        let slots = view.slots();
         self.groups.retain(|group, _| slots.contains_key(group));
         for &group in slots.keys() {
-            self.groups.entry(group).or_default().observe(picture, group, began);
+            self.groups.entry(group).or_default().observe(view, group, began);
         }
 
         let with_beginning = |release: Release| {
             let since = self.open_since(&release).unwrap_or(began);
             (release, since)
         };
-        self.open_releases = picture.open_releases().into_iter().map(with_beginning).collect();
+        self.open_releases = view.open_releases().into_iter().map(with_beginning).collect();
 
         let unchanged = self.moving.take().filter(|(earlier, _)| *earlier == slots);
         self.moving = is_moving.then(|| unchanged.unwrap_or((slots, began)));
@@ -68,28 +68,28 @@ impl Trends {
         });
     }
 
-    /// Adds the trends to a picture that was taken at `now`.
-    pub(super) fn add_to(&self, picture: &mut Picture, now: Instant) {
+    /// Adds the trends to a view that was taken at `now`.
+    pub(super) fn add_to(&self, view: &mut ClusterView, now: Instant) {
         let age = |since: Instant| now.saturating_duration_since(since);
-        let trend = |past: &GroupPast| Trend {
+        let trend = |past: &GroupHistory| Trend {
             due_index: past.due_index,
             changing_for: past.changing_since.map(age).unwrap_or_default(),
             leaderless_for: past.leaderless_since.iter().map(|(it, at)| (*it, age(*at))).collect(),
         };
-        picture.trends = self.groups.iter().map(|(group, past)| (*group, trend(past))).collect();
-        picture.move_stalled_for = self.moving.as_ref().map(|it| age(it.1)).unwrap_or_default();
+        view.trends = self.groups.iter().map(|(group, past)| (*group, trend(past))).collect();
+        view.move_stalled_for = self.moving.as_ref().map(|it| age(it.1)).unwrap_or_default();
         let with_age =
             |release: Release| self.open_since(&release).map(|since| (release, age(since)));
-        picture.ownerless_for = picture.open_releases().into_iter().filter_map(with_age).collect();
-        picture.reconciliation = self.reconciliation.as_ref().map(|(overview, since)| {
+        view.ownerless_for = view.open_releases().into_iter().filter_map(with_age).collect();
+        view.reconciliation = self.reconciliation.as_ref().map(|(overview, since)| {
             Reconciliation { overview: overview.clone(), unchanged_for: age(*since) }
         });
     }
 }
 
-impl GroupPast {
-    fn observe(&mut self, picture: &Picture, group: u64, began: Instant) {
-        let statuses = || picture.statuses(group);
+impl GroupHistory {
+    fn observe(&mut self, view: &ClusterView, group: u64, began: Instant) {
+        let statuses = || view.statuses(group);
         let is_old = |(at, _): &(Instant, u64)| began.saturating_duration_since(*at) >= LAG_MAX;
         let applied = statuses().map(|status| status.last_applied).max().unwrap_or(0);
         // A round in which no other member replied says nothing about the group's progress.

@@ -24,7 +24,7 @@ pub(crate) fn open(address: &str, gateway: &RunningGateway) -> Result<Accepting,
             Some(trouble) => Response::text(UNAVAILABLE, &format!("{}.", capitalized(&trouble))),
             None => Response::text("200 OK", "The gateway reaches a leader of every group."),
         },
-        ("/metrics", figures) => metrics::of_gateway(figures, front.figures()),
+        ("/metrics", figures) => metrics::for_gateway(figures, front.figures()),
         _ => {
             Response::text("404 Not Found", "The available paths are /livez, /readyz and /metrics.")
         }

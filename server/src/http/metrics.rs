@@ -40,7 +40,7 @@ struct Starting(&'static str);
 
 /// The metrics of a gateway.
 #[derive(Debug)]
-struct OfGateway(GatewayFigures, FrontEndFigures);
+struct GatewayMetrics(GatewayFigures, FrontEndFigures);
 
 /// This node's replica of one group.
 #[derive(Debug)]
@@ -89,13 +89,13 @@ fn verified_index(server: &KvServer) -> Option<u64> {
 }
 
 /// Builds the `/metrics` response of a node that is not serving yet. `reason` says what it is waiting for.
-pub(super) fn of_starting_node(reason: &'static str) -> Response {
+pub(super) fn for_starting_node(reason: &'static str) -> Response {
     respond(Starting(reason))
 }
 
 /// Builds the `/metrics` response of a gateway.
-pub(super) fn of_gateway(gateway: GatewayFigures, front: FrontEndFigures) -> Response {
-    respond(OfGateway(gateway, front))
+pub(super) fn for_gateway(gateway: GatewayFigures, front: FrontEndFigures) -> Response {
+    respond(GatewayMetrics(gateway, front))
 }
 
 fn respond(collector: impl Collector) -> Response {
@@ -130,7 +130,7 @@ impl Collector for Starting {
     }
 }
 
-impl Collector for OfGateway {
+impl Collector for GatewayMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Self(gateway, front) = self;
         let mut out = Output(encoder);
@@ -205,7 +205,7 @@ impl Scrape {
     fn write_groups(&self, out: &mut Output<'_>) -> fmt::Result {
         let groups = &self.health.groups;
         let mut gauges = |name, help, value: &dyn Fn(&Group) -> usize| {
-            out.gauges(name, help, groups.iter().map(|it| (of_group(it.id), value(it) as u64)))
+            out.gauges(name, help, groups.iter().map(|it| (group_labels(it.id), value(it) as u64)))
         };
         let voters = |group: &Group, counts: &dyn Fn(State) -> bool| {
             let voters = group.members.iter().filter(|member| member.role != MemberRole::Learner);
@@ -227,7 +227,7 @@ impl Scrape {
         let led = groups.iter().filter(|group| group.leader == Some(self.health.node));
         let lags = led.flat_map(|group| {
             group.members.iter().filter_map(|member| {
-                let mut labels = of_group(group.id);
+                let mut labels = group_labels(group.id);
                 labels.push(("node", member.node.to_string()));
                 Some((labels, member.lag_entries?))
             })
@@ -244,7 +244,11 @@ impl Scrape {
         use Value::{Counter, Durations, Gauge};
 
         let mut metric = |name, help, value: fn(&LocalMember) -> Value<'_>| {
-            out.family(name, help, self.members.iter().map(|it| (of_group(it.group), value(it))))
+            out.family(
+                name,
+                help,
+                self.members.iter().map(|it| (group_labels(it.group), value(it))),
+            )
         };
         metric("is_leader", "1 if this node leads the group", |it| {
             Gauge((it.status.leader == Some(it.status.id)).into())
@@ -308,7 +312,7 @@ impl Scrape {
     }
 }
 
-fn of_group(group: u64) -> Labels {
+fn group_labels(group: u64) -> Labels {
     vec![("group", group.to_string())]
 }
 

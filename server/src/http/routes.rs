@@ -103,7 +103,7 @@ impl Routes {
         match (&*request.path, self.node.get()) {
             _ if request.asks_stop_turn => self.stop_turn(client),
             ("/livez", _) => Response::text("200 OK", "The node runs."),
-            ("/metrics", None) => metrics::of_starting_node(self.startup.wait().reason),
+            ("/metrics", None) => metrics::for_starting_node(self.startup.wait().reason),
             (_, None) => Response::text(UNAVAILABLE, &self.startup.wait().sentence),
             ("/readyz", Some(node)) => node.readiness(&request.query),
             ("/metrics", Some(node)) => metrics::scrape(&node.monitor, node.front.figures()),

@@ -16,7 +16,7 @@ use oarlock_storage::inspect::{Salvage, Scratch};
 use crate::backup::copy::copy;
 use crate::backup::export::write_rdb;
 use crate::backup::incomplete::Incomplete;
-use crate::backup::schedule::OwnEnd;
+use crate::backup::schedule::LocalEnd;
 use crate::backup::source::{Source, TIME_LIMIT};
 
 /// The free disk space that an export requires, as a multiple of the data size. It covers the backup, the RDB file and
@@ -27,7 +27,7 @@ const MEMORY_DIVISOR: u64 = 16;
 
 pub(super) struct NodeSaver {
     groups: Arc<ShardedNode>,
-    own_end: Arc<dyn End>,
+    local_end: Arc<dyn End>,
     destination: PathBuf,
 }
 
@@ -39,7 +39,7 @@ impl NodeSaver {
         if destination.with_extension("incomplete").exists() {
             drop(Incomplete::begin_over(&destination));
         }
-        Self { groups, own_end: Arc::new(OwnEnd(services)), destination }
+        Self { groups, local_end: Arc::new(LocalEnd(services)), destination }
     }
 
     fn check_room(&self, file: &File) -> io::Result<()> {
@@ -72,7 +72,7 @@ impl Saver for NodeSaver {
 
         let tell = |_: &str| on_progress();
         let stopped = self.groups.first().replicated().raft().stop_signal();
-        let source = Source::new(Arc::clone(&self.own_end), TIME_LIMIT, &tell).until(stopped);
+        let source = Source::new(Arc::clone(&self.local_end), TIME_LIMIT, &tell).until(stopped);
         let backup = copy(&source, &incomplete).map_err(io::Error::other)?;
 
         write_keys(&backup.dir, &file, on_progress)?;

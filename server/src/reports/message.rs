@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::archive::gaps::ArchiveReport;
 use crate::backup::schedule::turn::ScheduleState;
-use crate::health::picture::NodeReport;
+use crate::health::view::NodeReport;
 use crate::tls::address::TlsAddress;
 
 /// Asks a node for its report. A node of version 0.1.0 does not answer.

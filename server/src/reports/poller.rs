@@ -4,8 +4,8 @@
 //! had no sections, each section that this node uses is requested separately. If a node gives no report at all, the
 //! status of each group is requested, which every version supports.
 //!
-//! Replies about health and TLS addresses are used whenever they arrive. The state of a node's backup schedule (its
-//! *standing*) is used only in the round that requested it.
+//! Replies about health and TLS addresses are used whenever they arrive. The state of a node's backup schedule is
+//! used only in the round that requested it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -20,11 +20,11 @@ use super::message::{self, REPORT, STANDING, TLS_ADDRESS};
 use super::rounds::{Round, RoundNumber};
 use crate::backup::schedule::turn::ScheduleState;
 use crate::health::peers::Peers;
-use crate::health::picture::FIRST;
+use crate::health::view::FIRST;
 use crate::tls::address::TlsAddress;
 
-/// The components of this node that consume the other nodes' reports. They are unrelated to ACL users.
-pub(super) struct Users {
+/// The components of this node that consume the other nodes' reports.
+pub(super) struct Consumers {
     pub(super) health: Peers,
     /// `None` if this node has no address for TLS.
     pub(super) tls: Option<Box<dyn Fn(PeerId, TlsAddress) + Send>>,
@@ -32,7 +32,7 @@ pub(super) struct Users {
 }
 
 pub(super) struct Poller {
-    users: Users,
+    consumers: Consumers,
     /// The nodes whose last report had sections.
     with_sections: BTreeSet<u64>,
     round: Option<OpenRound>,
@@ -69,20 +69,20 @@ struct Outcome {
 }
 
 impl Poller {
-    pub(super) fn new(users: Users) -> Self {
+    pub(super) fn new(consumers: Consumers) -> Self {
         let (outcome, outcomes) = unbounded();
-        Self { users, with_sections: BTreeSet::new(), round: None, outcome, outcomes }
+        Self { consumers, with_sections: BTreeSet::new(), round: None, outcome, outcomes }
     }
 
     /// Sends the round's requests to the other members of each group, over the connections in `ends`. Does not block.
     pub(super) fn begin_round(&mut self, number: RoundNumber, ends: BTreeMap<u64, Ends>) {
         let nodes_of = |ends: &Ends| ends.keys().map(|id| id.node().0).collect::<BTreeSet<_>>();
         let members = ends.get(&FIRST).map(nodes_of).unwrap_or_default();
-        self.users.health.expect(&members, &ends.values().flat_map(nodes_of).collect());
+        self.consumers.health.expect(&members, &ends.values().flat_map(nodes_of).collect());
         self.with_sections.retain(|node| members.contains(node));
 
         self.round = Some(OpenRound {
-            result: Round { number, standings: BTreeMap::new() },
+            result: Round { number, schedule_states: BTreeMap::new() },
             ends: ends.clone(),
             calls_in_flight: 0,
             asked_for_sections: BTreeSet::new(),
@@ -93,7 +93,7 @@ impl Poller {
                 if group == FIRST {
                     self.ask(node, &*end, Question::Report);
                 }
-                if !self.users.health.has_report(node) {
+                if !self.consumers.health.has_report(node) {
                     self.ask(node, &*end, Question::Status { group });
                 }
             }
@@ -120,7 +120,7 @@ impl Poller {
 
         let round = self.round.take()?;
         for (id, _) in round.ends.values().flatten().filter(|(_, end)| end.is_transferring()) {
-            self.users.health.note_transfer(id.node().0, Instant::now());
+            self.consumers.health.note_transfer(id.node().0, Instant::now());
         }
         Some(round.result)
     }
@@ -162,10 +162,10 @@ impl Poller {
         let end = open.ends.get(&FIRST).and_then(|ends| ends.get(&PeerId(node))).cloned();
         let Some(end) = end.filter(|_| open.asked_for_sections.insert(node)) else { return };
 
-        if self.users.tls.is_some() {
+        if self.consumers.tls.is_some() {
             self.ask(node, &*end, Question::TlsAddress);
         }
-        if self.users.has_schedule {
+        if self.consumers.has_schedule {
             self.ask(node, &*end, Question::ScheduleState);
         }
     }
@@ -175,10 +175,10 @@ impl Poller {
         match outcome.question {
             Question::Report => self.take_report(&outcome),
             Question::Status { group } => {
-                self.users.health.take_status(node, group, outcome.decode(), ended_at);
+                self.consumers.health.take_status(node, group, outcome.decode(), ended_at);
             }
             Question::TlsAddress => self.take_tls_address(node, outcome.decode()),
-            Question::ScheduleState => self.take_standing(round, node, outcome.decode()),
+            Question::ScheduleState => self.take_schedule_state(round, node, outcome.decode()),
         }
         if let Some(open) = self.open_round(round) {
             open.calls_in_flight -= 1;
@@ -188,14 +188,14 @@ impl Poller {
     fn take_report(&mut self, outcome: &Outcome) {
         let Outcome { round, node, ended_at, .. } = *outcome;
         let report = outcome.reply.as_deref();
-        self.users.health.take_report(node, report.and_then(message::health_of), ended_at);
+        self.consumers.health.take_report(node, report.and_then(message::health_of), ended_at);
 
         if let Some(sections) = report.and_then(message::sections_of) {
             self.with_sections.insert(node);
             self.take_tls_address(node, Some(sections.tls));
-            let standing =
+            let schedule_state =
                 sections.backups.map(|it| ScheduleState { archive: sections.archive, ..it });
-            self.take_standing(round, node, standing);
+            self.take_schedule_state(round, node, schedule_state);
         } else {
             // The node may have restarted with an earlier version, which reports no sections, and may be making a
             // backup.
@@ -206,14 +206,19 @@ impl Poller {
 
     /// Passes on a node's TLS address. If the node did not reply, its last known address is kept.
     fn take_tls_address(&self, node: u64, address: Option<TlsAddress>) {
-        if let Some((tell, address)) = self.users.tls.as_ref().zip(address) {
+        if let Some((tell, address)) = self.consumers.tls.as_ref().zip(address) {
             tell(PeerId(node), address);
         }
     }
 
-    fn take_standing(&mut self, round: RoundNumber, node: u64, standing: Option<ScheduleState>) {
-        if let Some((open, standing)) = self.open_round(round).zip(standing) {
-            open.result.standings.insert(node, standing);
+    fn take_schedule_state(
+        &mut self,
+        round: RoundNumber,
+        node: u64,
+        schedule_state: Option<ScheduleState>,
+    ) {
+        if let Some((open, schedule_state)) = self.open_round(round).zip(schedule_state) {
+            open.result.schedule_states.insert(node, schedule_state);
         }
     }
 

@@ -22,7 +22,7 @@ impl Reporter {
     /// They must not be cached for a later request. Once a node has announced a backup, every node that asks afterwards
     /// must see the announcement.
     pub(super) fn sections(&self) -> Sections {
-        let backups = self.schedule.every.map(|_| self.schedule.standing());
+        let backups = self.schedule.every.map(|_| self.schedule.schedule_state());
         Sections { tls: self.tls_address.clone(), backups, archive: self.schedule.archive_report() }
     }
 }
@@ -35,7 +35,9 @@ impl Service for Reporter {
         } else if method == TLS_ADDRESS.name {
             reply.complete(codec::encode(&sections.tls).ok());
         } else if method == STANDING.name {
-            reply.complete(sections.backups.and_then(|standing| codec::encode(&standing).ok()));
+            reply.complete(
+                sections.backups.and_then(|schedule_state| codec::encode(&schedule_state).ok()),
+            );
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }

@@ -19,7 +19,7 @@ pub(crate) struct Round {
     pub(crate) number: RoundNumber,
     /// The schedule state of each node that has a backup schedule. It contains only replies to this round's own
     /// requests.
-    pub(crate) standings: BTreeMap<u64, ScheduleState>,
+    pub(crate) schedule_states: BTreeMap<u64, ScheduleState>,
 }
 
 pub(crate) struct Rounds {

@@ -13,11 +13,11 @@ use oarlock_rpc::{Completion, End, Method, codec};
 use parking_lot::Mutex;
 
 use super::message::{self, Sections};
-use super::poller::{Poller, Users};
+use super::poller::{Consumers, Poller};
 use super::rounds::{Round, Rounds};
 use crate::backup::schedule::turn::{Activity, ScheduleState};
 use crate::health::peers::Peers;
-use crate::health::picture::{Contact, FIRST, NodeReport};
+use crate::health::view::{Contact, FIRST, NodeReport};
 use crate::tls::address::TlsAddress;
 use crate::{BackupConfig, Config, FixedMembers, Server};
 
@@ -116,7 +116,7 @@ impl Pair {
         let tell = move |_: PeerId, TlsAddress(address)| *told.lock() = address;
         let tls = uses_sections.then(|| Box::new(tell) as _);
         let poller =
-            Poller::new(Users { health: health.clone(), tls, has_schedule: uses_sections });
+            Poller::new(Consumers { health: health.clone(), tls, has_schedule: uses_sections });
         let other = Arc::new(OtherNode { version: Mutex::new(version), ..OtherNode::default() });
         Self { poller, rounds: Rounds::default(), health, address, other }
     }
@@ -148,11 +148,11 @@ impl Pair {
         }
     }
 
-    /// Makes a round, and checks that all users have heard of the other node in it.
+    /// Runs a round, and checks that all consumers have received the other node's report in it.
     fn assert_round_tells_all(&mut self) {
         *self.address.lock() = None;
         let round = self.round();
-        assert_eq!(round.standings.get(&2).map(|it| it.activity), Some(Activity::Working));
+        assert_eq!(round.schedule_states.get(&2).map(|it| it.activity), Some(Activity::Working));
         assert_eq!(self.address.lock().as_deref(), Some(":7"));
         assert_eq!((self.report().maxmemory, self.report().slots[&FIRST]), (5, 16384));
     }
@@ -191,7 +191,7 @@ fn a_node_that_is_downgraded_is_heard_in_the_same_round() {
 #[virtual_time::test]
 fn a_node_without_a_report_is_asked_for_its_status_and_for_no_unused_section() {
     let mut pair = Pair::new(Version::WithoutReport, false);
-    assert!(pair.round().standings.is_empty());
+    assert!(pair.round().schedule_states.is_empty());
     assert_eq!(pair.methods(), ["Node.Report", KV_STATUS.name]);
     assert_eq!(pair.report().members[&FIRST].status, status());
 }
@@ -210,7 +210,7 @@ fn a_late_answer_counts_for_all_but_the_schedule() {
             done.complete(pair.other.reply_to(method));
         }
         let round = pair.poller.finish_round(Instant::now(), &never()).unwrap();
-        assert!(round.standings.is_empty(), "{round:?}");
+        assert!(round.schedule_states.is_empty(), "{round:?}");
         assert_eq!(pair.address.lock().as_deref(), Some(":7"));
         assert_eq!(pair.report().maxmemory, 5);
     }

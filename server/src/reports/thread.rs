@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, bounded, never};
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_sync::threads::Thread;
 
-use super::poller::{Poller, Users};
+use super::poller::{Consumers, Poller};
 use super::reporter::Reporter;
 use super::rounds::Rounds;
 use crate::health::monitor::Monitor;
@@ -33,7 +33,7 @@ pub(crate) fn start(
 ) -> io::Result<Thread> {
     let monitor = Arc::clone(&reporter.monitor);
     let tell_front = move |member, TlsAddress(address)| front.set_tls_addr(member, address);
-    let poller = Poller::new(Users {
+    let poller = Poller::new(Consumers {
         health: monitor.peers(),
         tls: reporter.tls_address.0.is_some().then(|| Box::new(tell_front) as _),
         has_schedule: reporter.schedule.every.is_some(),

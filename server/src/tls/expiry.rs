@@ -22,23 +22,27 @@ use super::host::shown_by;
 use crate::health::certificate::{Expiry, Holder, WARNING_PERIOD};
 
 /// The earliest expiry among all certificates, and the earliest among those that are not spare.
-pub(super) struct Ends {
-    of_all: Expiry,
-    of_needed: Expiry,
+pub(super) struct Expiries {
+    earliest: Expiry,
+    earliest_needed: Expiry,
 }
 
-impl Ends {
+impl Expiries {
     /// The expiry to report. A spare CA that expires first must not hide the imminent expiry of a certificate that is
     /// needed.
     pub(super) fn most_urgent(&self, now: SystemTime) -> Expiry {
-        if self.of_needed.at < now + WARNING_PERIOD { self.of_needed } else { self.of_all }
+        if self.earliest_needed.at < now + WARNING_PERIOD {
+            self.earliest_needed
+        } else {
+            self.earliest
+        }
     }
 }
 
 /// Computes the expiry times for `server`, whose CA certificates are in the file `authorities`.
-pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Ends {
+pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Expiries {
     let own = Expiry { at: server.expires_at(), of: Holder::Node };
-    let only_own = Ends { of_all: own, of_needed: own };
+    let only_own = Expiries { earliest: own, earliest_needed: own };
     let Some(shown) = shown_by(server) else { return only_own };
     let Some((leaf, intermediates)) = shown.cert.split_first() else { return only_own };
 
@@ -65,9 +69,12 @@ pub(super) fn of(server: &TlsServer, authorities: Option<&Path>) -> Ends {
     let ends: Option<Vec<_>> = counted.iter().map(|it| certificate_end(it)).collect();
     others.extend(ends.into_iter().flatten().max().map(|at| Expiry { at, of: Holder::Authority }));
 
-    Ends {
-        of_all: others.iter().copied().fold(own, Expiry::min),
-        of_needed: others.into_iter().filter(|it| it.of != Holder::Spare).fold(own, Expiry::min),
+    Expiries {
+        earliest: others.iter().copied().fold(own, Expiry::min),
+        earliest_needed: others
+            .into_iter()
+            .filter(|it| it.of != Holder::Spare)
+            .fold(own, Expiry::min),
     }
 }
 

@@ -8,7 +8,7 @@ use humantime::format_rfc3339_seconds;
 use oarlock_rpc::tcp::{TlsError, TlsServer};
 use parking_lot::Mutex;
 
-use super::expiry::{self, Ends};
+use super::expiry::{self, Expiries};
 use super::host::Host;
 use crate::health::certificate::{Expiry, WARNING_PERIOD};
 
@@ -17,14 +17,14 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// When the certificates in use expire, and whether the files that are now on disk could be loaded.
 pub(super) struct Validity {
     authorities: Option<PathBuf>,
-    ends: Mutex<Ends>,
+    expiries: Mutex<Expiries>,
     refusal: Mutex<Option<TlsError>>,
 }
 
 impl Validity {
     pub(super) fn new(server: &TlsServer, authorities: Option<PathBuf>) -> Self {
-        let ends = Mutex::new(expiry::of(server, authorities.as_deref()));
-        Self { authorities, ends, refusal: Mutex::default() }
+        let expiries = Mutex::new(expiry::of(server, authorities.as_deref()));
+        Self { authorities, expiries, refusal: Mutex::default() }
     }
 
     /// Why the files on disk were rejected at the last check, if they were.
@@ -33,12 +33,12 @@ impl Validity {
     }
 
     pub(super) fn expiry(&self) -> Expiry {
-        self.ends.lock().most_urgent(SystemTime::now())
+        self.expiries.lock().most_urgent(SystemTime::now())
     }
 
     fn update(&self, server: &TlsServer) {
-        let ends = expiry::of(server, self.authorities.as_deref());
-        *self.ends.lock() = ends;
+        let expiries = expiry::of(server, self.authorities.as_deref());
+        *self.expiries.lock() = expiries;
     }
 }
 
@@ -111,13 +111,13 @@ impl Renewal {
         }
         let Expiry { at: expires_at, of } = self.validity.expiry();
         let noun = of.noun();
-        let cure = of.cure();
+        let advice = of.advice();
         if now < expires_at {
-            log::warn!("the {noun} for TLS expires at {}; {cure}", self.end());
+            log::warn!("the {noun} for TLS expires at {}; {advice}", self.end());
             self.warns_at = expires_at.min(now + DAY);
         } else {
             log::error!(
-                "the {noun} for TLS expired at {}, so clients cannot connect; {cure}",
+                "the {noun} for TLS expired at {}, so clients cannot connect; {advice}",
                 self.end()
             );
             self.warns_at = now + DAY;

@@ -15,7 +15,7 @@ use crate::execute_error::{ExecuteError, InDoubt};
 type Executed<M> = Result<<Once<M> as StateMachine>::Output, SubmitError>;
 
 /// The outcome of all attempts to submit a command under one number.
-enum Ending<T> {
+enum Outcome<T> {
     Output(T),
     NotExecuted(SubmitError),
     /// No attempt took effect, because the session has expired.
@@ -26,7 +26,7 @@ enum Ending<T> {
     Forgotten,
 }
 
-impl<T> Ending<T> {
+impl<T> Outcome<T> {
     fn result<C>(self, numbered: Numbered<C>) -> Result<T, ExecuteError<C>> {
         match self {
             Self::Output(output) => Ok(output),
@@ -140,15 +140,15 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
             let (number, numbered) =
                 numbered.ok_or(ExecuteError::NotExecuted(SubmitError::Busy))?;
             match self.pursue(&numbered, false, deadline) {
-                Ending::NoSession { renew_at } => {
+                Outcome::NoSession { renew_at } => {
                     number.expire(renew_at);
                     command = numbered.into_command();
                 }
-                Ending::InDoubt => {
+                Outcome::InDoubt => {
                     on_doubt(number);
-                    return Ending::InDoubt.result(numbered);
+                    return Outcome::InDoubt.result(numbered);
                 }
-                ending => return ending.result(numbered),
+                outcome => return outcome.result(numbered),
             }
         }
     }
@@ -159,7 +159,7 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         numbered: &Numbered<M::Command>,
         mut is_in_doubt: bool,
         deadline: Instant,
-    ) -> Ending<M::Output> {
+    ) -> Outcome<M::Output> {
         let mut lasting_refusal = None;
         let executed = self.ask_leader(deadline, |leader, term| {
             let Some(executed) = self.attempt(leader, term, numbered, deadline) else {
@@ -182,13 +182,13 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         }
 
         match executed.unwrap_or_else(|not_accepted| Err(not_accepted.into())) {
-            Ok(Ok(output)) => Ending::Output(output),
+            Ok(Ok(output)) => Outcome::Output(output),
             Ok(Err(Refused::NoSession { renew_at })) if !is_in_doubt => {
-                Ending::NoSession { renew_at }
+                Outcome::NoSession { renew_at }
             }
-            Ok(Err(_)) => Ending::Forgotten,
-            Err(_) if is_in_doubt => Ending::InDoubt,
-            Err(error) => Ending::NotExecuted(error),
+            Ok(Err(_)) => Outcome::Forgotten,
+            Err(_) if is_in_doubt => Outcome::InDoubt,
+            Err(error) => Outcome::NotExecuted(error),
         }
     }
 

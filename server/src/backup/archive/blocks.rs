@@ -161,7 +161,7 @@ impl Reader {
     }
 
     /// Reads a sequence of blocks that has no file header.
-    pub(in crate::backup) fn of_bytes(bytes: Arc<dyn SnapshotBytes>) -> Self {
+    pub(in crate::backup) fn from_bytes(bytes: Arc<dyn SnapshotBytes>) -> Self {
         let len = bytes.bytes().len() as u64;
         Self {
             content: Content::Bytes(bytes),

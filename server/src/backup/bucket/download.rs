@@ -83,7 +83,7 @@ impl StoredBackup {
             return Ok(history);
         }
 
-        let mut reader = Reader::of_bytes(self.fetch(&copy.log, scratch, tell)?);
+        let mut reader = Reader::from_bytes(self.fetch(&copy.log, scratch, tell)?);
         let mut held_bytes = 0;
         for index in copy.base_index() + 1..=copy.last_index {
             let lacking =
@@ -179,7 +179,7 @@ fn newest_at(address: &Bucket) -> Result<StoredBackup, Error> {
 pub(in crate::backup) fn clusters_at(
     address: &Bucket,
 ) -> Result<Vec<(ClusterFolder, Option<String>)>, Error> {
-    if let Some((cluster, name)) = ClusterFolder::of_backup(address) {
+    if let Some((cluster, name)) = ClusterFolder::from_backup_address(address) {
         return Ok(vec![(cluster, Some(name))]);
     }
     let mut clusters = ClusterFolder::all_at(address)?;

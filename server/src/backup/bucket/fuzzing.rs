@@ -18,7 +18,7 @@ pub fn read_object(name: &str, content: &[u8]) -> Option<u64> {
     }
 
     let LogObject { first, last, .. } = LogObject::named(name.to_owned(), 0)?;
-    let mut reader = Reader::of_bytes(Arc::new(content.to_vec()));
+    let mut reader = Reader::from_bytes(Arc::new(content.to_vec()));
     for index in first..=last {
         assert_eq!(reader.entry_at(index).ok()??.id.index, index);
     }

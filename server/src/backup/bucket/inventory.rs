@@ -30,7 +30,7 @@ pub(in crate::backup) struct Stock {
 }
 
 /// A cached summary of a manifest, so that the manifest is read only once.
-struct Outline {
+struct ManifestSummary {
     object: Object,
     origin: Origin,
     began: u64,
@@ -52,7 +52,7 @@ fn digest(name: &str) -> u64 {
 pub(in crate::backup) struct Inventory {
     pub(in crate::backup) cluster: ClusterFolder,
     /// The oldest first.
-    outlines: Vec<Outline>,
+    outlines: Vec<ManifestSummary>,
     /// The backups whose defect has already been logged.
     reported: BTreeSet<String>,
     /// The chunks that the last cleanup found unused. The next one deletes them if they are still unused.
@@ -154,7 +154,7 @@ impl Inventory {
                     None
                 }
             };
-            self.outlines.push(Outline { object, origin, began, content });
+            self.outlines.push(ManifestSummary { object, origin, began, content });
         }
         for outline in self.outlines.iter_mut().filter(|it| it.began > self.latest) {
             outline.began = outline.object.written_at.map_or(outline.began, i64::unsigned_abs);
@@ -172,7 +172,8 @@ impl Inventory {
     ) -> Result<(), Error> {
         self.read_manifests()?;
         let latest = self.latest;
-        let is_scheduled = |it: &Outline| it.origin == Origin::Schedule && it.began <= latest;
+        let is_scheduled =
+            |it: &ManifestSummary| it.origin == Origin::Schedule && it.began <= latest;
         let times: Vec<_> =
             self.outlines.iter().filter(|it| is_scheduled(it)).map(|it| it.began).collect();
         let kept = kept(&times, every.as_secs(), keep as usize);
@@ -201,10 +202,10 @@ impl Inventory {
     /// `time_max`, or reuse a chunk of a backup that was just `removed`.
     fn remove_unused_chunks(
         &mut self,
-        removed: &[Outline],
+        removed: &[ManifestSummary],
         time_max: Duration,
     ) -> Result<(), Error> {
-        let digests_in = |outlines: &[Outline]| -> BTreeSet<u64> {
+        let digests_in = |outlines: &[ManifestSummary]| -> BTreeSet<u64> {
             outlines
                 .iter()
                 .flat_map(|it| &it.content)

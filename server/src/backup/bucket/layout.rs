@@ -42,7 +42,7 @@ impl ClusterFolder {
     }
 
     /// If `address` is that of one backup: its cluster and its name.
-    pub(in crate::backup) fn of_backup(address: &Bucket) -> Option<(Self, String)> {
+    pub(in crate::backup) fn from_backup_address(address: &Bucket) -> Option<(Self, String)> {
         let (backups, name) = address.parent()?;
         let (cluster, _) = backups.parent().filter(|(_, folder)| *folder == BACKUPS)?;
         Some((Self::at(&cluster)?, name.to_owned()))

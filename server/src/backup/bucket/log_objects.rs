@@ -157,7 +157,7 @@ impl LogCursor {
                 parallel::map([object].into_iter().chain(next), fetch).into_iter().collect();
         }
         let packed = self.fetched.remove(&object.name).expect("it was fetched")?;
-        Ok(Reader::of_bytes(Arc::new(unpack(&self.log, &object.name, &packed)?)))
+        Ok(Reader::from_bytes(Arc::new(unpack(&self.log, &object.name, &packed)?)))
     }
 
     pub(in crate::backup) fn address_of(&self, object: &LogObject) -> String {

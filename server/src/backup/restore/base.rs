@@ -39,7 +39,7 @@ impl Base {
     }
 
     pub(super) fn in_bucket(backup: StoredBackup) -> Self {
-        let origin = Origin::Dated(Reverse(Moment::of_seconds(backup.began)));
+        let origin = Origin::Dated(Reverse(Moment::from_seconds(backup.began)));
         Self { origin, path: backup.address.clone(), stored: Some(backup) }
     }
 

@@ -219,7 +219,7 @@ fn an_archive_restores_to_the_released_states() {
     let dir = tempfile::tempdir().unwrap();
     write_archive(dir.path(), &Log::seeded());
 
-    let after = |seconds| Until::Time(Moment::of_seconds(BEGINNING.as_secs() + seconds));
+    let after = |seconds| Until::Time(Moment::from_seconds(BEGINNING.as_secs() + seconds));
     let mut states = Vec::new();
     for (until, level, has_long_value) in [
         (after(1), Level::ONE, false),

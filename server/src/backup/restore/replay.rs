@@ -19,7 +19,7 @@ use crate::backup::error::Error;
 /// The archives of running groups end within this many seconds of each other.
 pub(super) const UNEVEN_SECONDS_MAX: i64 = 10;
 
-const CURE: &str = "If other machines have backups or an archive, pass copies of them with --with DIR. `oarlock \
+const ADVICE: &str = "If other machines have backups or an archive, pass copies of them with --with DIR. `oarlock \
      backup list` shows what can be restored";
 
 /// The state of a cluster as one group.
@@ -92,7 +92,7 @@ pub(super) fn merged(
         first.merge_on_disk(states, scratch).map_err(Error::Failed)?;
     if let Some(slots) = incomplete.first() {
         return Err(Error::Failed(format!(
-            "no group has all keys of slot {}. {CURE}",
+            "no group has all keys of slot {}. {ADVICE}",
             slots.start
         )));
     }
@@ -242,7 +242,7 @@ impl<'a> Groups<'a> {
             });
             let Some((_, nth, place)) = deletions.max_by_key(|(num, ..)| *num) else {
                 return Err(Error::Failed(format!(
-                    "no group has all keys of slot {slot}, which has moved. {CURE}"
+                    "no group has all keys of slot {slot}, which has moved. {ADVICE}"
                 )));
             };
 
@@ -293,7 +293,7 @@ pub(super) fn replay_route(
 
 /// Fails for a time that neither the first group's log nor this machine's clock has reached.
 fn check_past(route: &Route<'_>, until: Until) -> Result<(), Error> {
-    let now = Moment::of_seconds(unix_time().as_secs() + 1);
+    let now = Moment::from_seconds(unix_time().as_secs() + 1);
     match until {
         Until::Time(moment) if route.group == FIRST && !route.scan.is_reached && moment > now => {
             Err(Error::Failed(format!(
@@ -312,7 +312,7 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
         && route.group == FIRST
     {
         return Err(Error::Failed(format!(
-            "that moment is before the cluster's first write. {CURE}"
+            "that moment is before the cluster's first write. {ADVICE}"
         )));
     }
     let Some((first, moment)) = route.scan.end.undated.zip(goal.moment()) else { return Ok(route) };
@@ -329,7 +329,7 @@ fn check_dated(route: Route<'_>, goal: Goal) -> Result<Route<'_>, Error> {
 /// An archive that the nodes could not write to looks the same as the archive of a cluster that has stopped. Only the
 /// operator can tell which it is.
 pub(super) fn warn_of_old_end(end: Option<Moment>, sources: &Sources, observer: &dyn Observer) {
-    let now = Moment::of_seconds(unix_time().as_secs());
+    let now = Moment::from_seconds(unix_time().as_secs());
     let Some(end) = end.filter(|end| end.plus_seconds(UNEVEN_SECONDS_MAX) < now) else { return };
     let cure = if sources.has_archive_of_one_node() {
         "If the cluster has accepted writes since then, other machines have them; give copies of their --backup-dir"
@@ -348,13 +348,13 @@ fn missing(group: GroupId, until: Until) -> Error {
     let may_be_time =
         matches!(until, Until::Entry(named, ..60) if named == group && group != FIRST);
     let hint = if may_be_time { " A time is written as 2027-01-04T13:20:05Z." } else { "" };
-    Error::Failed(format!("there is no copy of {group}{when}.{hint} {CURE}"))
+    Error::Failed(format!("there is no copy of {group}{when}.{hint} {ADVICE}"))
 }
 
 fn too_short(route: &Route<'_>) -> Error {
     let why = route.obstacle.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
     Error::Failed(format!(
-        "the log of {} ends too early, with {}{why}. {CURE}, and `--until end` restores everything that is available",
+        "the log of {} ends too early, with {}{why}. {ADVICE}, and `--until end` restores everything that is available",
         route.group,
         route.describe_end()
     ))

@@ -38,7 +38,7 @@ impl Goal {
 
 /// A position in a log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct LogPosition {
     pub(super) last: EntryId,
     /// The last timestamp up to this position.
     pub(super) time: Option<Moment>,
@@ -49,7 +49,7 @@ pub(super) struct Place {
 /// What a scan has found.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
-    pub(super) end: Place,
+    pub(super) end: LogPosition,
     /// Whether the log reaches the goal.
     pub(super) is_reached: bool,
     pub(super) first_time: Option<Moment>,
@@ -58,7 +58,7 @@ pub(super) struct Scan {
     /// The goal that brings other groups to the same moment.
     pub(super) of_others: Option<Goal>,
     /// For each slot migration, the position just before its first deletion.
-    pub(super) deletions: Vec<(Move, Place)>,
+    pub(super) deletions: Vec<(Move, LogPosition)>,
     /// In the first group's log: when other groups were opened, and when their removal began.
     pub(super) openings: BTreeMap<GroupId, Moment>,
     pub(super) removals: BTreeMap<GroupId, Moment>,
@@ -71,7 +71,7 @@ pub(super) fn scan(
     goal: Goal,
 ) -> Option<Scan> {
     let mut found = Scan::default();
-    let mut place = Place { last: base, ..Place::default() };
+    let mut position = LogPosition { last: base, ..LogPosition::default() };
     let mut end = None;
     let mut end_with_skew = None;
     let mut flushes = Vec::new();
@@ -83,13 +83,13 @@ pub(super) fn scan(
         let link = request.as_ref().and_then(tie_of);
         found.first_time = found.first_time.or(time);
 
-        if goal == Goal::Index(place.last.index)
+        if goal == Goal::Index(position.last.index)
             || goal.moment().is_some_and(|moment| time > Some(moment))
         {
-            end.get_or_insert(place);
+            end.get_or_insert(position);
         }
         if goal.moment().is_some_and(|moment| time > Some(moment.plus_seconds(SKEW_SECONDS_MAX))) {
-            end_with_skew.get_or_insert(place);
+            end_with_skew.get_or_insert(position);
         }
         match (goal, time) {
             (Goal::Flush(moment), Some(time)) if time <= moment.plus_seconds(FLUSH_SECONDS_MAX) => {
@@ -97,7 +97,7 @@ pub(super) fn scan(
             (_, Some(time)) if end.is_some() => {
                 // A large request is timestamped before its first piece is logged, so it may be completed after
                 // requests with later timestamps.
-                let before = time.just_before().max(place.time.unwrap_or(Moment(0)));
+                let before = time.just_before().max(position.time.unwrap_or(Moment(0)));
                 let is_flush = matches!(link, Some(Tie::Flush));
                 found.of_others =
                     Some(if is_flush { Goal::Flush(time) } else { Goal::Time(before) });
@@ -110,19 +110,19 @@ pub(super) fn scan(
             (Some(Tie::Deletion(it)), _)
                 if found.deletions.iter().rev().all(|(seen, _)| *seen != it) =>
             {
-                found.deletions.push((it, place));
+                found.deletions.push((it, position));
             }
-            (Some(Tie::Flush), Some((time, request))) => flushes.push((time, request.id, place)),
+            (Some(Tie::Flush), Some((time, request))) => flushes.push((time, request.id, position)),
             (Some(Tie::Opening(group)), Some((time, _))) => _ = found.openings.insert(group, time),
             (Some(Tie::Removal(group)), Some((time, _))) => _ = found.removals.insert(group, time),
             _ => {}
         }
         let undated = request.is_some_and(|it| is_undated_write(&it)).then_some(entry.id.index);
         found.dated_from = found.dated_from.or(time).filter(|_| undated.is_none());
-        place = Place {
+        position = LogPosition {
             last: entry.id,
-            time: time.or(place.time),
-            undated: place.undated.or(undated).filter(|_| time.is_none()),
+            time: time.or(position.time),
+            undated: position.undated.or(undated).filter(|_| time.is_none()),
         };
     }
 
@@ -135,8 +135,8 @@ pub(super) fn scan(
             None => must_begin_by = Some(moment.plus_seconds(-FLUSH_SECONDS_MAX)),
         }
     }
-    found.is_reached = end.is_some() || goal == Goal::Index(place.last.index);
-    found.end = end.unwrap_or(place);
+    found.is_reached = end.is_some() || goal == Goal::Index(position.last.index);
+    found.end = end.unwrap_or(position);
 
     let begins_in_time =
         must_begin_by.is_none_or(|moment| found.first_time.is_some_and(|first| first <= moment));
@@ -145,7 +145,10 @@ pub(super) fn scan(
 
 /// Returns the position just before the flush that is nearest to `moment`. If that request was logged twice, its first
 /// entry is used, because that one took effect.
-fn before_nearest(flushes: &[(Moment, (ClientId, u64), Place)], moment: Moment) -> Option<Place> {
+fn before_nearest(
+    flushes: &[(Moment, (ClientId, u64), LogPosition)],
+    moment: Moment,
+) -> Option<LogPosition> {
     let near = flushes.iter().filter(|(time, ..)| *time >= moment.plus_seconds(-FLUSH_SECONDS_MAX));
     let (_, id, _) = near.min_by_key(|(time, ..)| time.0.abs_diff(moment.0))?;
     flushes.iter().find(|(_, other, _)| other == id).map(|(.., before)| *before)

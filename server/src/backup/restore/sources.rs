@@ -43,7 +43,7 @@ impl Sources {
     }
 
     /// Finds the sources in `paths`, grouped by cluster. The cluster with the newest scheduled backup comes last.
-    pub fn of_all_clusters(paths: &[PathBuf], options: &Options) -> Result<Vec<Self>, Error> {
+    pub fn for_all_clusters(paths: &[PathBuf], options: &Options) -> Result<Vec<Self>, Error> {
         let mut clusters = BTreeMap::new();
         let mut unreadable = Vec::new();
         for path in paths {
@@ -97,13 +97,15 @@ impl Sources {
         cluster_id: Option<u64>,
         until: Until,
     ) -> Result<Self, Error> {
-        let mut clusters = Self::of_all_clusters(paths, options)?;
+        let mut clusters = Self::for_all_clusters(paths, options)?;
         let ids: Vec<_> = clusters.iter().map(|it| it.cluster_id).collect();
         let bucket =
             Bucket::is_address(&paths[0]).then(|| Bucket::open(&paths[0], options)).transpose()?;
         let single = if bucket.is_some() { None } else { DiskPersister::read_identity(&paths[0])? };
-        let of_stored =
-            bucket.as_ref().and_then(ClusterFolder::of_backup).map(|(cluster, _)| cluster);
+        let of_stored = bucket
+            .as_ref()
+            .and_then(ClusterFolder::from_backup_address)
+            .map(|(cluster, _)| cluster);
         let of_single =
             single.map(|it| it.cluster_id).or(of_stored.as_ref().map(|it| it.cluster_id));
         if let Some(id) = cluster_id.or(of_single) {
@@ -158,7 +160,7 @@ impl Sources {
     /// exist now.
     pub(super) fn renewed(&self) -> Option<Self> {
         let removed = self.bases.first().filter(|newest| newest.is_gone())?;
-        let clusters = Self::of_all_clusters(
+        let clusters = Self::for_all_clusters(
             &[removed.path.parent().filter(|it| it.is_dir())?.to_owned()],
             &Options::default(),
         )
@@ -333,5 +335,5 @@ fn add(clusters: &mut BTreeMap<u64, Sources>, path: &Path, is_named: bool) -> Re
 }
 
 fn scheduled_at(path: &Path) -> Option<Moment> {
-    time_of(path.file_name()?.to_str()?).map(Moment::of_seconds)
+    time_of(path.file_name()?.to_str()?).map(Moment::from_seconds)
 }

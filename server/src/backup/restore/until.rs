@@ -16,7 +16,7 @@ const MICROS_MAX: i64 = 253_402_300_799 * MICROS_PER_SECOND;
 pub struct Moment(pub i64);
 
 impl Moment {
-    pub(super) fn of_seconds(seconds: u64) -> Self {
+    pub(super) fn from_seconds(seconds: u64) -> Self {
         Self(0).plus_seconds(seconds.cast_signed())
     }
 

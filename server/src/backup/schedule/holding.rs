@@ -42,7 +42,7 @@ pub(crate) struct Holding {
 
 impl Holding {
     /// The inventory of a bucket that has not been listed yet.
-    pub(super) fn of_bucket(bucket: &Bucket) -> Self {
+    pub(super) fn for_bucket(bucket: &Bucket) -> Self {
         Self { place: bucket.to_string(), is_bucket: true, ..Self::default() }
     }
 
@@ -166,10 +166,10 @@ mod tests {
 
     #[test]
     fn of_one_bucket_the_latest_listing_counts() {
-        let of_bucket =
+        let for_bucket =
             |age, holding| Holding { is_bucket: true, age_seconds: Some(age), ..holding };
-        let old = of_bucket(500, holding(&[10, 40], &[(1, 10..=GOES_ON)]));
-        let new = of_bucket(5, holding(&[40], &[(1, 40..=GOES_ON)]));
+        let old = for_bucket(500, holding(&[10, 40], &[(1, 10..=GOES_ON)]));
+        let new = for_bucket(5, holding(&[40], &[(1, 40..=GOES_ON)]));
         assert_eq!(moments(&[&old, &new], &[1]), Some((40, 100)));
     }
 

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::destination::{CheckContext, Destination, Policy};
 use super::holding::{GOES_ON, Holding, freshest};
-use super::place::{Outlook, Place, Plan};
 use super::turn::{Activity, falls_to, is_clock_outvoted, is_due};
 use crate::backup::archive::gaps::GRACE;
 use crate::backup::archive::queue::Queue;
@@ -36,7 +36,7 @@ const BACKUP_PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct InBucket {
     inventory: Inventory,
-    plan: Plan,
+    policy: Policy,
     queue: Option<Arc<Queue>>,
     holding: Holding,
     /// When the listing behind `holding` ended, and how many pages it had.
@@ -62,12 +62,12 @@ struct Removal {
 }
 
 impl InBucket {
-    pub(super) fn new(cluster: ClusterFolder, plan: Plan, queue: Option<Arc<Queue>>) -> Self {
-        let holding = Holding::of_bucket(&cluster.place);
+    pub(super) fn new(cluster: ClusterFolder, policy: Policy, queue: Option<Arc<Queue>>) -> Self {
+        let holding = Holding::for_bucket(&cluster.place);
         let inventory = Inventory::new(cluster);
         Self {
             inventory,
-            plan,
+            policy,
             queue,
             holding,
             listed: None,
@@ -80,49 +80,50 @@ impl InBucket {
         }
     }
 
-    fn compare_clocks(&mut self, outlook: &Outlook<'_>) {
-        let sharing = outlook.holdings().filter(|it| it.has_bucket_of(&self.holding));
+    fn compare_clocks(&mut self, context: &CheckContext<'_>) {
+        let sharing = context.holdings().filter(|it| it.has_bucket_of(&self.holding));
         let clocks: Vec<u64> = sharing.filter_map(|it| it.looked_at).collect();
-        self.has_wrong_clock = is_clock_outvoted(outlook.now, &clocks, self.plan.clock_tolerance());
-        self.holding.looked_at = Some(outlook.now);
+        self.has_wrong_clock =
+            is_clock_outvoted(context.now, &clocks, self.policy.clock_tolerance());
+        self.holding.looked_at = Some(context.now);
     }
 
     /// Whether this node is responsible for the next backup, among the nodes that use the same bucket.
-    fn is_first(&self, outlook: &Outlook<'_>) -> bool {
-        let rivals = outlook.others.iter().filter(|(_, it)| {
+    fn is_first(&self, context: &CheckContext<'_>) -> bool {
+        let rivals = context.others.iter().filter(|(_, it)| {
             let is_same =
                 it.archive.holding.as_ref().is_some_and(|it| it.has_bucket_of(&self.holding));
             is_same || it.activity == Activity::Working
         });
-        outlook.is_ready && falls_to(outlook.me, rivals.map(|(node, it)| (*node, it.activity)))
+        context.is_ready && falls_to(context.me, rivals.map(|(node, it)| (*node, it.activity)))
     }
 
     /// The newest backup in `holding`. A backup dated in the future was made with a wrong clock, and must not delay the
     /// next ones.
-    fn newest_in(&self, holding: &Holding, outlook: &Outlook<'_>) -> Option<u64> {
+    fn newest_in(&self, holding: &Holding, context: &CheckContext<'_>) -> Option<u64> {
         holding
             .backups
             .iter()
             .copied()
-            .rfind(|time| *time <= outlook.now + self.plan.every.as_secs())
+            .rfind(|time| *time <= context.now + self.policy.every.as_secs())
     }
 
-    fn needs_backup(&self, holding: &Holding, outlook: &Outlook<'_>) -> bool {
-        let newest = self.newest_in(holding, outlook);
+    fn needs_backup(&self, holding: &Holding, context: &CheckContext<'_>) -> bool {
+        let newest = self.newest_in(holding, context);
         let own_fork = self.queue.as_ref().and_then(|queue| queue.runs.lock().forked_at);
         let forks =
-            outlook.others.values().map(|it| it.archive.needs_backup_after).chain([own_fork]);
+            context.others.values().map(|it| it.archive.needs_backup_after).chain([own_fork]);
         let has_loss =
             holding.has_lost_newest || !holding.gaps.is_empty() || forks.max().flatten() >= newest;
         let may_add = self
             .extra_backup_at
-            .is_none_or(|at| at.elapsed() >= EXTRA_BACKUP_PAUSE.min(self.plan.every));
-        is_due(newest, outlook.now, self.plan.every.as_secs()) || (has_loss && may_add)
+            .is_none_or(|at| at.elapsed() >= EXTRA_BACKUP_PAUSE.min(self.policy.every));
+        is_due(newest, context.now, self.policy.every.as_secs()) || (has_loss && may_add)
     }
 
-    fn must_list(&self, outlook: &Outlook<'_>) -> bool {
+    fn must_list(&self, context: &CheckContext<'_>) -> bool {
         if let Some((failed_at, _)) = &self.failure {
-            return failed_at.elapsed() >= LISTING_AGE_MAX.min(self.plan.every);
+            return failed_at.elapsed() >= LISTING_AGE_MAX.min(self.policy.every);
         }
         let Some((listed_at, pages)) = self.listed.filter(|_| !self.is_outdated) else {
             return true;
@@ -134,17 +135,17 @@ impl InBucket {
         }
 
         let own = self.holding();
-        let known = freshest(&own, outlook.holdings());
-        let interval = (LISTING_INTERVAL + pages * PAUSE_PER_PAGE).min(self.plan.every);
+        let known = freshest(&own, context.holdings());
+        let interval = (LISTING_INTERVAL + pages * PAUSE_PER_PAGE).min(self.policy.every);
         let is_old = known.age_seconds.is_none_or(|age| age >= interval.as_secs());
         let is_unsure =
             known.age_seconds != own.age_seconds || listed_at.elapsed() >= LISTING_AGE_MAX;
-        self.is_first(outlook) && (is_old || (is_unsure && self.needs_backup(known, outlook)))
+        self.is_first(context) && (is_old || (is_unsure && self.needs_backup(known, context)))
     }
 
-    fn list(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
+    fn list(&mut self, context: &CheckContext<'_>) -> Result<(), Error> {
         let began = Instant::now();
-        let logged = if self.queue.is_some() { &outlook.groups[..] } else { &[] };
+        let logged = if self.queue.is_some() { &context.groups[..] } else { &[] };
         let stock = self.inventory.take_stock(logged)?;
         self.holding.has_lost_newest = self.inventory.has_lost_newest();
         if let Some(queue) = &self.queue {
@@ -170,7 +171,10 @@ impl InBucket {
         let Some(removal) = self.removal.as_mut().filter(|it| it.due_at <= Instant::now()) else {
             return;
         };
-        match self.inventory.remove_old((self.plan.every, self.plan.keep), self.plan.time_max()) {
+        match self
+            .inventory
+            .remove_old((self.policy.every, self.policy.keep), self.policy.time_max())
+        {
             Ok(()) => self.removal = None,
             Err(error) => {
                 let pause = LISTING_INTERVAL.min(2 * removal.pause);
@@ -185,8 +189,8 @@ impl InBucket {
 
     /// Clears a detected fork of the log once a newer backup exists. It does not compare the time of the fork with that
     /// of the backup, because the clocks may differ.
-    fn forget_mended_fork(&mut self, outlook: &Outlook<'_>) {
-        let newest = self.newest_in(freshest(&self.holding(), outlook.holdings()), outlook);
+    fn forget_repaired_fork(&mut self, context: &CheckContext<'_>) {
+        let newest = self.newest_in(freshest(&self.holding(), context.holdings()), context);
         let Some((queue, newest)) = self.queue.as_ref().zip(newest) else { return };
         let mut runs = queue.runs.lock();
         if runs.forked_at.is_some() && newest > *self.newest_at_fork.get_or_insert(newest) {
@@ -196,31 +200,31 @@ impl InBucket {
     }
 }
 
-impl Place for InBucket {
+impl Destination for InBucket {
     /// Each request has a timeout, but listing a long log takes many requests.
     fn look_time_max(&self) -> Duration {
-        self.plan.time_max()
+        self.policy.time_max()
     }
 
-    fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
-        self.compare_clocks(outlook);
-        self.inventory.latest = outlook.now + self.plan.every.as_secs();
+    fn look(&mut self, context: &CheckContext<'_>) -> Result<(), Error> {
+        self.compare_clocks(context);
+        self.inventory.latest = context.now + self.policy.every.as_secs();
         self.remove_if_due();
         if let Some(queue) = self.queue.as_ref().filter(|_| self.is_outdated) {
             // Upload the held ticks now. Without them, an idle cluster cannot be restored to a time after the new
             // backup.
             queue.runs.lock().wants_ticks_sent = true;
         }
-        if self.must_list(outlook) {
+        if self.must_list(context) {
             self.failure =
-                self.list(outlook).err().map(|error| (Instant::now(), error.to_string()));
+                self.list(context).err().map(|error| (Instant::now(), error.to_string()));
         } else if self.queue.is_some() && !self.holding.backups.is_empty() {
             // A group that was added since has its log from the first entry on.
-            for group in outlook.groups.iter().filter(|group| !self.holding.gaps.contains(group)) {
+            for group in context.groups.iter().filter(|group| !self.holding.gaps.contains(group)) {
                 self.holding.logs.entry(*group).or_insert(0..=GOES_ON);
             }
         }
-        self.forget_mended_fork(outlook);
+        self.forget_repaired_fork(context);
 
         let of_removal = self.removal.as_ref().and_then(|removal| removal.error.as_ref());
         let error = self.failure.as_ref().map(|(_, why)| why).or(of_removal);
@@ -240,15 +244,15 @@ impl Place for InBucket {
         }
     }
 
-    fn is_own_turn(&self, outlook: &Outlook<'_>) -> bool {
+    fn is_own_turn(&self, context: &CheckContext<'_>) -> bool {
         let own = self.holding();
-        self.is_first(outlook) && self.needs_backup(freshest(&own, outlook.holdings()), outlook)
+        self.is_first(context) && self.needs_backup(freshest(&own, context.holdings()), context)
     }
 
     fn back_up(
         &mut self,
         source: &Source<'_>,
-        outlook: &Outlook<'_>,
+        context: &CheckContext<'_>,
     ) -> Result<(String, Summary), Error> {
         self.removal.get_or_insert(Removal {
             due_at: Instant::now(),
@@ -261,20 +265,21 @@ impl Place for InBucket {
         let made = back_up(
             source,
             &patient,
-            &name_of(Origin::Schedule, outlook.now),
+            &name_of(Origin::Schedule, context.now),
             None,
             self.queue.is_some(),
         )?;
 
-        if !is_due(self.newest_in(&self.holding, outlook), outlook.now, self.plan.every.as_secs()) {
+        if !is_due(self.newest_in(&self.holding, context), context.now, self.policy.every.as_secs())
+        {
             self.extra_backup_at = Some(Instant::now());
         }
         // The other nodes must hear of the backup before the next listing has ended.
-        self.holding.backups.push(outlook.now);
+        self.holding.backups.push(context.now);
         self.holding.backup_count += 1;
         self.holding.has_lost_newest = false;
         for group in std::mem::take(&mut self.holding.gaps) {
-            self.holding.logs.insert(group, outlook.now..=GOES_ON);
+            self.holding.logs.insert(group, context.now..=GOES_ON);
         }
         self.listed = Some((Instant::now(), 0));
         self.is_outdated = true;

@@ -2,28 +2,28 @@
 //!
 //! The schedule's thread copies the cluster through its own node. It uses the same calls as `oarlock backup`, but
 //! passes them to that node directly instead of connecting to it. Only this thread and the archive's writer access the
-//! backup destination (called a *place*), and a node that is shutting down waits only briefly for them. So a
+//! backup destination, and a node that is shutting down waits only briefly for them. So a
 //! destination that is full, missing or unresponsive does not block the node. A node that has been stopped does not
 //! complete its backup.
 //!
 //! | file | job |
 //! |---|---|
-//! | `maker` | the schedule's thread |
+//! | `scheduler` | the schedule's thread |
 //! | `shared` | the state that this thread shares with the node |
 //! | `others`, `turn` | the other nodes' reports, and which node makes the next backup |
 //! | `holding` | what each destination contains, and what can be restored from all of them together |
-//! | `place`, `on_disk`, `in_bucket` | the two kinds of destination |
-//! | `directory`, `archive_care`, `mounts` | the backups and the archive in a directory |
+//! | `destination`, `on_disk`, `in_bucket` | the two kinds of destination |
+//! | `directory`, `archive_maintenance`, `mounts` | the backups and the archive in a directory |
 
-mod archive_care;
+mod archive_maintenance;
+mod destination;
 mod directory;
 pub(crate) mod holding;
 mod in_bucket;
-mod maker;
 mod mounts;
 mod on_disk;
 mod others;
-mod place;
+mod scheduler;
 mod shared;
 pub(crate) mod turn;
 
@@ -36,13 +36,13 @@ use oarlock_rpc::{Completion, End, Method, Service};
 use oarlock_shards::node::ShardedNode;
 use oarlock_sync::threads::Thread;
 
-use self::archive_care::ArchiveCare;
+use self::archive_maintenance::ArchiveMaintenance;
+use self::destination::{Destination, Policy};
 use self::directory::BackupDirectory;
 use self::in_bucket::InBucket;
-use self::maker::Maker;
 use self::on_disk::OnDisk;
 use self::others::Others;
-use self::place::{Place, Plan};
+use self::scheduler::Scheduler;
 use self::shared::BUCKET_PATIENCE;
 pub(crate) use self::shared::Schedule;
 use super::archive::names::archive_of;
@@ -70,34 +70,43 @@ pub(crate) fn start(
     };
     schedule.groups.get_or_init(|| Arc::downgrade(groups));
 
-    let plan = Plan { every, keep };
-    let place: Box<dyn Place> = if let Some(place) = schedule.bucket.clone() {
-        Box::new(InBucket::new(ClusterFolder { place, cluster_id }, plan, schedule.archive.clone()))
+    let policy = Policy { every, keep };
+    let destination: Box<dyn Destination> = if let Some(place) = schedule.bucket.clone() {
+        Box::new(InBucket::new(
+            ClusterFolder { place, cluster_id },
+            policy,
+            schedule.archive.clone(),
+        ))
     } else {
         let status = groups.first().status();
         let care = |queue| {
-            ArchiveCare::new(queue, archive_of(&dir, cluster_id), status.id.0, status.last_index)
+            ArchiveMaintenance::new(
+                queue,
+                archive_of(&dir, cluster_id),
+                status.id.0,
+                status.last_index,
+            )
         };
         let archive = schedule.archive.clone().map(care);
         Box::new(OnDisk::new(
             BackupDirectory { dir, cluster_id },
             config.dir.clone(),
-            plan,
+            policy,
             verifier,
             archive,
         ))
     };
-    let maker = Maker {
+    let scheduler = Scheduler {
         schedule: Arc::clone(schedule),
         groups: Arc::clone(groups),
-        own_end: Arc::new(OwnEnd(services)),
-        place,
-        plan,
+        local_end: Arc::new(LocalEnd(services)),
+        destination,
+        policy,
         others: Others::new(Arc::clone(rounds)),
         failed_at: None,
     };
     let awaits_users = config.first_users.is_some();
-    Thread::needed("backup-schedule").spawn_detached(move || maker.run(awaits_users))
+    Thread::needed("backup-schedule").spawn_detached(move || scheduler.run(awaits_users))
 }
 
 /// Starts the archive's writer for node `me`, if there is an archive. It ends when the result is dropped.
@@ -193,9 +202,9 @@ fn evidence_in(bucket: &Bucket) -> Option<String> {
 }
 
 /// An `End` that calls this node's own services directly, without a connection.
-pub(crate) struct OwnEnd<S>(pub(crate) S);
+pub(crate) struct LocalEnd<S>(pub(crate) S);
 
-impl<S: Service> End for OwnEnd<S> {
+impl<S: Service> End for LocalEnd<S> {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
         // A call of an unknown method ends without a reply.
         _ = self.0.handle(method.name, &args, done);

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use oarlock_shards::node::ShardedNode;
 
-use super::archive_care::ArchiveCare;
+use super::archive_maintenance::ArchiveMaintenance;
+use super::destination::{CheckContext, Destination, Policy};
 use super::directory::BackupDirectory;
 use super::holding::Holding;
-use super::place::{Outlook, Place, Plan};
 use super::turn::{Activity, ScheduleState, falls_to, is_due};
 use crate::backup::copy::{Summary, copy, verify};
 use crate::backup::error::Error;
@@ -26,9 +26,9 @@ pub(super) struct OnDisk {
     directory: BackupDirectory,
     /// The node's own directory.
     data: PathBuf,
-    plan: Plan,
+    policy: Policy,
     verifier: Option<PathBuf>,
-    archive: Option<ArchiveCare>,
+    archive: Option<ArchiveMaintenance>,
     holding: Holding,
     /// The Unix group that may read the backups, as of the last check.
     admitted: Option<Readers>,
@@ -43,16 +43,16 @@ impl OnDisk {
     pub(super) fn new(
         directory: BackupDirectory,
         data: PathBuf,
-        plan: Plan,
+        policy: Policy,
         verifier: Option<PathBuf>,
-        archive: Option<ArchiveCare>,
+        archive: Option<ArchiveMaintenance>,
     ) -> Self {
         let path = std::path::absolute(&directory.dir).unwrap_or_else(|_| directory.dir.clone());
         let holding = Holding { place: path.display().to_string(), ..Holding::default() };
         Self {
             directory,
             data,
-            plan,
+            policy,
             verifier,
             archive,
             holding,
@@ -63,21 +63,21 @@ impl OnDisk {
     }
 
     /// The latest plausible backup time. A later backup was made with a wrong clock, and must not delay the next ones.
-    fn latest(&self, outlook: &Outlook<'_>) -> u64 {
-        outlook.now + self.plan.every.as_secs()
+    fn latest(&self, context: &CheckContext<'_>) -> u64 {
+        context.now + self.policy.every.as_secs()
     }
 
-    fn is_recent(&self, holding: &Holding, outlook: &Outlook<'_>) -> bool {
-        let newest = holding.backups.iter().rfind(|time| **time <= self.latest(outlook));
-        !is_due(newest.copied(), outlook.now, self.plan.every.as_secs())
+    fn is_recent(&self, holding: &Holding, context: &CheckContext<'_>) -> bool {
+        let newest = holding.backups.iter().rfind(|time| **time <= self.latest(context));
+        !is_due(newest.copied(), context.now, self.policy.every.as_secs())
     }
 
     /// Whether another node's backups can substitute for this node's. They cannot if they go to a bucket, or if that
     /// node's clock differs, since they then belong to other periods.
-    fn can_serve(&self, other: &ScheduleState, outlook: &Outlook<'_>) -> bool {
-        let tolerance = self.plan.clock_tolerance();
+    fn can_serve(&self, other: &ScheduleState, context: &CheckContext<'_>) -> bool {
+        let tolerance = self.policy.clock_tolerance();
         let looked_at = other.archive.holding.as_ref().and_then(|it| it.looked_at);
-        !has_bucket(other) && looked_at.is_none_or(|at| at.abs_diff(outlook.now) <= tolerance)
+        !has_bucket(other) && looked_at.is_none_or(|at| at.abs_diff(context.now) <= tolerance)
     }
 
     fn list_backups(&mut self, latest: u64) {
@@ -87,12 +87,12 @@ impl OnDisk {
     }
 }
 
-impl Place for OnDisk {
+impl Destination for OnDisk {
     fn look_time_max(&self) -> Duration {
         Duration::ZERO
     }
 
-    fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error> {
+    fn look(&mut self, context: &CheckContext<'_>) -> Result<(), Error> {
         // Older backups may be private, and the directory may get another group while the node runs.
         let readers = Readers::of(&self.directory.dir);
         if let Some(new) = readers.filter(|_| readers != self.admitted) {
@@ -100,11 +100,11 @@ impl Place for OnDisk {
         }
         self.admitted = readers;
 
-        let latest = self.latest(outlook);
+        let latest = self.latest(context);
         self.list_backups(latest);
-        self.holding.looked_at = Some(outlook.now);
+        self.holding.looked_at = Some(context.now);
         self.holding.is_beside_data = self.directory.is_beside(&self.data);
-        let heard = outlook
+        let heard = context
             .others
             .values()
             .filter(|it| !has_bucket(it))
@@ -113,11 +113,11 @@ impl Place for OnDisk {
 
         if let Some(archive) = &mut self.archive {
             self.has_gap =
-                newest.is_some_and(|newest| archive.needs_backup(newest, outlook.others));
+                newest.is_some_and(|newest| archive.needs_backup(newest, context.others));
             let reserve_bytes =
-                || self.directory.reserve_bytes(&self.data, times_larger(outlook.node));
-            archive.prune(&self.directory, newest.unwrap_or(0), self.plan, reserve_bytes);
-            self.holding.logs = archive.spans(outlook);
+                || self.directory.reserve_bytes(&self.data, times_larger(context.node));
+            archive.prune(&self.directory, newest.unwrap_or(0), self.policy, reserve_bytes);
+            self.holding.logs = archive.spans(context);
         } else if newest.is_some() {
             self.directory.leave_trace();
         }
@@ -138,43 +138,43 @@ impl Place for OnDisk {
         self.holding.clone()
     }
 
-    fn is_own_turn(&self, outlook: &Outlook<'_>) -> bool {
-        let others = outlook
+    fn is_own_turn(&self, context: &CheckContext<'_>) -> bool {
+        let others = context
             .others
             .iter()
-            .filter(|(_, it)| self.can_serve(it, outlook) || it.activity == Activity::Working);
+            .filter(|(_, it)| self.can_serve(it, context) || it.activity == Activity::Working);
         let is_extra_due =
-            self.has_gap && is_due(self.extra_backup, outlook.now, self.plan.every.as_secs());
+            self.has_gap && is_due(self.extra_backup, context.now, self.policy.every.as_secs());
         if is_extra_due
-            && falls_to(outlook.me, others.clone().map(|(node, it)| (*node, it.activity)))
+            && falls_to(context.me, others.clone().map(|(node, it)| (*node, it.activity)))
         {
             return true;
         }
 
         let has_copy = |it: &ScheduleState| {
-            it.archive.holding.as_ref().is_some_and(|it| self.is_recent(it, outlook))
+            it.archive.holding.as_ref().is_some_and(|it| self.is_recent(it, context))
         };
         // A node of an earlier version never makes a second copy, so it is not a candidate once it knows of a recent
         // backup.
         let is_content = |it: &ScheduleState| {
             it.archive.holding.is_none()
-                && !is_due(it.newest, outlook.now, self.plan.every.as_secs())
+                && !is_due(it.newest, context.now, self.policy.every.as_secs())
         };
         let candidates = others.clone().filter(|(_, it)| {
             !(has_copy(it) || is_content(it)) || it.activity == Activity::Working
         });
-        !self.is_recent(&self.holding, outlook)
+        !self.is_recent(&self.holding, context)
             && others.filter(|(_, it)| has_copy(it)).count() < COPIES
-            && falls_to(outlook.me, candidates.map(|(node, it)| (*node, it.activity)))
+            && falls_to(context.me, candidates.map(|(node, it)| (*node, it.activity)))
     }
 
     fn back_up(
         &mut self,
         source: &Source<'_>,
-        outlook: &Outlook<'_>,
+        context: &CheckContext<'_>,
     ) -> Result<(String, Summary), Error> {
-        let path = self.directory.path_at(outlook.now);
-        self.directory.prepare(&self.data, times_larger(outlook.node))?;
+        let path = self.directory.path_at(context.now);
+        self.directory.prepare(&self.data, times_larger(context.node))?;
         source.check_not_stopped()?;
         let incomplete = Incomplete::begin(&path)?;
         let copied = copy(source, &incomplete)?;
@@ -186,21 +186,21 @@ impl Place for OnDisk {
         self.directory.admit_readers_to(&copied.dir);
         incomplete.put_in_place(&copied.dir)?;
 
-        if self.is_recent(&self.holding, outlook) {
-            self.extra_backup = Some(outlook.now);
+        if self.is_recent(&self.holding, context) {
+            self.extra_backup = Some(context.now);
         }
         self.has_gap = false;
-        self.list_backups(outlook.now);
+        self.list_backups(context.now);
         Ok((path.display().to_string(), copied.summary))
     }
 
     fn remove_old(&mut self, newest: u64) -> Result<(), Error> {
-        self.directory.remove_old(newest, self.plan.keep as usize)
+        self.directory.remove_old(newest, self.policy.keep as usize)
     }
 }
 
-fn has_bucket(standing: &ScheduleState) -> bool {
-    standing.archive.holding.as_ref().is_some_and(|holding| holding.is_bucket)
+fn has_bucket(schedule_state: &ScheduleState) -> bool {
+    schedule_state.archive.holding.as_ref().is_some_and(|holding| holding.is_bucket)
 }
 
 /// Verifies a backup in a separate process. Verification memory-maps the files, and a mapped file on a failing disk

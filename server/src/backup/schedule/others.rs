@@ -23,7 +23,7 @@ pub(super) struct Others {
 }
 
 struct LastAnswer {
-    standing: ScheduleState,
+    schedule_state: ScheduleState,
     /// How many checks have had no answer since.
     missed_checks: u32,
 }
@@ -35,7 +35,7 @@ impl Others {
 
     /// Assumes that these `nodes` have just reported that they are ready to make a backup.
     pub(super) fn take_for_ready(&mut self, nodes: impl Iterator<Item = PeerId>) {
-        let ready = || LastAnswer { standing: ScheduleState::default(), missed_checks: 0 };
+        let ready = || LastAnswer { schedule_state: ScheduleState::default(), missed_checks: 0 };
         self.nodes.extend(nodes.map(|node| (node.0, ready())));
     }
 
@@ -57,14 +57,14 @@ impl Others {
             answer.missed_checks += 1;
             answer.missed_checks <= MISSED_CHECKS_MAX
         });
-        for (node, standing) in round.standings {
-            self.nodes.insert(node, LastAnswer { standing, missed_checks: 0 });
+        for (node, schedule_state) in round.schedule_states {
+            self.nodes.insert(node, LastAnswer { schedule_state, missed_checks: 0 });
         }
         true
     }
 
     /// The latest schedule state of each node that is not considered down.
-    pub(super) fn standings(&self) -> BTreeMap<u64, ScheduleState> {
-        self.nodes.iter().map(|(node, answer)| (*node, answer.standing.clone())).collect()
+    pub(super) fn schedule_states(&self) -> BTreeMap<u64, ScheduleState> {
+        self.nodes.iter().map(|(node, answer)| (*node, answer.schedule_state.clone())).collect()
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Schedule {
 }
 
 pub(super) struct State {
-    pub(super) standing: ScheduleState,
+    pub(super) schedule_state: ScheduleState,
     /// If the thread has not announced its next activity by this time, it is considered hung.
     expected_by: Instant,
     /// What the thread's last check has found.
@@ -53,10 +53,10 @@ impl Schedule {
         let backups = config.backups.as_ref();
         let bucket = backups.map(BackupConfig::open_bucket).transpose()?.flatten();
         let state = State {
-            standing: ScheduleState::default(),
+            schedule_state: ScheduleState::default(),
             expected_by: Instant::now() + CHECK_TIME_MAX,
             // The other nodes must learn which bucket this node uses before they learn what it has uploaded there.
-            holding: bucket.as_ref().map(Holding::of_bucket),
+            holding: bucket.as_ref().map(Holding::for_bucket),
             restorable: None,
             place_error: None,
             bucket_gaps: Vec::new(),
@@ -96,18 +96,18 @@ impl Schedule {
     }
 
     /// The newest backup of the cluster, and this node's last error.
-    pub(crate) fn standing(&self) -> ScheduleState {
+    pub(crate) fn schedule_state(&self) -> ScheduleState {
         let state = self.state.lock();
         if self.every.is_none() || Instant::now() < state.expected_by {
-            return state.standing.clone();
+            return state.schedule_state.clone();
         }
         let error = Some("the disk for backups does not answer".to_owned());
-        ScheduleState { error, activity: Activity::Aside, ..state.standing.clone() }
+        ScheduleState { error, activity: Activity::Aside, ..state.schedule_state.clone() }
     }
 
     /// Waits until the thread has abandoned its current backup, if any. Call this after group 1 has stopped.
     pub(crate) fn wait_until_idle(&self) {
-        let is_working = |state: &mut State| state.standing.activity == Activity::Working;
+        let is_working = |state: &mut State| state.schedule_state.activity == Activity::Working;
         if self
             .announced
             .wait_while_for(&mut self.state.lock(), is_working, END_WAIT_MAX)
@@ -123,7 +123,7 @@ impl Schedule {
     /// Publishes the thread's current activity, and how long it may take.
     pub(super) fn announce(&self, activity: Activity, time_max: Duration) {
         let mut state = self.state.lock();
-        state.standing.activity = activity;
+        state.schedule_state.activity = activity;
         state.expected_by = Instant::now() + time_max + CHECK_TIME_MAX;
         self.announced.notify_all();
     }

@@ -9,33 +9,33 @@ use super::placement::{self, STUCK_AFTER};
 use super::{listing, maxmemory, workload};
 use crate::health::assessment::{Group, Member, State};
 use crate::health::finding::{Finding, Kind, Severity, capitalized, listed};
-use crate::health::picture::{FIRST, Picture};
+use crate::health::view::{ClusterView, FIRST};
 
 /// A disk is slow if its last writes took this long on average, or one write takes four times as long.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 
 /// Returns all findings, the most severe first. Their advice never tells the operator to stop a working node, unless
 /// that node is in `may_stop`.
-pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<Finding> {
+pub(super) fn all(view: &ClusterView, groups: &[Group], may_stop: &[u64]) -> Vec<Finding> {
     let mut faults: BTreeMap<(Kind, Option<u64>), Vec<&Group>> = BTreeMap::new();
     for group in groups {
-        for kind in faults_of_group(picture, group) {
+        for kind in faults_of_group(view, group) {
             faults.entry((kind, None)).or_default().push(group);
         }
         for member in &group.members {
-            for kind in faults_of_member(picture, group, member) {
+            for kind in faults_of_member(view, group, member) {
                 faults.entry((kind, Some(member.node))).or_default().push(group);
             }
         }
     }
 
     let mut findings = Vec::new();
-    let mut unused_id = picture.unused_id;
+    let mut unused_id = view.unused_id;
     for ((kind, node), affected) in faults {
-        let fault = Fault { picture, all_groups: groups, affected, may_stop, unused_id };
+        let fault = Fault { view, all_groups: groups, affected, may_stop, unused_id };
         let mut finding = match node {
-            Some(node) => fault.of_node(kind, node),
-            None => fault.of_empty_nodes(kind).unwrap_or_else(|| fault.of_groups(kind)),
+            Some(node) => fault.node_finding(kind, node),
+            None => fault.empty_nodes_finding(kind).unwrap_or_else(|| fault.group_finding(kind)),
         };
         // For a fault of one node, the only command ever suggested is its replacement, which uses up the proposed id.
         unused_id += u64::from(node.is_some() && finding.command.is_some());
@@ -49,20 +49,20 @@ pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<
 
     // One `StuckChange` finding is enough, because it lists everything that is being waited for.
     if findings.iter().all(|finding| finding.kind != Kind::StuckChange) {
-        findings.extend(placement::stuck_replicas(picture, groups));
+        findings.extend(placement::stuck_replicas(view, groups));
     }
-    findings.extend(placement::ownerless_slots(picture));
-    findings.extend(placement::stuck_move(picture));
-    findings.extend(placement::missing_zones(picture));
-    findings.extend(maxmemory::findings(picture, groups));
-    findings.extend(workload::findings(picture, groups));
-    findings.extend(workload::small_nodes(picture, groups));
-    findings.extend(listing::findings(picture, groups));
-    let is_member = groups.iter().any(|group| group.member(picture.me).is_some());
-    if !is_member && !picture.is_apart(picture.me) {
-        findings.push(not_a_member(picture));
+    findings.extend(placement::ownerless_slots(view));
+    findings.extend(placement::stuck_move(view));
+    findings.extend(placement::missing_zones(view));
+    findings.extend(maxmemory::findings(view, groups));
+    findings.extend(workload::findings(view, groups));
+    findings.extend(workload::small_nodes(view, groups));
+    findings.extend(listing::findings(view, groups));
+    let is_member = groups.iter().any(|group| group.member(view.me).is_some());
+    if !is_member && !view.is_apart(view.me) {
+        findings.push(not_a_member(view));
     }
-    for (node, report) in picture.reports() {
+    for (node, report) in view.reports() {
         findings
             .extend(report.findings.iter().map(|it| Finding { node: Some(node), ..it.clone() }));
     }
@@ -70,17 +70,17 @@ pub(super) fn all(picture: &Picture, groups: &[Group], may_stop: &[u64]) -> Vec<
     findings
 }
 
-fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kind> {
+fn faults_of_group(view: &ClusterView, group: &Group) -> impl Iterator<Item = Kind> {
     let may_vote = |it: &Member| match it.state {
         State::Dead | State::Missing => false,
         // A replica that has only diverged still votes, and stores the log.
         State::Lost => {
-            picture.is_diverged(it.node, group.id)
-                && picture.status(it.node, group.id).is_some_and(|status| status.trouble.is_none())
+            view.is_diverged(it.node, group.id)
+                && view.status(it.node, group.id).is_some_and(|status| status.trouble.is_none())
         }
         _ => true,
     };
-    let lacks_room = |it: &Member| picture.status(it.node, group.id).is_some_and(|it| !it.has_room);
+    let lacks_room = |it: &Member| view.status(it.node, group.id).is_some_and(|it| !it.has_room);
     let may_write = |it: &Member| may_vote(it) && !lacks_room(it);
     let has_full_disk = group.members.iter().any(lacks_room);
     let outage = match group.leader {
@@ -89,29 +89,29 @@ fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kin
         Some(_) => (has_full_disk && !group.has_majority(may_write)).then_some(Kind::WritesRefused),
     };
 
-    let is_stuck = picture.trends.get(&group.id).is_some_and(|it| it.changing_for >= STUCK_AFTER);
-    let is_stuck = is_stuck && !picture.is_reconciled(group.id);
-    let is_disputed = picture.latest_comparison(group.id).is_some_and(|it| !it.disputed.is_empty());
+    let is_stuck = view.trends.get(&group.id).is_some_and(|it| it.changing_for >= STUCK_AFTER);
+    let is_stuck = is_stuck && !view.is_reconciled(group.id);
+    let is_disputed = view.latest_comparison(group.id).is_some_and(|it| !it.disputed.is_empty());
     let others =
         [is_stuck.then_some(Kind::StuckChange), is_disputed.then_some(Kind::ReplicasDisagree)];
     outage.into_iter().chain(others.into_iter().flatten())
 }
 
 fn faults_of_member(
-    picture: &Picture,
+    view: &ClusterView,
     group: &Group,
     member: &Member,
 ) -> impl Iterator<Item = Kind> {
     // A node learns about the other groups from group 1, and one directory holds the data of all its groups.
-    let first = picture.status(member.node, FIRST);
+    let first = view.status(member.node, FIRST);
     let has_lost_all = first.is_some_and(|first| first.trouble.is_some());
-    let is_informed = picture
+    let is_informed = view
         .report(member.node)
         .is_some_and(|report| report.version.is_none() || report.slots.contains_key(&group.id));
-    let is_diverged = picture.is_diverged(member.node, group.id);
+    let is_diverged = view.is_diverged(member.node, group.id);
     let by_state = match member.state {
         // Such a node may be the only one with the data, so no advice may suggest removing or replacing it.
-        State::Dead | State::Lost | State::Missing if picture.is_apart(member.node) => None,
+        State::Dead | State::Lost | State::Missing if view.is_apart(member.node) => None,
         State::Dead => Some(Kind::DeadNode),
         State::Lost if is_diverged => None,
         State::Lost | State::Missing if has_lost_all => Some(Kind::LostNode),
@@ -123,7 +123,7 @@ fn faults_of_member(
         State::Missing | State::Stopping | State::Unknown | State::Sound | State::Copying => None,
     };
 
-    let report = picture.report(member.node).and_then(|report| report.members.get(&group.id));
+    let report = view.report(member.node).and_then(|report| report.members.get(&group.id));
     let is_slow = report
         .is_some_and(|it| it.status.write_takes >= SLOW_WRITE || it.writing_for >= 4 * SLOW_WRITE);
     // If the state has also diverged, the damaged file is the cause. The fix is the same, so only the file is reported.
@@ -135,7 +135,7 @@ fn faults_of_member(
 
 /// One kind of fault, and the groups that it affects.
 struct Fault<'a> {
-    picture: &'a Picture,
+    view: &'a ClusterView,
     all_groups: &'a [Group],
     affected: Vec<&'a Group>,
     may_stop: &'a [u64],
@@ -146,20 +146,20 @@ struct Fault<'a> {
 impl Fault<'_> {
     /// The finding for a lost majority when no responding node has a log. The usual advice requires a directory with a
     /// log, so the node's own advice is used instead.
-    fn of_empty_nodes(&self, kind: Kind) -> Option<Finding> {
-        let statuses = || self.picture.statuses(FIRST);
+    fn empty_nodes_finding(&self, kind: Kind) -> Option<Finding> {
+        let statuses = || self.view.statuses(FIRST);
         if kind != Kind::LostMajority || statuses().any(|status| status.last_index > 0) {
             return None;
         }
 
-        let own = self.picture.status(self.picture.me, FIRST);
+        let own = self.view.status(self.view.me, FIRST);
         let advice = own.into_iter().chain(statuses()).find_map(|it| it.trouble.as_deref())?;
         let sentence = "All reachable nodes are empty, and are not allowed to bootstrap a new cluster: no key is served.";
         let finding = Finding::new(kind, sentence, capitalized(advice));
         Some(Finding { severity: Severity::Critical, ..finding })
     }
 
-    fn of_groups(&self, kind: Kind) -> Finding {
+    fn group_finding(&self, kind: Kind) -> Finding {
         let is_plural = self.affected.len() > 1 && self.affected.len() < self.all_groups.len();
         let has = if is_plural { "have" } else { "has" };
         let subject = capitalized(&self.groups());
@@ -171,20 +171,20 @@ impl Fault<'_> {
         let loss =
             format!("{subject} {has} lost the majority, for lack of {absent}: {keys} served.");
         let mut finding = match kind {
-            Kind::LostMajority if !is_needed && self.picture.reconciliation.is_some() => Finding::new(
+            Kind::LostMajority if !is_needed && self.view.reconciliation.is_some() => Finding::new(
                 kind,
                 loss,
                 "Start the nodes that are down. A group that is being added can also be withdrawn:",
             )
-            .typing("oarlock group cancel"),
-            Kind::LostMajority if placement::is_placed(self.picture) => Finding::new(
+            .with_command("oarlock group cancel"),
+            Kind::LostMajority if placement::is_placed(self.view) => Finding::new(
                 kind,
                 loss,
                 "Bring those nodes back, with their directories and the folders of their groups. Only if those are \
                  permanently lost, stop all nodes and create a new cluster from the remaining directories, which may \
                  lack acknowledged writes. Add a backup for a group that none of them has:",
             )
-            .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT --with OTHER_DIRECTORY…"),
+            .with_command("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT --with OTHER_DIRECTORY…"),
             Kind::LostMajority => Finding::new(
                 kind,
                 loss,
@@ -193,7 +193,7 @@ impl Fault<'_> {
                  writes. If there is an archive, `oarlock restore BACKUP_DIR --with DIRECTORY` recovers more. \
                  Otherwise run:",
             )
-            .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT"),
+            .with_command("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT"),
             Kind::WritesRefused => Finding::new(
                 kind,
                 format!("{subject} {has} no majority with free disk space: writes are refused."),
@@ -207,7 +207,7 @@ impl Fault<'_> {
                 "An election takes about a second. If this lasts, check that the nodes reach each \
                  other's peer addresses:",
             )
-            .typing("oarlock member list"),
+            .with_command("oarlock member list"),
         };
         if kind == Kind::LostMajority {
             finding.cure.insert_str(
@@ -229,11 +229,11 @@ impl Fault<'_> {
         );
         let cure = "A new node may still be catching up. Otherwise repeat the `oarlock member` \
                     command that began the change, or withdraw a new node:";
-        Finding::new(Kind::StuckChange, sentence, cure).typing("oarlock member remove ID")
+        Finding::new(Kind::StuckChange, sentence, cure).with_command("oarlock member remove ID")
     }
 
     fn disagreement(&self) -> Finding {
-        let latest = self.affected.iter().filter_map(|it| self.picture.latest_comparison(it.id));
+        let latest = self.affected.iter().filter_map(|it| self.view.latest_comparison(it.id));
         let nodes: BTreeSet<u64> = latest.flat_map(|it| it.disputed.iter().copied()).collect();
         let sentence = format!(
             "The data of {} differs{}, and no majority says which is right.",
@@ -253,11 +253,12 @@ impl Fault<'_> {
                 "oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT",
             )
         };
-        Finding::new(Kind::ReplicasDisagree, sentence, format!("{first} {then}")).typing(command)
+        Finding::new(Kind::ReplicasDisagree, sentence, format!("{first} {then}"))
+            .with_command(command)
     }
 
     fn damaged_file(&self, node: u64) -> Finding {
-        let reports = self.affected.iter().filter_map(|it| self.picture.integrity(node, it.id));
+        let reports = self.affected.iter().filter_map(|it| self.view.integrity(node, it.id));
         let files: Vec<&str> =
             reports.flat_map(|it| &it.damaged_files).map(String::as_str).collect();
         let count = match files.len() {
@@ -278,12 +279,12 @@ impl Fault<'_> {
              healthy disk. If the backup fails, restart the node, which replaces a damaged snapshot from its log if \
              it can, and try again. An earlier backup is the last resort:",
         )
-        .typing("oarlock backup DIRECTORY")
+        .with_command("oarlock backup DIRECTORY")
     }
 
     /// Appends advice on how to replace `node`, which is still running.
     fn replacing(&self, mut finding: Finding, node: u64) -> Finding {
-        if self.picture.has_member_list && self.has_leaders() && !self.may_stop.contains(&node) {
+        if self.view.has_member_list && self.has_leaders() && !self.may_stop.contains(&node) {
             finding.cure.push_str(
                 " Do not stop it yet, because there is no healthy majority without it. Take a backup. Then repair \
                  the other nodes, or list and start additional ones, until it may be stopped. If it stops by itself, \
@@ -291,11 +292,11 @@ impl Fault<'_> {
             );
             return finding;
         }
-        let verb = if self.picture.has_member_list { " Stop it, and start" } else { " Start" };
+        let verb = if self.view.has_member_list { " Stop it, and start" } else { " Start" };
         self.with_replacement(finding, node, verb)
     }
 
-    fn of_node(&self, kind: Kind, node: u64) -> Finding {
+    fn node_finding(&self, kind: Kind, node: u64) -> Finding {
         let in_groups = self.in_groups();
         let groups = self.groups();
         let finding = |predicate: String, cure: &str| {
@@ -303,16 +304,16 @@ impl Fault<'_> {
         };
         match kind {
             Kind::DeadNode => {
-                let seconds = self.picture.silence(node).as_secs();
-                let me = self.picture.me;
-                let replicas = placement::fate_of_replicas(self.picture, self.all_groups, node);
+                let seconds = self.view.silence(node).as_secs();
+                let me = self.view.me;
+                let replicas = placement::fate_of_replicas(self.view, self.all_groups, node);
                 let cure = &format!(
                     "Start it. If it runs, give both nodes the same --secret-file, or fix the network; their logs \
                      say which.{replicas}"
                 );
                 let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
-                let unlisted = listing::cure_of_unlisted(self.picture, self.all_groups, node);
-                let displaced = listing::cure_of_displaced(self.picture, node, self.has_leaders());
+                let unlisted = listing::advice_for_unlisted(self.view, self.all_groups, node);
+                let displaced = listing::advice_for_displaced(self.view, node, self.has_leaders());
                 if let Some(cure) = displaced.or(unlisted.filter(|_| self.has_leaders())) {
                     return Finding { cure, ..dead };
                 }
@@ -333,8 +334,11 @@ impl Fault<'_> {
             }
             Kind::LostGroup => {
                 let predicate = format!("has lost its folder of {groups}, and has no vote there");
-                if self.picture.reconciliation.is_some() {
-                    return finding(predicate, placement::cure_of_lost_replica(self.has_leaders()));
+                if self.view.reconciliation.is_some() {
+                    return finding(
+                        predicate,
+                        placement::advice_for_lost_replica(self.has_leaders()),
+                    );
                 }
                 self.lost(finding(predicate, ""), node)
             }
@@ -373,17 +377,15 @@ impl Fault<'_> {
             .iter()
             .find(|group| group.id == FIRST)
             .and_then(|group| group.member(node));
-        let is_empty =
-            self.picture.status(node, FIRST).is_some_and(|status| status.last_applied == 0);
+        let is_empty = self.view.status(node, FIRST).is_some_and(|status| status.last_applied == 0);
         member.is_some_and(|member| member.role == MemberRole::Learner || is_empty)
     }
 
     /// Describes how much of group 1's data the joining `node` has, as the second half of a sentence.
     fn progress_of(&self, node: u64) -> String {
-        let applied = self.picture.status(node, FIRST).map_or(0, |status| status.last_applied);
-        let received_mib =
-            self.picture.report(node).map_or(0, |report| report.snapshot_bytes >> 20);
-        let furthest = self.picture.statuses(FIRST).max_by_key(|status| status.last_applied);
+        let applied = self.view.status(node, FIRST).map_or(0, |status| status.last_applied);
+        let received_mib = self.view.report(node).map_or(0, |report| report.snapshot_bytes >> 20);
+        let furthest = self.view.statuses(FIRST).max_by_key(|status| status.last_applied);
         let (last, data_mib) =
             furthest.map_or((0, 0), |status| (status.last_applied, status.data_bytes >> 20));
         match applied {
@@ -395,11 +397,11 @@ impl Fault<'_> {
     /// Adds advice to the finding for a node that has lost its data. Without a leader no node can be replaced, so the
     /// node's own advice is used instead.
     fn lost(&self, finding: Finding, node: u64) -> Finding {
-        let statuses = self.affected.iter().filter_map(|group| self.picture.status(node, group.id));
+        let statuses = self.affected.iter().filter_map(|group| self.view.status(node, group.id));
         let mut unled = statuses.filter(|status| status.leader.is_none());
         match unled.find_map(|status| status.trouble.as_deref()) {
             Some(advice) if !self.has_leaders() => Finding { cure: capitalized(advice), ..finding },
-            _ if self.picture.has_member_list => {
+            _ if self.view.has_member_list => {
                 self.with_replacement(finding, node, "If this lasts, stop it, and start")
             }
             _ => self.with_replacement(finding, node, "Start"),
@@ -413,7 +415,7 @@ impl Fault<'_> {
         if !self.has_leaders() && !finding.cure.is_empty() {
             return finding;
         }
-        if self.picture.has_member_list {
+        if self.view.has_member_list {
             let rest =
                 " a node with an empty directory at its address, which then takes its place.";
             finding.cure.extend([verb, rest]);
@@ -423,7 +425,7 @@ impl Fault<'_> {
         let new = self.unused_id;
         let rest = format!(" a node {new} with an empty directory and --join, and then:");
         finding.cure.extend([verb, &rest]);
-        finding.typing(format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT"))
+        finding.with_command(format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT"))
     }
 
     fn has_leaders(&self) -> bool {
@@ -466,16 +468,16 @@ impl Fault<'_> {
     }
 }
 
-fn not_a_member(picture: &Picture) -> Finding {
-    let me = picture.me;
+fn not_a_member(view: &ClusterView) -> Finding {
+    let me = view.me;
     let sentence = format!("Node {me} is not a member of a cluster.");
-    let finding = if picture.has_member_list {
+    let finding = if view.has_member_list {
         let cure =
             "The leader adds it if --members names it. The node's log says what it waits for.";
         Finding::new(Kind::NotAMember, sentence, cure)
     } else {
         Finding::new(Kind::NotAMember, sentence, "If it is new, add it at any member:")
-            .typing(format!("oarlock member add {me}=HOST:PORT/HOST:PORT"))
+            .with_command(format!("oarlock member add {me}=HOST:PORT/HOST:PORT"))
     };
     Finding { node: Some(me), ..finding }
 }

@@ -6,18 +6,22 @@ use oarlock_kvserver::MemberRole;
 
 use crate::health::assessment::Group;
 use crate::health::finding::{Finding, Kind};
-use crate::health::picture::{FIRST, Listing, Picture};
+use crate::health::view::{ClusterView, FIRST, Listing};
 
-pub(super) fn findings(picture: &Picture, groups: &[Group]) -> impl Iterator<Item = Finding> {
-    foreign_nodes(picture).into_iter().chain(too_few_voters(picture, groups))
+pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> impl Iterator<Item = Finding> {
+    foreign_nodes(view).into_iter().chain(too_few_voters(view, groups))
 }
 
 /// The advice for the dead `node`, if a new node that started with an empty directory responds at its address.
-pub(super) fn cure_of_displaced(picture: &Picture, node: u64, has_leaders: bool) -> Option<String> {
-    let members = || picture.statuses(FIRST).flat_map(|status| &status.members);
+pub(super) fn advice_for_displaced(
+    view: &ClusterView,
+    node: u64,
+    has_leaders: bool,
+) -> Option<String> {
+    let members = || view.statuses(FIRST).flat_map(|status| &status.members);
     let address = members().find(|member| member.id.0 == node)?.peer_addr.as_ref()?;
     let mut at_address = members().filter(|member| member.peer_addr.as_ref() == Some(address));
-    let new = at_address.find(|member| picture.report(member.id.0).is_some())?.id;
+    let new = at_address.find(|member| view.report(member.id.0).is_some())?.id;
 
     let rest = if has_leaders {
         "which takes its place once every group has a leader."
@@ -29,11 +33,15 @@ pub(super) fn cure_of_displaced(picture: &Picture, node: u64, has_leaders: bool)
 }
 
 /// The advice for the dead `node`, if no node lists it any more.
-pub(super) fn cure_of_unlisted(picture: &Picture, groups: &[Group], node: u64) -> Option<String> {
-    let mut members = picture.statuses(FIRST).flat_map(|status| &status.members);
+pub(super) fn advice_for_unlisted(
+    view: &ClusterView,
+    groups: &[Group],
+    node: u64,
+) -> Option<String> {
+    let mut members = view.statuses(FIRST).flat_map(|status| &status.members);
     let address = members.find(|member| member.id.0 == node)?.peer_addr.as_ref()?;
     let lacks_it = |it: &Listing| it.addresses.as_ref().is_some_and(|all| !all.contains(address));
-    let expected = expected(picture).filter(|_| listings(picture).all(lacks_it))?;
+    let expected = expected(view).filter(|_| listings(view).all(lacks_it))?;
 
     Some(if voters(groups) > expected {
         "It is no longer listed, so the leader removes it once it has been unreachable for --remove-after. To keep \
@@ -47,8 +55,8 @@ pub(super) fn cure_of_unlisted(picture: &Picture, groups: &[Group], node: u64) -
     })
 }
 
-fn foreign_nodes(picture: &Picture) -> Option<Finding> {
-    let strangers = listings(picture).flat_map(|listing| &listing.strangers);
+fn foreign_nodes(view: &ClusterView) -> Option<Finding> {
+    let strangers = listings(view).flat_map(|listing| &listing.strangers);
     let strangers: BTreeSet<&str> = strangers.map(String::as_str).collect();
     let addresses = Vec::from_iter(strangers).join(" and at ");
     let sentence = format!(
@@ -59,8 +67,8 @@ fn foreign_nodes(picture: &Picture) -> Option<Finding> {
     (!addresses.is_empty()).then(|| Finding::new(Kind::ForeignNode, sentence, cure))
 }
 
-fn too_few_voters(picture: &Picture, groups: &[Group]) -> Option<Finding> {
-    let expected = expected(picture)?;
+fn too_few_voters(view: &ClusterView, groups: &[Group]) -> Option<Finding> {
+    let expected = expected(view)?;
     let voters = voters(groups);
     let sentence = format!("The cluster has only {voters} of the {expected} expected voters.");
     let cure = "Start the other listed nodes with empty directories. They join automatically, or their logs say what \
@@ -68,13 +76,13 @@ fn too_few_voters(picture: &Picture, groups: &[Group]) -> Option<Finding> {
     (1..expected).contains(&voters).then(|| Finding::new(Kind::TooFewVoters, sentence, cure))
 }
 
-fn listings(picture: &Picture) -> impl Iterator<Item = &Listing> {
-    picture.reports().filter_map(|(_, report)| report.listing.as_ref())
+fn listings(view: &ClusterView) -> impl Iterator<Item = &Listing> {
+    view.reports().filter_map(|(_, report)| report.listing.as_ref())
 }
 
 /// The most nodes that any node expects. `None` if no node has a list.
-fn expected(picture: &Picture) -> Option<usize> {
-    listings(picture).map(|listing| listing.expect).max()
+fn expected(view: &ClusterView) -> Option<usize> {
+    listings(view).map(|listing| listing.expect).max()
 }
 
 /// The number of the first group's voters; 0 if this node knows no member yet.

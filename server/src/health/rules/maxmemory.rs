@@ -5,14 +5,14 @@ use oarlock_kvserver::SLOTS;
 
 use crate::health::assessment::Group;
 use crate::health::finding::{Finding, Kind, Severity, listed};
-use crate::health::picture::Picture;
+use crate::health::view::ClusterView;
 
 /// A group is near its share of `maxmemory` above this percentage of that share.
 const NEAR_PERCENT: u128 = 90;
 
 /// At most one finding for the groups that are beyond their shares, and one for those near them.
-pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
-    let limit = picture.report(picture.me).map_or(0, |own| own.maxmemory);
+pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
+    let limit = view.report(view.me).map_or(0, |own| own.maxmemory);
     let exceeds = |group: &Group, percent: u128| {
         let share = u128::from(limit) * group.slots as u128 / u128::from(SLOTS);
         limit > 0 && group.slots > 0 && u128::from(group.data_bytes) * 100 > share * percent

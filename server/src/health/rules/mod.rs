@@ -20,7 +20,7 @@ use oarlock_raft::PeerId;
 
 use super::assessment::{Group, Health, Member, Node, Readiness, State, Verdict};
 use super::finding::{Finding, Kind, Severity, listed};
-use super::picture::{FIRST, Picture, Resources};
+use super::view::{ClusterView, FIRST, Resources};
 
 /// A node that has not replied for this long is considered down. By then it has missed two rounds of reports.
 pub(super) const DEAD_AFTER: Duration = Duration::from_millis(2500);
@@ -30,26 +30,26 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 
 const DISK_FREE_BYTES_MIN: u64 = 1 << 20;
 
-/// The health of the cluster in `picture`.
-pub(crate) fn assess(picture: &Picture) -> Health {
-    let slots = picture.slots();
-    let groups: Vec<Group> = slots.iter().map(|(&id, &slots)| group(picture, id, slots)).collect();
-    let nodes = nodes(picture, &groups);
-    let verdict = verdict(picture, &nodes, &groups);
-    let mut findings = findings::all(picture, &groups, &verdict.may_stop);
+/// The health of the cluster in `view`.
+pub(crate) fn assess(view: &ClusterView) -> Health {
+    let slots = view.slots();
+    let groups: Vec<Group> = slots.iter().map(|(&id, &slots)| group(view, id, slots)).collect();
+    let nodes = nodes(view, &groups);
+    let verdict = verdict(view, &nodes, &groups);
+    let mut findings = findings::all(view, &groups, &verdict.may_stop);
     for finding in &mut findings {
-        name_machine(finding, picture);
+        name_machine(finding, view);
     }
     Health {
         gateways: Vec::new(),
         backups: None,
-        node: picture.me,
+        node: view.me,
         summary: summary(&findings, &nodes, &groups),
         verdict,
-        readiness: readiness(picture, &groups),
+        readiness: readiness(view, &groups),
         findings,
-        advice: picture.reports().flat_map(|(_, report)| report.advice.clone()).collect(),
-        under_way: placement::under_way(picture),
+        advice: view.reports().flat_map(|(_, report)| report.advice.clone()).collect(),
+        under_way: placement::under_way(view),
         nodes,
         groups,
     }
@@ -57,10 +57,10 @@ pub(crate) fn assess(picture: &Picture) -> Health {
 
 /// Adds the address of the finding's node to its advice. Operators know machines by address, and a node's id changes
 /// when it is replaced.
-fn name_machine(finding: &mut Finding, picture: &Picture) {
+fn name_machine(finding: &mut Finding, view: &ClusterView) {
     let Some(node) = finding.node else { return };
     let listings =
-        || picture.statuses(FIRST).flat_map(|view| &view.members).filter(|it| it.id.0 == node);
+        || view.statuses(FIRST).flat_map(|status| &status.members).filter(|it| it.id.0 == node);
     let of_clients = listings().find_map(|member| member.client_addr.as_ref());
     if let Some(address) =
         of_clients.or_else(|| listings().find_map(|member| member.peer_addr.as_ref()))
@@ -70,23 +70,23 @@ fn name_machine(finding: &mut Finding, picture: &Picture) {
 }
 
 /// The status with the latest configuration of `group`: the leader's, or that of the longest log.
-fn best_status(picture: &Picture, group: u64) -> Option<&NodeStatus> {
-    let informed = picture.statuses(group).filter(|status| !status.members.is_empty());
+fn best_status(view: &ClusterView, group: u64) -> Option<&NodeStatus> {
+    let informed = view.statuses(group).filter(|status| !status.members.is_empty());
     informed.max_by_key(|status| (status.term, status.leader == Some(status.id), status.last_index))
 }
 
-fn group(picture: &Picture, id: u64, slots: usize) -> Group {
-    let led = picture.statuses(id).filter(|status| status.leader.is_some());
+fn group(view: &ClusterView, id: u64, slots: usize) -> Group {
+    let led = view.statuses(id).filter(|status| status.leader.is_some());
     let leader = led.max_by_key(|status| status.term).and_then(|status| status.leader);
     let leader = leader.map(|leader| leader.0);
-    let best = best_status(picture, id);
+    let best = best_status(view, id);
 
     let wanted =
-        picture.reconciliation.as_ref().and_then(|reconciliation| reconciliation.nodes_of(id));
+        view.reconciliation.as_ref().and_then(|reconciliation| reconciliation.nodes_of(id));
     let member = |node: PeerId, role: MemberRole, match_index: Option<u64>| Member {
         node: node.0,
         role,
-        state: state(picture, id, (node.0, role), leader.is_some()),
+        state: state(view, id, (node.0, role), leader.is_some()),
         lag_entries: best
             .filter(|best| best.leader == Some(best.id))
             .map(|leader| match_index.map_or(0, |index| leader.commit_index.saturating_sub(index))),
@@ -101,9 +101,9 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
     };
 
     // A follower may receive messages from a leader that its own requests cannot reach.
-    let is_reached = |leader: u64| picture.silence(leader) < DEAD_AFTER;
-    let is_served_here = if relies_on_own_member(picture, id, &members) {
-        let own = picture.status(picture.me, id);
+    let is_reached = |leader: u64| view.silence(leader) < DEAD_AFTER;
+    let is_served_here = if relies_on_own_member(view, id, &members) {
+        let own = view.status(view.me, id);
         own.and_then(|own| own.leader).is_some_and(|leader| is_reached(leader.0))
     } else {
         leader.is_some_and(is_reached)
@@ -121,44 +121,44 @@ fn group(picture: &Picture, id: u64, slots: usize) -> Group {
 }
 
 /// Whether this node reaches `group` through a local replica. It does not use a replica that is being added or removed.
-fn relies_on_own_member(picture: &Picture, group: u64, members: &[Member]) -> bool {
-    let own = members.iter().find(|member| member.node == picture.me);
-    if picture.is_reconciled(group) {
+fn relies_on_own_member(view: &ClusterView, group: u64, members: &[Member]) -> bool {
+    let own = members.iter().find(|member| member.node == view.me);
+    if view.is_reconciled(group) {
         own.is_some_and(|own| own.role != MemberRole::Learner && !own.is_leaving)
     } else {
-        own.is_some() || picture.status(picture.me, group).is_some()
+        own.is_some() || view.status(view.me, group).is_some()
     }
 }
 
 /// The state of the member of `group` on `node`.
 fn state(
-    picture: &Picture,
+    view: &ClusterView,
     group: u64,
     (node, role): (u64, MemberRole),
     has_leader: bool,
 ) -> State {
-    let Some(report) = picture.report(node) else {
-        return if picture.silence(node) < DEAD_AFTER { State::Unknown } else { State::Dead };
+    let Some(report) = view.report(node) else {
+        return if view.silence(node) < DEAD_AFTER { State::Unknown } else { State::Dead };
     };
-    if role == MemberRole::Learner && picture.is_reconciled(group) {
-        let lacks_room = picture.status(node, group).is_some_and(|status| !status.has_room);
+    if role == MemberRole::Learner && view.is_reconciled(group) {
+        let lacks_room = view.status(node, group).is_some_and(|status| !status.has_room);
         return if lacks_room { State::Full } else { State::Copying };
     }
-    let Some(status) = picture.status(node, group) else { return State::Missing };
+    let Some(status) = view.status(node, group) else { return State::Missing };
 
-    let trend = picture.trends.get(&group);
+    let trend = view.trends.get(&group);
     let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&node));
     let lacks_leader = has_leader && status.leader.is_none();
     // Normally only a leader can tell a replica that it has lost its data. But the controller's replicas have a log by
     // the time they become voters, so an empty log shows the loss even without a leader.
-    let is_emptied = !has_leader && picture.is_reconciled(group) && status.last_index == 0;
-    if status.trouble.is_some() || is_emptied || picture.is_diverged(node, group) {
+    let is_emptied = !has_leader && view.is_reconciled(group) && status.last_index == 0;
+    if status.trouble.is_some() || is_emptied || view.is_diverged(node, group) {
         State::Lost
     } else if !status.has_room || report.resources.is_some_and(is_disk_full) {
         State::Full
     } else if lacks_leader && leaderless_for.is_some_and(|time| *time >= CUT_OFF_AFTER) {
         State::CutOff
-    } else if has_leader && lags(picture, group, status) {
+    } else if has_leader && lags(view, group, status) {
         State::Lagging
     } else if report.is_stopping {
         State::Stopping
@@ -175,12 +175,12 @@ fn is_disk_full(resources: Resources) -> bool {
     resources.disk_bytes > 0 && resources.disk_free_bytes < DISK_FREE_BYTES_MIN
 }
 
-fn lags(picture: &Picture, group: u64, status: &NodeStatus) -> bool {
-    picture.trends.get(&group).is_some_and(|trend| status.last_applied < trend.due_index)
+fn lags(view: &ClusterView, group: u64, status: &NodeStatus) -> bool {
+    view.trends.get(&group).is_some_and(|trend| status.last_applied < trend.due_index)
 }
 
 /// All nodes that are a member of any group.
-fn nodes(picture: &Picture, groups: &[Group]) -> Vec<Node> {
+fn nodes(view: &ClusterView, groups: &[Group]) -> Vec<Node> {
     let mut states: BTreeMap<u64, State> = BTreeMap::new();
     for member in groups.iter().flat_map(|group| &group.members) {
         let worst = states.entry(member.node).or_insert(member.state);
@@ -188,11 +188,10 @@ fn nodes(picture: &Picture, groups: &[Group]) -> Vec<Node> {
     }
 
     let node = |(id, state): (u64, State)| {
-        let views = picture.status(id, FIRST).into_iter().chain(picture.statuses(FIRST));
-        let mut listings = views.flat_map(|view| &view.members).filter(|it| it.id.0 == id);
-        let report = picture.report(id);
-        let overview =
-            picture.reconciliation.as_ref().map(|reconciliation| &reconciliation.overview);
+        let statuses = view.status(id, FIRST).into_iter().chain(view.statuses(FIRST));
+        let mut listings = statuses.flat_map(|status| &status.members).filter(|it| it.id.0 == id);
+        let report = view.report(id);
+        let overview = view.reconciliation.as_ref().map(|reconciliation| &reconciliation.overview);
         Node {
             id,
             state,
@@ -237,10 +236,10 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
     }
 }
 
-fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
+fn verdict(view: &ClusterView, nodes: &[Node], groups: &[Group]) -> Verdict {
     // A node with a damaged file may stop when it needs that file, and not start again.
     let is_damaged = |node: u64| {
-        let mut reports = groups.iter().filter_map(|group| picture.integrity(node, group.id));
+        let mut reports = groups.iter().filter_map(|group| view.integrity(node, group.id));
         reports.any(|it| !it.damaged_files.is_empty())
     };
     let does_without = |group: &Group, node: u64| {
@@ -248,14 +247,14 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
             member.state == State::Sound && member.node != node && !is_damaged(member.node)
         };
         let could_lead = |leader: &Member| {
-            let follows = |it: &Member| stays(it) && !picture.is_link_cut(leader.node, it.node);
+            let follows = |it: &Member| stays(it) && !view.is_link_cut(leader.node, it.node);
             leader.role != MemberRole::Learner && stays(leader) && group.has_majority(follows)
         };
         group.member(node).is_none()
             || (group.leader.is_some() && group.members.iter().any(could_lead))
     };
     let cannot_start =
-        picture.reports().filter(|(_, it)| it.findings.iter().any(Finding::prevents_start));
+        view.reports().filter(|(_, it)| it.findings.iter().any(Finding::prevents_start));
     let cannot_start: Vec<u64> = cannot_start.map(|(node, _)| node).collect();
     let (spare, needed): (Vec<&Node>, Vec<&Node>) = nodes.iter().partition(|node| {
         !cannot_start.contains(&node.id) && groups.iter().all(|group| does_without(group, node.id))
@@ -276,7 +275,7 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
             "{} would fail to restart with the current TLS files",
             listed("node", &cannot_start)
         )
-    } else if let Some((one, other)) = pairs.find(|&(one, other)| picture.is_link_cut(one, other)) {
+    } else if let Some((one, other)) = pairs.find(|&(one, other)| view.is_link_cut(one, other)) {
         format!("nodes {one} and {other} cannot reach each other")
     } else if unsound.is_empty() {
         "at least three voters are needed to tolerate the loss of one".to_owned()
@@ -295,8 +294,8 @@ fn verdict(picture: &Picture, nodes: &[Node], groups: &[Group]) -> Verdict {
 ///
 /// This includes a learner and a member that has lost its data, because they forward requests. Groups without a leader
 /// do not make a node unready as long as it can serve another group, since no other node would do better.
-fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
-    let me = picture.me;
+fn readiness(view: &ClusterView, groups: &[Group]) -> Readiness {
+    let me = view.me;
     let own_members = || groups.iter().filter_map(|group| group.member(me));
     let needed = || groups.iter().filter(|group| group.is_needed());
     let where_true = |holds: &dyn Fn(&Group) -> bool| -> Vec<u64> {
@@ -304,28 +303,28 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
     };
     let cut_off = where_true(&|group| group.leader.is_some() && !group.is_served_here);
     let behind = where_true(&|group| {
-        let own = picture.status(me, group.id).filter(|_| group.leader.is_some());
+        let own = view.status(me, group.id).filter(|_| group.leader.is_some());
         // A replica that is executing a slow command does not count as lagging, because the same command may take
         // seconds longer on one machine than on another.
-        let works_long = picture.member(me, group.id).is_some_and(|it| it.long_command.is_some());
-        relies_on_own_member(picture, group.id, &group.members)
+        let works_long = view.member(me, group.id).is_some_and(|it| it.long_command.is_some());
+        relies_on_own_member(view, group.id, &group.members)
             && !works_long
-            && own.is_some_and(|own| lags(picture, group.id, own))
+            && own.is_some_and(|own| lags(view, group.id, own))
     });
 
-    let obstacle = if picture.report(me).is_some_and(|own| own.is_stopping) {
+    let obstacle = if view.report(me).is_some_and(|own| own.is_stopping) {
         Some("is stopping".to_owned())
     } else if own_members().next().is_none() {
         Some("is not a member of a cluster".to_owned())
-    } else if groups.iter().any(|group| picture.is_diverged(me, group.id)) {
+    } else if groups.iter().any(|group| view.is_diverged(me, group.id)) {
         Some("has data that differs from that of the other replicas".to_owned())
     } else if !needed().any(|group| group.is_served_here) {
-        let empty = picture.status(me, FIRST).filter(|own| own.last_index == 0);
+        let empty = view.status(me, FIRST).filter(|own| own.last_index == 0);
         let advice = empty.and_then(|own| own.trouble.as_deref());
         Some(advice.map_or("reaches no leader".to_owned(), |it| format!("reaches no leader: {it}")))
     } else if !cut_off.is_empty() {
         Some(format!("does not reach the leader of {}", listed("group", &cut_off)))
-    } else if picture.is_out_of_step {
+    } else if view.is_out_of_step {
         Some("does not get the entries that its leader has committed".to_owned())
     } else if !behind.is_empty() {
         Some(format!("is far behind in {}", listed("group", &behind)))
@@ -350,18 +349,18 @@ fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
 /// Whether a group has a leader that this node has not reached for longer than an election takes.
 ///
 /// The front end asks at every heartbeat, so this avoids the findings and the verdict of a full assessment.
-pub(crate) fn is_cut_off(picture: &Picture) -> bool {
-    let groups = picture.slots().into_iter().map(|(id, slots)| group(picture, id, slots));
+pub(crate) fn is_cut_off(view: &ClusterView) -> bool {
+    let groups = view.slots().into_iter().map(|(id, slots)| group(view, id, slots));
     groups.filter(Group::is_needed).any(|group| {
-        group.leader.is_some() && !group.is_served_here && !may_be_electing(picture, &group)
+        group.leader.is_some() && !group.is_served_here && !may_be_electing(view, &group)
     })
 }
 
 /// Whether this node's replica of `group` has only just lost its leader. The other nodes' reports may predate that, and
 /// still name the old leader.
-fn may_be_electing(picture: &Picture, group: &Group) -> bool {
-    let trend = picture.trends.get(&group.id);
-    let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&picture.me));
-    picture.status(picture.me, group.id).is_some_and(|own| own.leader.is_none())
+fn may_be_electing(view: &ClusterView, group: &Group) -> bool {
+    let trend = view.trends.get(&group.id);
+    let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&view.me));
+    view.status(view.me, group.id).is_some_and(|own| own.leader.is_none())
         && leaderless_for.is_none_or(|time| *time < CUT_OFF_AFTER)
 }

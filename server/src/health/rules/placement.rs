@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::admin::messages::{COPY_TIME_MAX, is_copying};
 use crate::health::assessment::{Group, State};
 use crate::health::finding::{Finding, Kind, Severity, listed};
-use crate::health::picture::{FIRST, Picture, Reconciliation};
+use crate::health::view::{ClusterView, FIRST, Reconciliation};
 
 /// A membership change or a slot migration is considered stuck after this long. `oarlock member` gives up after the
 /// same time.
@@ -18,16 +18,14 @@ pub(super) const STUCK_AFTER: Duration = Duration::from_secs(60);
 const OWNERLESS_AFTER: Duration = Duration::from_secs(3);
 
 /// Whether a replica count is set, as opposed to every group having a replica on every node.
-pub(super) fn is_placed(picture: &Picture) -> bool {
-    picture
-        .reconciliation
+pub(super) fn is_placed(view: &ClusterView) -> bool {
+    view.reconciliation
         .as_ref()
         .is_some_and(|reconciliation| reconciliation.overview.replicas.is_some())
 }
 
-pub(super) fn under_way(picture: &Picture) -> Vec<String> {
-    picture
-        .reconciliation
+pub(super) fn under_way(view: &ClusterView) -> Vec<String> {
+    view.reconciliation
         .as_ref()
         .map(|reconciliation| reconciliation.overview.waits.clone())
         .unwrap_or_default()
@@ -35,8 +33,8 @@ pub(super) fn under_way(picture: &Picture) -> Vec<String> {
 
 /// The finding for slots whose migration has stalled after the old group released them, and before the new group took
 /// them over.
-pub(super) fn ownerless_slots(picture: &Picture) -> Option<Finding> {
-    let lasting = || picture.ownerless_for.iter().filter(|(_, time)| *time >= OWNERLESS_AFTER);
+pub(super) fn ownerless_slots(view: &ClusterView) -> Option<Finding> {
+    let lasting = || view.ownerless_for.iter().filter(|(_, time)| *time >= OWNERLESS_AFTER);
     let seconds = lasting().map(|(_, time)| time.as_secs()).min()?;
     let ranges: Vec<String> =
         lasting().map(|(it, _)| format!("{}-{}", it.slots.start, it.slots.end - 1)).collect();
@@ -51,39 +49,40 @@ pub(super) fn ownerless_slots(picture: &Picture) -> Option<Finding> {
     );
     let cure = "No key is lost. The migration resumes automatically once group 1, the old group and the new group \
          have leaders that reach each other. To see the leaders:";
-    let finding = Finding::new(Kind::OwnerlessSlots, sentence, cure).typing("oarlock group list");
+    let finding =
+        Finding::new(Kind::OwnerlessSlots, sentence, cure).with_command("oarlock group list");
     Some(Finding { severity: Severity::Critical, groups, ..finding })
 }
 
-pub(super) fn stuck_move(picture: &Picture) -> Option<Finding> {
-    let seconds = picture.move_stalled_for.as_secs();
+pub(super) fn stuck_move(view: &ClusterView) -> Option<Finding> {
+    let seconds = view.move_stalled_for.as_secs();
     let sentence = format!("Slots are due to move between groups, but none has for {seconds} s");
     let finding = if let Some(reconciliation) =
-        picture.reconciliation.as_ref().filter(|it| it.overview.is_withdrawing)
+        view.reconciliation.as_ref().filter(|it| it.overview.is_withdrawing)
     {
         let cure = "The migration resumes automatically once its groups have leaders. To see its progress:";
         Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
-            .typing("oarlock group list")
-    } else if let Some(reconciliation) = &picture.reconciliation {
+            .with_command("oarlock group list")
+    } else if let Some(reconciliation) = &view.reconciliation {
         let cure = "Slots with much data take long, and `oarlock group list` shows their progress. To withdraw the \
              change:";
         Finding::new(Kind::StuckMove, sentence + &waits(reconciliation), cure)
-            .typing("oarlock group cancel")
+            .with_command("oarlock group cancel")
     } else {
         let cure = "Slots with much data take long. A move also waits while a group has no leader:";
-        Finding::new(Kind::StuckMove, sentence + ".", cure).typing("oarlock group list")
+        Finding::new(Kind::StuckMove, sentence + ".", cure).with_command("oarlock group list")
     };
-    (picture.move_stalled_for >= STUCK_AFTER).then_some(finding)
+    (view.move_stalled_for >= STUCK_AFTER).then_some(finding)
 }
 
 /// The finding for replicas that should be moving but are making no progress.
-pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Finding> {
-    let reconciliation = picture.reconciliation.as_ref()?;
+pub(super) fn stuck_replicas(view: &ClusterView, groups: &[Group]) -> Option<Finding> {
+    let reconciliation = view.reconciliation.as_ref()?;
     let overview = &reconciliation.overview;
     let patience = if is_copying(overview) { COPY_TIME_MAX } else { STUCK_AFTER };
     // A group without a leader and a stuck move have findings of their own.
     let is_draining = !overview.leaving.is_empty();
-    let is_explained = picture.move_stalled_for >= STUCK_AFTER
+    let is_explained = view.move_stalled_for >= STUCK_AFTER
         || (!is_draining && groups.iter().any(|group| group.leader.is_none()));
     if overview.is_at_rest || is_explained || reconciliation.unchanged_for < patience {
         return None;
@@ -100,18 +99,18 @@ pub(super) fn stuck_replicas(picture: &Picture, groups: &[Group]) -> Option<Find
     } else {
         ("It resumes automatically once that is fixed. To see its progress:", "oarlock group list")
     };
-    Some(Finding::new(Kind::StuckChange, sentence, cure).typing(command))
+    Some(Finding::new(Kind::StuckChange, sentence, cure).with_command(command))
 }
 
 /// A finding for each node without a zone, if other nodes have one. Such a node may really be in the same zone as they
 /// are.
-pub(super) fn missing_zones(picture: &Picture) -> Vec<Finding> {
-    let has_zones = picture.reconciliation.as_ref().is_some_and(|it| !it.overview.zones.is_empty());
-    if !has_zones || !is_placed(picture) {
+pub(super) fn missing_zones(view: &ClusterView) -> Vec<Finding> {
+    let has_zones = view.reconciliation.as_ref().is_some_and(|it| !it.overview.zones.is_empty());
+    if !has_zones || !is_placed(view) {
         return Vec::new();
     }
 
-    let lacks_zone = |node: &u64| picture.report(*node).is_some_and(|report| report.lacks_zone);
+    let lacks_zone = |node: &u64| view.report(*node).is_some_and(|report| report.lacks_zone);
     let finding = |node: u64| {
         let sentence = format!(
             "Node {node} has no zone, although other nodes have one: it may get a replica of a group that already \
@@ -120,7 +119,7 @@ pub(super) fn missing_zones(picture: &Picture) -> Vec<Finding> {
         let cure = "Start it again with --zone.";
         Finding { node: Some(node), ..Finding::new(Kind::MissingZone, sentence, cure) }
     };
-    picture.nodes.keys().copied().filter(lacks_zone).map(finding).collect()
+    view.nodes.keys().copied().filter(lacks_zone).map(finding).collect()
 }
 
 /// What the controller waits for, as the end of a sentence.
@@ -131,7 +130,7 @@ fn waits(reconciliation: &Reconciliation) -> String {
     }
 }
 
-pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
+pub(super) fn advice_for_lost_replica(has_leaders: bool) -> &'static str {
     if has_leaders {
         "Nothing needs to be done: the replica is being rebuilt from the others."
     } else {
@@ -142,9 +141,9 @@ pub(super) fn cure_of_lost_replica(has_leaders: bool) -> &'static str {
 
 /// A sentence, with a leading space, on what will happen to the replicas of the dead `node`. It is empty unless the
 /// controller would move them.
-pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -> String {
+pub(super) fn fate_of_replicas(view: &ClusterView, groups: &[Group], node: u64) -> String {
     let replicas =
-        picture.reconciliation.as_ref().and_then(|reconciliation| reconciliation.overview.replicas);
+        view.reconciliation.as_ref().and_then(|reconciliation| reconciliation.overview.replicas);
     let held: Vec<&Group> =
         groups.iter().filter(|group| group.id != FIRST && group.member(node).is_some()).collect();
     let first = groups.iter().find(|group| group.id == FIRST);
@@ -153,17 +152,17 @@ pub(super) fn fate_of_replicas(picture: &Picture, groups: &[Group], node: u64) -
     };
 
     let leaving =
-        picture.reconciliation.iter().flat_map(|reconciliation| &reconciliation.overview.leaving);
+        view.reconciliation.iter().flat_map(|reconciliation| &reconciliation.overview.leaving);
     let stays = |node: u64| leaving.clone().all(|it| it.0 != node);
     let hosts = first.members.iter().filter(|it| it.state > State::Full && stays(it.node));
-    let delay = first.leader.and_then(|leader| picture.report(leader)?.replace_after);
+    let delay = first.leader.and_then(|leader| view.report(leader)?.replace_after);
     let is_led = held.iter().all(|group| group.leader.is_some());
     match delay.filter(|_| is_led) {
         None => " Its replicas are rebuilt only in groups that have a leader.".to_owned(),
         Some(_) if hosts.count() < usize::from(replicas) => {
             " No other node is free to take over its replicas.".to_owned()
         }
-        Some(delay) if stays(node) && picture.silence(node) < delay => format!(
+        Some(delay) if stays(node) && view.silence(node) < delay => format!(
             " Its replicas are rebuilt on other nodes once it has been unreachable for {}.",
             humantime::format_duration(delay)
         ),

@@ -1,4 +1,4 @@
-//! Pictures of clusters, and what the rules make of them.
+//! Tests of the findings and verdicts that the rules compute from cluster views.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,10 +9,8 @@ use oarlock_shards::node::Tenure;
 
 use super::*;
 use crate::health::finding::{Finding, Kind};
-use crate::health::picture::{
-    Contact, Integrity, Listing, MemberReport, NodeReport, Reconciliation,
-};
 use crate::health::trends::Trends;
+use crate::health::view::{Contact, Integrity, Listing, MemberReport, NodeReport, Reconciliation};
 
 const LONG: Duration = Duration::from_secs(100);
 
@@ -45,43 +43,43 @@ fn status(node: u64, members: &[u64]) -> NodeStatus {
     }
 }
 
-/// A sound cluster as node 1 sees it. Each group has these members, and its first member leads.
-fn cluster(groups: &[&[u64]]) -> Picture {
-    let mut picture = Picture { me: 1, unused_id: 9, ..Picture::default() };
+/// A healthy cluster as node 1 sees it. Each group has these members, and its first member leads.
+fn cluster(groups: &[&[u64]]) -> ClusterView {
+    let mut view = ClusterView { me: 1, unused_id: 9, ..ClusterView::default() };
     for &node in groups[0] {
         let mut report = NodeReport { version: Some("0.2.0".to_owned()), ..NodeReport::default() };
         for (group, members) in (1..).zip(groups) {
             report.slots.insert(group, 16384 / groups.len());
-            picture.trends.entry(group).or_default().due_index = 90;
+            view.trends.entry(group).or_default().due_index = 90;
             if members.contains(&node) {
                 let status = status(node, members);
                 let tenure = Some(Tenure::default());
                 report
                     .members
-                    .insert(group, MemberReport { tenure, ..MemberReport::of_status(status) });
+                    .insert(group, MemberReport { tenure, ..MemberReport::from_status(status) });
             }
         }
-        picture.nodes.insert(node, Contact::Answers(Arc::new(report)));
+        view.nodes.insert(node, Contact::Answers(Arc::new(report)));
     }
-    picture
+    view
 }
 
-fn report(picture: &mut Picture, node: u64) -> &mut NodeReport {
-    let Some(Contact::Answers(report)) = picture.nodes.get_mut(&node) else { panic!("{node}") };
+fn report(view: &mut ClusterView, node: u64) -> &mut NodeReport {
+    let Some(Contact::Answers(report)) = view.nodes.get_mut(&node) else { panic!("{node}") };
     Arc::make_mut(report)
 }
 
-fn member(picture: &mut Picture, node: u64, group: u64) -> &mut NodeStatus {
-    &mut report(picture, node).members.get_mut(&group).unwrap().status
+fn member(view: &mut ClusterView, node: u64, group: u64) -> &mut NodeStatus {
+    &mut report(view, node).members.get_mut(&group).unwrap().status
 }
 
-fn kinds(picture: &Picture) -> Vec<(Kind, Option<u64>)> {
-    assess(picture).findings.iter().map(|finding| (finding.kind, finding.node)).collect()
+fn kinds(view: &ClusterView) -> Vec<(Kind, Option<u64>)> {
+    assess(view).findings.iter().map(|finding| (finding.kind, finding.node)).collect()
 }
 
-fn ready_nodes(picture: &Picture) -> Vec<u64> {
-    let is_ready = |me: &u64| assess(&Picture { me: *me, ..picture.clone() }).readiness.is_ready;
-    picture.reports().map(|(node, _)| node).filter(is_ready).collect()
+fn ready_nodes(view: &ClusterView) -> Vec<u64> {
+    let is_ready = |me: &u64| assess(&ClusterView { me: *me, ..view.clone() }).readiness.is_ready;
+    view.reports().map(|(node, _)| node).filter(is_ready).collect()
 }
 
 #[test]
@@ -96,96 +94,93 @@ fn a_sound_cluster_can_spare_a_node_only_if_it_has_three() {
 
 #[test]
 fn no_cure_removes_a_node_that_belongs_to_another_cluster() {
-    let mut picture = cluster(&[&[1, 2, 3]]);
-    picture.nodes.insert(3, Contact::Silent(LONG));
-    member(&mut picture, 2, 1).trouble = Some("founded apart".to_owned());
-    assert_eq!(kinds(&picture), [(Kind::DeadNode, Some(3)), (Kind::LostNode, Some(2))]);
+    let mut view = cluster(&[&[1, 2, 3]]);
+    view.nodes.insert(3, Contact::Silent(LONG));
+    member(&mut view, 2, 1).trouble = Some("founded apart".to_owned());
+    assert_eq!(kinds(&view), [(Kind::DeadNode, Some(3)), (Kind::LostNode, Some(2))]);
 
-    report(&mut picture, 2).apart = [2, 3].into();
-    report(&mut picture, 2).findings = vec![Finding::new(Kind::ForeignNode, "", "")];
-    assert_eq!(kinds(&picture), [(Kind::ForeignNode, Some(2))]);
+    report(&mut view, 2).apart = [2, 3].into();
+    report(&mut view, 2).findings = vec![Finding::new(Kind::ForeignNode, "", "")];
+    assert_eq!(kinds(&view), [(Kind::ForeignNode, Some(2))]);
 
     // Node 2 takes the other cluster's members for the latest ones.
-    member(&mut picture, 1, 1).members.truncate(1);
-    picture.me = 2;
-    assert_eq!(kinds(&picture), [(Kind::ForeignNode, Some(2))]);
+    member(&mut view, 1, 1).members.truncate(1);
+    view.me = 2;
+    assert_eq!(kinds(&view), [(Kind::ForeignNode, Some(2))]);
 }
 
 #[test]
 fn one_missed_question_forbids_a_stop_but_is_no_finding_yet() {
-    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
-    picture.nodes.insert(3, Contact::Silent(Duration::from_secs(1)));
-    assert_eq!((kinds(&picture), assess(&picture).verdict.may_stop), (vec![], vec![3]));
-    assert_eq!(
-        assess(&picture).summary,
-        "All keys are served, but the state of node 3 is unclear."
-    );
+    let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    view.nodes.insert(3, Contact::Silent(Duration::from_secs(1)));
+    assert_eq!((kinds(&view), assess(&view).verdict.may_stop), (vec![], vec![3]));
+    assert_eq!(assess(&view).summary, "All keys are served, but the state of node 3 is unclear.");
 
-    picture.nodes.insert(3, Contact::Silent(DEAD_AFTER));
-    let health = assess(&picture);
-    assert_eq!(kinds(&picture), [(Kind::DeadNode, Some(3))]);
+    view.nodes.insert(3, Contact::Silent(DEAD_AFTER));
+    let health = assess(&view);
+    assert_eq!(kinds(&view), [(Kind::DeadNode, Some(3))]);
     assert_eq!(health.findings[0].groups, [1, 2]);
     assert!(health.serves_all_keys() && !health.verdict.may_stop_one_more);
 }
 
 #[test]
 fn a_group_on_some_nodes_needs_only_those() {
-    let mut picture = cluster(&[&[1, 2, 3, 4, 5], &[3, 4, 5]]);
-    picture.nodes.insert(2, Contact::Silent(LONG));
-    assert!(assess(&picture).verdict.may_stop_one_more);
-    assert_eq!(ready_nodes(&picture), [1, 3, 4, 5]);
+    let mut view = cluster(&[&[1, 2, 3, 4, 5], &[3, 4, 5]]);
+    view.nodes.insert(2, Contact::Silent(LONG));
+    assert!(assess(&view).verdict.may_stop_one_more);
+    assert_eq!(ready_nodes(&view), [1, 3, 4, 5]);
 
-    let mut picture = cluster(&[&[1, 2, 3, 4, 5], &[3, 4, 5]]);
-    picture.nodes.insert(5, Contact::Silent(LONG));
-    assert_eq!(assess(&picture).verdict.may_stop, [1, 2, 5]);
+    let mut view = cluster(&[&[1, 2, 3, 4, 5], &[3, 4, 5]]);
+    view.nodes.insert(5, Contact::Silent(LONG));
+    assert_eq!(assess(&view).verdict.may_stop, [1, 2, 5]);
 }
 
 #[test]
 fn a_lost_member_gets_clients_but_counts_for_nothing() {
-    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
-    member(&mut picture, 3, 2).trouble = Some("lost".to_owned());
-    assert_eq!(kinds(&picture), [(Kind::LostGroup, Some(3))]);
-    assert_eq!(assess(&picture).verdict.may_stop, [3]);
-    assert_eq!(ready_nodes(&picture), [1, 2, 3]);
-    assert!(!assess(&Picture { me: 3, ..picture.clone() }).readiness.is_sound_voter);
+    let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    member(&mut view, 3, 2).trouble = Some("lost".to_owned());
+    assert_eq!(kinds(&view), [(Kind::LostGroup, Some(3))]);
+    assert_eq!(assess(&view).verdict.may_stop, [3]);
+    assert_eq!(ready_nodes(&view), [1, 2, 3]);
+    assert!(!assess(&ClusterView { me: 3, ..view.clone() }).readiness.is_sound_voter);
 
-    member(&mut picture, 3, 1).trouble = Some("lost".to_owned());
-    assert_eq!(kinds(&picture), [(Kind::LostNode, Some(3))]);
-    let command = assess(&picture).findings[0].command.clone().unwrap();
+    member(&mut view, 3, 1).trouble = Some("lost".to_owned());
+    assert_eq!(kinds(&view), [(Kind::LostNode, Some(3))]);
+    let command = assess(&view).findings[0].command.clone().unwrap();
     assert!(command.starts_with("oarlock member replace 3 9="), "{command}");
 
-    picture.has_member_list = true;
-    assert_eq!(assess(&picture).findings[0].command, None);
+    view.has_member_list = true;
+    assert_eq!(assess(&view).findings[0].command, None);
 }
 
 #[test]
 fn nodes_stay_ready_while_one_of_two_groups_has_lost_its_majority() {
-    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
-    picture.nodes.insert(2, Contact::Silent(LONG));
-    member(&mut picture, 3, 2).trouble = Some("lost".to_owned());
-    member(&mut picture, 3, 2).leader = None;
-    member(&mut picture, 1, 2).leader = None;
+    let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    view.nodes.insert(2, Contact::Silent(LONG));
+    member(&mut view, 3, 2).trouble = Some("lost".to_owned());
+    member(&mut view, 3, 2).leader = None;
+    member(&mut view, 1, 2).leader = None;
 
-    let health = assess(&picture);
+    let health = assess(&view);
     let expected = "Group 2 has lost the majority, for lack of nodes 2 and 3: \
                     the keys of 8192 slots are not served.";
     assert_eq!(health.findings[0].sentence, expected);
     assert_eq!(health.for_redis_clients().slots_without_leader, 8192);
     assert!(!health.serves_all_keys() && health.verdict.may_stop.is_empty());
-    assert_eq!(ready_nodes(&picture), [1, 3]);
+    assert_eq!(ready_nodes(&view), [1, 3]);
 }
 
 #[test]
 fn a_node_counts_as_cut_off_neither_in_an_election_nor_while_a_group_has_no_leader() {
-    let mut picture = cluster(&[&[1, 2, 3], &[2, 1, 3]]);
-    picture.nodes.insert(2, Contact::Silent(LONG));
-    member(&mut picture, 1, 2).leader = None;
-    assert!(!is_cut_off(&picture), "the report of node 3 may be from before the election");
+    let mut view = cluster(&[&[1, 2, 3], &[2, 1, 3]]);
+    view.nodes.insert(2, Contact::Silent(LONG));
+    member(&mut view, 1, 2).leader = None;
+    assert!(!is_cut_off(&view), "the report of node 3 may be from before the election");
 
-    picture.trends.get_mut(&2).unwrap().leaderless_for.insert(1, CUT_OFF_AFTER);
-    assert!(is_cut_off(&picture));
-    member(&mut picture, 3, 2).leader = None;
-    assert!(!is_cut_off(&picture), "no other node would do better");
+    view.trends.get_mut(&2).unwrap().leaderless_for.insert(1, CUT_OFF_AFTER);
+    assert!(is_cut_off(&view));
+    member(&mut view, 3, 2).leader = None;
+    assert!(!is_cut_off(&view), "no other node would do better");
 
     let mut without_replica = cluster(&[&[1, 2, 3, 4], &[2, 3, 4]]);
     for (silence, expected) in [(Duration::from_secs(1), false), (DEAD_AFTER, true)] {
@@ -198,74 +193,74 @@ fn a_node_counts_as_cut_off_neither_in_an_election_nor_while_a_group_has_no_lead
 fn a_node_that_is_cut_off_lags_or_stops_is_not_ready() {
     let sound = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
 
-    let mut picture = sound.clone();
-    member(&mut picture, 2, 2).leader = None;
-    assert_eq!((kinds(&picture), ready_nodes(&picture)), (vec![], vec![1, 3]));
-    picture.trends.get_mut(&2).unwrap().leaderless_for.insert(2, CUT_OFF_AFTER);
-    assert_eq!(kinds(&picture), [(Kind::CutOff, Some(2))]);
+    let mut view = sound.clone();
+    member(&mut view, 2, 2).leader = None;
+    assert_eq!((kinds(&view), ready_nodes(&view)), (vec![], vec![1, 3]));
+    view.trends.get_mut(&2).unwrap().leaderless_for.insert(2, CUT_OFF_AFTER);
+    assert_eq!(kinds(&view), [(Kind::CutOff, Some(2))]);
 
-    let mut picture = sound.clone();
-    member(&mut picture, 3, 2).last_applied = 89;
-    assert_eq!(kinds(&picture), [(Kind::LaggingMember, Some(3))]);
-    assert_eq!(ready_nodes(&picture), [1, 2]);
+    let mut view = sound.clone();
+    member(&mut view, 3, 2).last_applied = 89;
+    assert_eq!(kinds(&view), [(Kind::LaggingMember, Some(3))]);
+    assert_eq!(ready_nodes(&view), [1, 2]);
 
-    let mut picture = sound.clone();
-    report(&mut picture, 1).is_stopping = true;
-    assert_eq!((ready_nodes(&picture), assess(&picture).verdict.may_stop), (vec![2, 3], vec![1]));
+    let mut view = sound.clone();
+    report(&mut view, 1).is_stopping = true;
+    assert_eq!((ready_nodes(&view), assess(&view).verdict.may_stop), (vec![2, 3], vec![1]));
 
-    let mut picture = sound;
-    picture.nodes.insert(1, Contact::Silent(LONG));
-    assert_eq!(ready_nodes(&picture), [0_u64; 0]);
+    let mut view = sound;
+    view.nodes.insert(1, Contact::Silent(LONG));
+    assert_eq!(ready_nodes(&view), [0_u64; 0]);
 }
 
 #[test]
 fn full_disks_are_critical_once_they_leave_no_majority() {
-    let mut picture = cluster(&[&[1, 2, 3]]);
-    member(&mut picture, 2, 1).has_room = false;
-    assert_eq!(kinds(&picture), [(Kind::FullDisk, Some(2))]);
-    assert!(assess(&picture).serves_all_keys());
+    let mut view = cluster(&[&[1, 2, 3]]);
+    member(&mut view, 2, 1).has_room = false;
+    assert_eq!(kinds(&view), [(Kind::FullDisk, Some(2))]);
+    assert!(assess(&view).serves_all_keys());
 
     // This log still has its prepared segments.
-    report(&mut picture, 3).resources =
+    report(&mut view, 3).resources =
         Some(Resources { disk_bytes: 1 << 30, ..Resources::default() });
-    assert_eq!(kinds(&picture), [(Kind::FullDisk, Some(2)), (Kind::FullDisk, Some(3))]);
+    assert_eq!(kinds(&view), [(Kind::FullDisk, Some(2)), (Kind::FullDisk, Some(3))]);
 
-    member(&mut picture, 3, 1).has_room = false;
-    assert_eq!(kinds(&picture)[0], (Kind::WritesRefused, None));
-    assert!(!assess(&picture).serves_all_keys());
-    assert_eq!(ready_nodes(&picture), [1, 2, 3]);
+    member(&mut view, 3, 1).has_room = false;
+    assert_eq!(kinds(&view)[0], (Kind::WritesRefused, None));
+    assert!(!assess(&view).serves_all_keys());
+    assert_eq!(ready_nodes(&view), [1, 2, 3]);
 }
 
 #[test]
 fn a_joint_configuration_needs_both_majorities() {
-    let mut picture = cluster(&[&[1, 2, 3, 4]]);
-    member(&mut picture, 1, 1).members[2].role = MemberRole::Leaving;
-    member(&mut picture, 1, 1).members[3].role = MemberRole::Joining;
-    picture.nodes.insert(4, Contact::Silent(LONG));
-    assert_eq!(assess(&picture).verdict.may_stop, [3, 4]);
+    let mut view = cluster(&[&[1, 2, 3, 4]]);
+    member(&mut view, 1, 1).members[2].role = MemberRole::Leaving;
+    member(&mut view, 1, 1).members[3].role = MemberRole::Joining;
+    view.nodes.insert(4, Contact::Silent(LONG));
+    assert_eq!(assess(&view).verdict.may_stop, [3, 4]);
 
-    picture.trends.get_mut(&1).unwrap().changing_for = LONG;
-    assert_eq!(kinds(&picture), [(Kind::DeadNode, Some(4)), (Kind::StuckChange, None)]);
+    view.trends.get_mut(&1).unwrap().changing_for = LONG;
+    assert_eq!(kinds(&view), [(Kind::DeadNode, Some(4)), (Kind::StuckChange, None)]);
 }
 
 #[test]
 fn a_missing_group_a_slow_disk_and_a_stuck_move_are_found() {
-    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
-    report(&mut picture, 2).members.remove(&2);
-    report(&mut picture, 3).members.get_mut(&1).unwrap().writing_for = LONG;
-    picture.move_stalled_for = LONG;
+    let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    report(&mut view, 2).members.remove(&2);
+    report(&mut view, 3).members.get_mut(&1).unwrap().writing_for = LONG;
+    view.move_stalled_for = LONG;
     let expected =
         [(Kind::MissingGroup, Some(2)), (Kind::SlowDisk, Some(3)), (Kind::StuckMove, None)];
-    assert_eq!(kinds(&picture), expected);
-    assert_eq!(ready_nodes(&picture), [1, 3]);
+    assert_eq!(kinds(&view), expected);
+    assert_eq!(ready_nodes(&view), [1, 3]);
 }
 
 #[test]
 fn each_dead_node_gets_a_successor_of_its_own_or_may_be_removed() {
-    let mut picture = cluster(&[&[1, 2, 3, 4, 5]]);
-    picture.nodes.extend([4, 5].map(|node| (node, Contact::Silent(LONG))));
+    let mut view = cluster(&[&[1, 2, 3, 4, 5]]);
+    view.nodes.extend([4, 5].map(|node| (node, Contact::Silent(LONG))));
 
-    let findings = assess(&picture).findings;
+    let findings = assess(&view).findings;
     for (finding, (node, new)) in findings.iter().zip([(4, 9), (5, 10)]) {
         let Finding { cure, command, .. } = finding;
         let expected = format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT");
@@ -278,19 +273,19 @@ fn each_dead_node_gets_a_successor_of_its_own_or_may_be_removed() {
 
 #[test]
 fn a_group_near_its_share_of_maxmemory_is_a_warning_and_beyond_it_critical() {
-    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
-    member(&mut picture, 1, 2).data_bytes = 5000;
-    assert_eq!(kinds(&picture), []);
+    let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    member(&mut view, 1, 2).data_bytes = 5000;
+    assert_eq!(kinds(&view), []);
 
-    report(&mut picture, 1).maxmemory = 2000;
+    report(&mut view, 1).maxmemory = 2000;
     let near = vec![(Kind::MaxmemoryNear, None)];
     let reached = vec![(Kind::MaxmemoryReached, None)];
     for (bytes, expected) in [(900, vec![]), (901, near.clone()), (1000, near), (1001, reached)] {
-        member(&mut picture, 1, 2).data_bytes = bytes;
-        assert_eq!(kinds(&picture), expected, "{bytes}");
-        assert_eq!(assess(&picture).serves_all_keys(), bytes <= 1000);
+        member(&mut view, 1, 2).data_bytes = bytes;
+        assert_eq!(kinds(&view), expected, "{bytes}");
+        assert_eq!(assess(&view).serves_all_keys(), bytes <= 1000);
     }
-    assert_eq!(assess(&picture).findings[0].groups, [2]);
+    assert_eq!(assess(&view).findings[0].groups, [2]);
 }
 
 /// A list of the first `count` machines.
@@ -301,24 +296,24 @@ fn listing(count: u64, expect: usize) -> Listing {
 
 #[test]
 fn a_listed_node_of_another_cluster_and_a_lack_of_voters_are_found() {
-    let mut picture = cluster(&[&[1, 2]]);
-    report(&mut picture, 1).listing = Some(listing(2, 2));
-    assert_eq!(kinds(&picture), []);
+    let mut view = cluster(&[&[1, 2]]);
+    report(&mut view, 1).listing = Some(listing(2, 2));
+    assert_eq!(kinds(&view), []);
 
     let strangers = ["m3:1".to_owned()].into();
-    report(&mut picture, 2).listing = Some(Listing { strangers, ..listing(3, 3) });
-    assert_eq!(kinds(&picture), [(Kind::ForeignNode, None), (Kind::TooFewVoters, None)]);
+    report(&mut view, 2).listing = Some(Listing { strangers, ..listing(3, 3) });
+    assert_eq!(kinds(&view), [(Kind::ForeignNode, None), (Kind::TooFewVoters, None)]);
 }
 
 #[test]
 fn a_dead_node_that_no_node_lists_need_not_be_started() {
     let cure_with = |listings: [Listing; 3]| {
-        let mut picture = cluster(&[&[1, 2, 3, 4]]);
-        picture.nodes.insert(4, Contact::Silent(LONG));
+        let mut view = cluster(&[&[1, 2, 3, 4]]);
+        view.nodes.insert(4, Contact::Silent(LONG));
         for (node, listing) in (1..).zip(listings) {
-            report(&mut picture, node).listing = Some(listing);
+            report(&mut view, node).listing = Some(listing);
         }
-        assess(&picture).findings[0].cure.clone()
+        assess(&view).findings[0].cure.clone()
     };
     assert!(cure_with([3, 3, 3].map(|it| listing(it, 3))).contains("the leader removes it"));
     assert!(cure_with([3, 3, 3].map(|it| listing(it, 4))).contains("stays a member"));
@@ -327,61 +322,61 @@ fn a_dead_node_that_no_node_lists_need_not_be_started() {
 
 #[test]
 fn a_dead_node_at_whose_address_a_new_one_answers_is_not_to_be_started() {
-    let mut picture = cluster(&[&[1, 2, 3, 4]]);
-    picture.nodes.insert(3, Contact::Silent(LONG));
+    let mut view = cluster(&[&[1, 2, 3, 4]]);
+    view.nodes.insert(3, Contact::Silent(LONG));
     for node in [1, 2, 4] {
-        member(&mut picture, node, 1).members[3].peer_addr = Some("m3:1".to_owned());
+        member(&mut view, node, 1).members[3].peer_addr = Some("m3:1".to_owned());
     }
-    let cure = &assess(&picture).findings[0].cure;
+    let cure = &assess(&view).findings[0].cure;
     assert!(cure.contains("with an empty directory, as node 4"), "{cure}");
 }
 
 /// Four nodes at level 2. Group 2 is wanted on the nodes 2 to 4, and has these `members`.
-fn placed(members: &[u64]) -> Picture {
-    let mut picture = cluster(&[&[1, 2, 3, 4], members]);
-    let overview = &mut picture.reconciliation.insert(Reconciliation::default()).overview;
+fn placed(members: &[u64]) -> ClusterView {
+    let mut view = cluster(&[&[1, 2, 3, 4], members]);
+    let overview = &mut view.reconciliation.insert(Reconciliation::default()).overview;
     overview.replicas = Some(3);
     overview.nodes_of.insert(GroupId(2), [2, 3, 4].map(PeerId).into());
     overview.is_at_rest = true;
-    report(&mut picture, 1).replace_after = Some(3 * LONG);
-    picture
+    report(&mut view, 1).replace_after = Some(3 * LONG);
+    view
 }
 
 #[test]
 fn a_replica_that_is_copied_or_drained_is_no_fault_and_only_the_drained_one_counts() {
-    let mut picture = placed(&[2, 3, 1, 4]);
-    member(&mut picture, 2, 2).members[3].role = MemberRole::Learner;
-    let copy = member(&mut picture, 4, 2);
+    let mut view = placed(&[2, 3, 1, 4]);
+    member(&mut view, 2, 2).members[3].role = MemberRole::Learner;
+    let copy = member(&mut view, 4, 2);
     copy.last_applied = 0;
     copy.leader = None;
     copy.trouble = Some("waits".to_owned());
-    picture.trends.get_mut(&2).unwrap().changing_for = LONG;
-    let reconciliation = picture.reconciliation.as_mut().unwrap();
+    view.trends.get_mut(&2).unwrap().changing_for = LONG;
+    let reconciliation = view.reconciliation.as_mut().unwrap();
     reconciliation.overview.waits = vec!["group 2 is being copied to node 4".to_owned()];
     reconciliation.overview.is_at_rest = false;
     reconciliation.unchanged_for = LONG;
 
-    let health = assess(&picture);
+    let health = assess(&view);
     assert_eq!(health.summary, "All is well: 4 nodes, 2 groups.");
     assert_eq!(health.groups[1].members[3].state, State::Copying);
     assert!(health.groups[1].members[2].is_leaving && health.verdict.may_stop_one_more);
-    assert_eq!(ready_nodes(&picture), [1, 2, 3, 4]);
+    assert_eq!(ready_nodes(&view), [1, 2, 3, 4]);
 
-    picture.nodes.insert(3, Contact::Silent(LONG));
-    assert_eq!(assess(&picture).verdict.may_stop, [3]);
+    view.nodes.insert(3, Contact::Silent(LONG));
+    assert_eq!(assess(&view).verdict.may_stop, [3]);
 }
 
 #[test]
 fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
-    let mut picture = placed(&[2, 3, 4]);
-    member(&mut picture, 3, 2).trouble = Some("lost".to_owned());
-    let lost = &assess(&picture).findings[0];
+    let mut view = placed(&[2, 3, 4]);
+    member(&mut view, 3, 2).trouble = Some("lost".to_owned());
+    let lost = &assess(&view).findings[0];
     assert!(lost.cure.contains("being rebuilt") && lost.command.is_none(), "{lost:?}");
 
     let cure_with = |silent: &[u64], silence| {
-        let mut picture = placed(&[2, 3, 4]);
-        picture.nodes.extend(silent.iter().map(|node| (*node, Contact::Silent(silence))));
-        assess(&picture).findings[0].cure.clone()
+        let mut view = placed(&[2, 3, 4]);
+        view.nodes.extend(silent.iter().map(|node| (*node, Contact::Silent(silence))));
+        assess(&view).findings[0].cure.clone()
     };
     assert!(cure_with(&[4], LONG).contains("once it has been unreachable for 5m."));
     assert!(cure_with(&[4], 3 * LONG).contains("are being rebuilt"));
@@ -391,61 +386,61 @@ fn the_findings_say_what_the_controller_does_about_lost_and_dead_replicas() {
 
 #[test]
 fn an_empty_replica_that_no_leader_has_reached_does_not_count() {
-    let mut picture = placed(&[2, 3, 4]);
-    picture.nodes.insert(2, Contact::Silent(LONG));
-    member(&mut picture, 3, 2).leader = None;
-    member(&mut picture, 4, 2).leader = None;
-    assert_eq!(kinds(&picture)[0].0, Kind::NoLeader);
+    let mut view = placed(&[2, 3, 4]);
+    view.nodes.insert(2, Contact::Silent(LONG));
+    member(&mut view, 3, 2).leader = None;
+    member(&mut view, 4, 2).leader = None;
+    assert_eq!(kinds(&view)[0].0, Kind::NoLeader);
 
-    member(&mut picture, 4, 2).last_index = 0;
-    assert_eq!(kinds(&picture)[0].0, Kind::LostMajority);
+    member(&mut view, 4, 2).last_index = 0;
+    assert_eq!(kinds(&view)[0].0, Kind::LostMajority);
 
-    report(&mut picture, 1).slots.insert(2, 0);
-    assert_eq!(assess(&picture).findings[0].command.as_deref(), Some("oarlock group cancel"));
+    report(&mut view, 1).slots.insert(2, 0);
+    assert_eq!(assess(&view).findings[0].command.as_deref(), Some("oarlock group cancel"));
 }
 
 #[test]
 fn a_node_without_a_zone_is_found_only_beside_nodes_with_one() {
-    let mut picture = placed(&[2, 3, 4]);
-    report(&mut picture, 4).lacks_zone = true;
-    assert_eq!(kinds(&picture), []);
+    let mut view = placed(&[2, 3, 4]);
+    report(&mut view, 4).lacks_zone = true;
+    assert_eq!(kinds(&view), []);
 
-    picture.reconciliation.as_mut().unwrap().overview.zones.insert(PeerId(2), "a".to_owned());
-    assert_eq!(kinds(&picture), [(Kind::MissingZone, Some(4))]);
+    view.reconciliation.as_mut().unwrap().overview.zones.insert(PeerId(2), "a".to_owned());
+    assert_eq!(kinds(&view), [(Kind::MissingZone, Some(4))]);
 }
 
 #[test]
 fn a_stalled_change_names_what_it_waits_for_and_the_way_out() {
     const WAIT: &str = "group 2 waits for node 4";
 
-    let mut picture = placed(&[2, 3, 4]);
-    let reconciliation = picture.reconciliation.as_mut().unwrap();
+    let mut view = placed(&[2, 3, 4]);
+    let reconciliation = view.reconciliation.as_mut().unwrap();
     reconciliation.overview.waits = vec![WAIT.to_owned()];
     reconciliation.overview.leaving.insert(PeerId(3));
     reconciliation.overview.is_at_rest = false;
     reconciliation.unchanged_for = LONG;
 
     for (stalled_for, kind) in [(Duration::ZERO, Kind::StuckChange), (LONG, Kind::StuckMove)] {
-        picture.move_stalled_for = stalled_for;
-        assert_eq!(kinds(&picture), [(kind, None)]);
-        let Finding { sentence, command, .. } = &assess(&picture).findings[0];
+        view.move_stalled_for = stalled_for;
+        assert_eq!(kinds(&view), [(kind, None)]);
+        let Finding { sentence, command, .. } = &assess(&view).findings[0];
         assert!(sentence.contains(WAIT), "{sentence}");
         assert_eq!(command.as_deref(), Some("oarlock group cancel"));
     }
 }
 
-fn integrity(picture: &mut Picture, node: u64, group: u64) -> &mut Integrity {
-    &mut report(picture, node).members.get_mut(&group).unwrap().integrity
+fn integrity(view: &mut ClusterView, node: u64, group: u64) -> &mut Integrity {
+    &mut report(view, node).members.get_mut(&group).unwrap().integrity
 }
 
 #[test]
 fn a_diverged_replica_is_critical_and_its_node_is_neither_ready_nor_counted_on() {
-    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
-    integrity(&mut picture, 3, 2).is_diverged = true;
-    assert_eq!(kinds(&picture), [(Kind::DivergedReplica, Some(3))]);
-    assert_eq!(ready_nodes(&picture), [1, 2]);
+    let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    integrity(&mut view, 3, 2).is_diverged = true;
+    assert_eq!(kinds(&view), [(Kind::DivergedReplica, Some(3))]);
+    assert_eq!(ready_nodes(&view), [1, 2]);
 
-    let health = assess(&picture);
+    let health = assess(&view);
     assert_eq!(health.summary, "All keys are served, but not every replica is healthy.");
     assert_eq!(
         (health.findings[0].severity, health.verdict.may_stop),
@@ -457,45 +452,45 @@ fn a_diverged_replica_is_critical_and_its_node_is_neither_ready_nor_counted_on()
 
 #[test]
 fn a_diverged_replica_counts_for_the_majority_that_elects_and_writes() {
-    let has = |picture: &Picture, kind: Kind| kinds(picture).contains(&(kind, None));
-    let mut picture = cluster(&[&[1, 2, 3]]);
-    integrity(&mut picture, 3, 1).is_diverged = true;
-    member(&mut picture, 2, 1).has_room = false;
-    assert!(!has(&picture, Kind::WritesRefused), "{:?}", kinds(&picture));
+    let has = |view: &ClusterView, kind: Kind| kinds(view).contains(&(kind, None));
+    let mut view = cluster(&[&[1, 2, 3]]);
+    integrity(&mut view, 3, 1).is_diverged = true;
+    member(&mut view, 2, 1).has_room = false;
+    assert!(!has(&view, Kind::WritesRefused), "{:?}", kinds(&view));
 
-    picture.nodes.insert(2, Contact::Silent(LONG));
+    view.nodes.insert(2, Contact::Silent(LONG));
     for node in [1, 3] {
-        let status = member(&mut picture, node, 1);
+        let status = member(&mut view, node, 1);
         status.role = NodeRole::Follower;
         status.leader = None;
     }
-    assert!(!has(&picture, Kind::LostMajority), "{:?}", kinds(&picture));
+    assert!(!has(&view, Kind::LostMajority), "{:?}", kinds(&view));
 
-    member(&mut picture, 3, 1).trouble = Some("lost".to_owned());
-    assert!(has(&picture, Kind::LostMajority), "{:?}", kinds(&picture));
+    member(&mut view, 3, 1).trouble = Some("lost".to_owned());
+    assert!(has(&view, Kind::LostMajority), "{:?}", kinds(&view));
 }
 
 #[test]
 fn replicas_that_differ_without_a_majority_are_all_named_and_all_stay_ready() {
-    let mut picture = cluster(&[&[1, 2]]);
+    let mut view = cluster(&[&[1, 2]]);
     for node in [1, 2] {
-        integrity(&mut picture, node, 1).disputed = vec![1, 2];
+        integrity(&mut view, node, 1).disputed = vec![1, 2];
     }
-    assert_eq!(kinds(&picture), [(Kind::ReplicasDisagree, None)]);
-    assert_eq!(ready_nodes(&picture), [1, 2]);
+    assert_eq!(kinds(&view), [(Kind::ReplicasDisagree, None)]);
+    assert_eq!(ready_nodes(&view), [1, 2]);
     let sentence = "The data of nodes 1 and 2 differs, and no majority says which is right.";
-    assert_eq!(assess(&picture).findings[0].sentence, sentence);
+    assert_eq!(assess(&view).findings[0].sentence, sentence);
 }
 
 #[test]
 fn the_only_replica_is_not_replaced_for_a_damaged_file() {
     for (members, command) in [(&[1][..], "oarlock backup"), (&[1, 2], "oarlock member replace 1")]
     {
-        let mut picture = cluster(&[members]);
-        integrity(&mut picture, 1, 1).damaged_files = vec!["f is damaged".to_owned()];
-        assert_eq!(kinds(&picture), [(Kind::DamagedFile, Some(1))]);
-        assert_eq!(ready_nodes(&picture), members);
-        assert!(assess(&picture).findings[0].command.as_ref().unwrap().starts_with(command));
+        let mut view = cluster(&[members]);
+        integrity(&mut view, 1, 1).damaged_files = vec!["f is damaged".to_owned()];
+        assert_eq!(kinds(&view), [(Kind::DamagedFile, Some(1))]);
+        assert_eq!(ready_nodes(&view), members);
+        assert!(assess(&view).findings[0].command.as_ref().unwrap().starts_with(command));
     }
 }
 
@@ -506,12 +501,12 @@ fn no_cure_stops_a_node_that_the_verdict_needs() {
         (&[1, 2, 3], &[1, 2], false),
         (&[1, 2, 3, 4, 5], &[1, 2], true),
     ] {
-        let mut picture = Picture { has_member_list: true, ..cluster(&[members]) };
+        let mut view = ClusterView { has_member_list: true, ..cluster(&[members]) };
         for &node in damaged {
-            integrity(&mut picture, node, 1).damaged_files = vec!["f is damaged".to_owned()];
+            integrity(&mut view, node, 1).damaged_files = vec!["f is damaged".to_owned()];
         }
 
-        let health = assess(&picture);
+        let health = assess(&view);
         assert_eq!(health.findings.len(), damaged.len());
         for Finding { node, cure, .. } in health.findings {
             assert_eq!(health.verdict.may_stop.contains(&node.unwrap()), may_stop);
@@ -520,29 +515,29 @@ fn no_cure_stops_a_node_that_the_verdict_needs() {
     }
 }
 
-fn tenure(picture: &mut Picture, node: u64, group: u64) -> &mut Option<Tenure> {
-    &mut report(picture, node).members.get_mut(&group).unwrap().tenure
+fn tenure(view: &mut ClusterView, node: u64, group: u64) -> &mut Option<Tenure> {
+    &mut report(view, node).members.get_mut(&group).unwrap().tenure
 }
 
 /// Group 1 has released the slots 256 to 511, and group 2, which is on node 3 alone, lacks them.
-fn cluster_amid_a_move() -> Picture {
-    let mut picture = cluster(&[&[1, 2, 3], &[3]]);
+fn cluster_amid_a_move() -> ClusterView {
+    let mut view = cluster(&[&[1, 2, 3], &[3]]);
     for node in 1..=3 {
-        tenure(&mut picture, node, 1).as_mut().unwrap().released.push(256..512);
+        tenure(&mut view, node, 1).as_mut().unwrap().released.push(256..512);
     }
-    picture
+    view
 }
 
-/// The sentence on slots without an owner, after a round with each of the `pictures`, a second apart.
-fn ownerless_after(pictures: &[&Picture]) -> Option<String> {
+/// The sentence on slots without an owner, after a round with each of the `views`, a second apart.
+fn ownerless_after(views: &[&ClusterView]) -> Option<String> {
     let mut trends = Trends::default();
     let mut now = Instant::now();
-    for picture in pictures {
+    for view in views {
         now += Duration::from_secs(1);
-        trends.observe(picture, true, now);
+        trends.observe(view, true, now);
     }
 
-    let mut last = pictures[pictures.len() - 1].clone();
+    let mut last = views[views.len() - 1].clone();
     trends.add_to(&mut last, now);
     let health = assess(&last);
     let finding = health.findings.iter().find(|finding| finding.kind == Kind::OwnerlessSlots)?;
@@ -584,23 +579,23 @@ fn neither_a_member_that_lags_nor_an_earlier_version_makes_slots_look_ownerless(
 
 #[test]
 fn a_node_that_could_not_start_again_may_not_be_stopped() {
-    let mut picture = cluster(&[&[1, 2, 3]]);
-    report(&mut picture, 2).findings.push(Finding::new(Kind::RenewalRefused, "", ""));
-    assert_eq!(assess(&picture).verdict.may_stop, [1, 3]);
+    let mut view = cluster(&[&[1, 2, 3]]);
+    report(&mut view, 2).findings.push(Finding::new(Kind::RenewalRefused, "", ""));
+    assert_eq!(assess(&view).verdict.may_stop, [1, 3]);
 
     let expired = Finding::new(Kind::CertificateExpired, "", "");
-    report(&mut picture, 3).findings.push(Finding { severity: Severity::Critical, ..expired });
-    let health = assess(&picture);
+    report(&mut view, 3).findings.push(Finding { severity: Severity::Critical, ..expired });
+    let health = assess(&view);
     assert_eq!(health.verdict.may_stop, [1]);
     assert_eq!(health.summary, "Clients cannot connect to node 3 with TLS.");
 }
 
 #[test]
 fn one_end_tells_of_a_cut_link_only_if_the_other_is_too_old_to() {
-    let mut picture = cluster(&[&[2, 1, 3]]);
-    report(&mut picture, 1).unheard = Some([3].into());
-    assert_eq!(assess(&picture).verdict.may_stop, [1, 3]);
+    let mut view = cluster(&[&[2, 1, 3]]);
+    report(&mut view, 1).unheard = Some([3].into());
+    assert_eq!(assess(&view).verdict.may_stop, [1, 3]);
 
-    report(&mut picture, 3).unheard = Some([].into());
-    assert_eq!(assess(&picture).verdict.may_stop, [1, 2, 3]);
+    report(&mut view, 3).unheard = Some([].into());
+    assert_eq!(assess(&view).verdict.may_stop, [1, 2, 3]);
 }

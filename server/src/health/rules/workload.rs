@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use crate::health::assessment::Group;
 use crate::health::finding::{Finding, Kind, Severity};
-use crate::health::picture::{FIRST, Picture};
+use crate::health::view::{ClusterView, FIRST};
 
 /// A command is reported only after it has run for this long.
 const LONG_COMMAND_MIN: Duration = Duration::from_secs(2);
 
 /// What the leader of each group reports.
-pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
+pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for Group { id, leader, .. } in groups {
-        let Some(report) = leader.and_then(|leader| picture.member(leader, *id)) else { continue };
+        let Some(report) = leader.and_then(|leader| view.member(leader, *id)) else { continue };
         let store = if groups.len() == 1 { "The store".to_owned() } else { format!("Group {id}") };
 
         if let Some((name, time)) = &report.long_command
@@ -48,9 +48,9 @@ pub(super) fn findings(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
 
 /// The findings for nodes that have too little memory for a configured limit. Such a node lowers that limit for the
 /// whole store.
-pub(super) fn small_nodes(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
+pub(super) fn small_nodes(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
     let finding_of = |node: u64| {
-        let lack = picture.member(node, FIRST)?.lack_of_memory.as_ref()?;
+        let lack = view.member(node, FIRST)?.lack_of_memory.as_ref()?;
         let sentence = format!("Node {node} lowers a limit of the store: {lack}.");
         let cure =
             "Restart it with more memory. Until then, long values may be refused or unreadable.";

@@ -11,9 +11,9 @@ use oarlock_rpc::End;
 use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_sync::threads::Thread;
 
+use super::destination::{CheckContext, Destination, Policy};
 use super::holding::{self, freshest};
 use super::others::Others;
-use super::place::{Outlook, Place, Plan};
 use super::shared::Schedule;
 use super::turn::{Activity, ScheduleState, is_due};
 use crate::backup::archive::names::unix_time;
@@ -30,26 +30,26 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(60);
 /// How often a warning is logged while a backup waits for a slot migration.
 const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) struct Maker {
+pub(super) struct Scheduler {
     pub(super) schedule: Arc<Schedule>,
     pub(super) groups: Arc<ShardedNode>,
-    pub(super) own_end: Arc<dyn End>,
-    pub(super) place: Box<dyn Place>,
-    pub(super) plan: Plan,
+    pub(super) local_end: Arc<dyn End>,
+    pub(super) destination: Box<dyn Destination>,
+    pub(super) policy: Policy,
     pub(super) others: Others,
     pub(super) failed_at: Option<Instant>,
 }
 
-impl Maker {
+impl Scheduler {
     /// Runs the schedule. If the node `awaits_users`, it makes no backup until the users exist, because such a backup
     /// would restore to a cluster without authentication.
     pub(super) fn run(mut self, mut awaits_users: bool) {
         let raft = self.groups.first().replicated().raft().clone();
         let me = raft.status().id;
         let stopped = raft.stop_signal();
-        let interval = CHECK_INTERVAL.min(self.plan.every / 4);
-        let place = self.place.holding().place;
-        let every = humantime::format_duration(self.plan.every);
+        let interval = CHECK_INTERVAL.min(self.policy.every / 4);
+        let place = self.destination.holding().place;
+        let every = humantime::format_duration(self.policy.every);
         log::info!("a backup is due every {every}; if this node makes it, it goes to {place}");
 
         // Nodes that start at the same time must not assume that the others are down.
@@ -64,7 +64,7 @@ impl Maker {
                 && raft.configuration().is_voter(me)
                 && raft.status().leader.is_some();
             let activity = if is_ready { Activity::Ready } else { Activity::Aside };
-            self.schedule.announce(activity, interval + self.place.look_time_max());
+            self.schedule.announce(activity, interval + self.destination.look_time_max());
 
             if self.check(me.0, is_ready) && is_ready {
                 self.take_turn(me.0);
@@ -74,14 +74,14 @@ impl Maker {
 
     /// Whether this node leaves the backups to the others, because of a failure.
     fn rests(&self) -> bool {
-        self.failed_at.is_some_and(|at| at.elapsed() < FAILURE_PAUSE.min(self.plan.every))
-            || !self.place.is_usable()
+        self.failed_at.is_some_and(|at| at.elapsed() < FAILURE_PAUSE.min(self.policy.every))
+            || !self.destination.is_usable()
     }
 
     fn take_turn(&mut self, me: u64) {
         // Announce first, and then poll the others. If two nodes do this concurrently, at least one of them sees the
         // other's announcement.
-        self.schedule.announce(Activity::Working, self.plan.time_max());
+        self.schedule.announce(Activity::Working, self.policy.time_max());
         self.others.skip_begun_rounds();
         if self.check(me, true) {
             // If an operator is copying this node, the backup stays due until the next check.
@@ -92,7 +92,7 @@ impl Maker {
                 log::error!("the scheduled backup has failed: {error}");
             }
             self.failed_at = error.is_some().then(Instant::now);
-            self.schedule.state.lock().standing.error = error;
+            self.schedule.state.lock().schedule_state.error = error;
         }
         let activity = if self.rests() { Activity::Aside } else { Activity::Ready };
         self.schedule.announce(activity, CHECK_INTERVAL);
@@ -104,53 +104,53 @@ impl Maker {
         if !self.others.check() {
             return false;
         }
-        let others = self.others.standings();
+        let others = self.others.schedule_states();
         let groups = Arc::clone(&self.groups);
-        let outlook = Outlook { is_ready, ..outlook(me, &groups, &others) };
+        let context = CheckContext { is_ready, ..context(me, &groups, &others) };
 
-        let error = self.place.look(&outlook).err().map(|error| error.to_string());
+        let error = self.destination.look(&context).err().map(|error| error.to_string());
         let earlier = std::mem::replace(&mut self.schedule.state.lock().place_error, error.clone());
         if let (Some(error), None) = (&error, earlier) {
             log::error!("cannot use the backup destination: {error}");
         }
-        self.publish(&outlook);
-        self.place.is_usable() && self.place.is_own_turn(&outlook)
+        self.publish(&context);
+        self.destination.is_usable() && self.destination.is_own_turn(&context)
     }
 
     /// Publishes what this node's destination contains, and what the cluster can restore.
-    fn publish(&mut self, outlook: &Outlook<'_>) {
-        let mut own = self.place.holding();
+    fn publish(&mut self, context: &CheckContext<'_>) {
+        let mut own = self.destination.holding();
         let lag = self.schedule.archive.as_ref().map_or(0, |queue| queue.lag().as_secs());
         own.lag_seconds = own.lag_seconds.max(lag);
-        let heard = outlook
+        let heard = context
             .others
             .iter()
             .filter_map(|(node, it)| Some((*node, it.archive.holding.as_ref()?)));
-        let holdings: BTreeMap<_, _> = heard.chain([(outlook.me, &own)]).collect();
-        let restorable = holding::restorable(&holdings, &outlook.groups, outlook.now);
-        let gaps = freshest(&own, outlook.holdings()).gaps.clone();
+        let holdings: BTreeMap<_, _> = heard.chain([(context.me, &own)]).collect();
+        let restorable = holding::restorable(&holdings, &context.groups, context.now);
+        let gaps = freshest(&own, context.holdings()).gaps.clone();
 
         // Nodes of earlier versions report only the newest backup that they know of.
-        let of_earlier = outlook
+        let of_earlier = context
             .others
             .values()
             .filter(|it| it.archive.holding.is_none())
             .filter_map(|it| it.newest);
-        let every = self.plan.every.as_secs();
+        let every = self.policy.every.as_secs();
         let times = restorable.places.iter().filter_map(|place| place.newest).chain(of_earlier);
-        let newest = times.filter(|time| *time <= outlook.now + every).max();
+        let newest = times.filter(|time| *time <= context.now + every).max();
 
         let mut state = self.schedule.state.lock();
-        state.standing.newest = newest;
+        state.schedule_state.newest = newest;
         // Expire an old error. A node that substituted for another only once makes no later attempt that would clear
         // it. An error of a bucket is also over once any node has written a backup there again.
-        let is_served = !is_due(newest, outlook.now, every);
+        let is_served = !is_due(newest, context.now, every);
         let is_over = |at: &mut Instant| {
-            let failed = outlook.now.saturating_sub(at.elapsed().as_secs());
-            at.elapsed() > 2 * self.plan.every || (own.is_bucket && newest >= Some(failed))
+            let failed = context.now.saturating_sub(at.elapsed().as_secs());
+            at.elapsed() > 2 * self.policy.every || (own.is_bucket && newest >= Some(failed))
         };
         if is_served && self.failed_at.take_if(is_over).is_some() {
-            state.standing.error = None;
+            state.schedule_state.error = None;
         }
         state.holding = Some(own);
         state.bucket_gaps = gaps;
@@ -168,31 +168,31 @@ impl Maker {
             }
         };
 
-        let others = self.others.standings();
+        let others = self.others.schedule_states();
         let groups = Arc::clone(&self.groups);
-        let outlook = outlook(me, &groups, &others);
+        let context = context(me, &groups, &others);
         let stopped = groups.first().replicated().raft().stop_signal();
         let source =
-            Source::new(Arc::clone(&self.own_end), self.plan.time_max(), &tell).until(stopped);
-        let (name, summary) = self.place.back_up(&source, &outlook)?;
-        self.publish(&outlook);
+            Source::new(Arc::clone(&self.local_end), self.policy.time_max(), &tell).until(stopped);
+        let (name, summary) = self.destination.back_up(&source, &context)?;
+        self.publish(&context);
 
         log::info!("made the backup {name} in {:.1?}: {}", began.elapsed(), summary.description);
         if let Some(no_cut) = summary.no_cut {
             log::warn!("{name}: {}", no_cut.warning());
         }
-        self.place.remove_old(outlook.now)
+        self.destination.remove_old(context.now)
     }
 }
 
-fn outlook<'a>(
+fn context<'a>(
     me: u64,
     node: &'a ShardedNode,
     others: &'a BTreeMap<u64, ScheduleState>,
-) -> Outlook<'a> {
+) -> CheckContext<'a> {
     let needed =
         node.slot_counts().into_iter().filter(|(group, slots)| *slots > 0 || *group == FIRST);
-    Outlook {
+    CheckContext {
         me,
         is_ready: true,
         node,

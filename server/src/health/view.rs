@@ -1,4 +1,4 @@
-//! A node's view of the cluster (its *picture*): what it knows about all members of all groups. This is the input of
+//! A node's view of the cluster: what it knows about all members of all groups. This is the input of
 //! the health assessment.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +106,7 @@ pub(crate) struct MemberReport {
 
 impl MemberReport {
     /// The report of a member of which only the `status` is known.
-    pub(crate) fn of_status(status: NodeStatus) -> Self {
+    pub(crate) fn from_status(status: NodeStatus) -> Self {
         Self {
             status,
             writing_for: Duration::ZERO,
@@ -214,7 +214,7 @@ impl Reconciliation {
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Picture {
+pub(crate) struct ClusterView {
     pub(crate) me: u64,
     /// A node id that has never been used.
     pub(crate) unused_id: u64,
@@ -227,13 +227,13 @@ pub(crate) struct Picture {
     pub(crate) trends: BTreeMap<u64, Trend>,
     /// For how long slots have been due to move while none has.
     pub(crate) move_stalled_for: Duration,
-    /// The [open releases](Self::open_releases) that earlier pictures had too, and for how long.
+    /// The [open releases](Self::open_releases) that earlier views had too, and for how long.
     pub(crate) ownerless_for: Vec<(Release, Duration)>,
     /// `None` with one group, and at level 1.
     pub(crate) reconciliation: Option<Reconciliation>,
 }
 
-impl Picture {
+impl ClusterView {
     /// Whether this node can reach both nodes, but they cannot reach each other.
     pub(crate) fn is_link_cut(&self, one: u64, other: u64) -> bool {
         let (Some(first), Some(second)) = (self.report(one), self.report(other)) else {

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use oarlock_shards::GroupId;
 
+use super::destination::{CheckContext, Policy};
 use super::directory::BackupDirectory;
 use super::holding::GOES_ON;
-use super::place::{Outlook, Plan};
 use super::turn::ScheduleState;
 use crate::backup::archive::gaps::{self, GRACE};
 use crate::backup::archive::names::unix_time;
@@ -24,7 +24,7 @@ const PRUNING_INTERVAL: Duration = Duration::from_secs(10);
 /// clocks may differ.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
-pub(super) struct ArchiveCare {
+pub(super) struct ArchiveMaintenance {
     queue: Arc<Queue>,
     archive: PathBuf,
     node: u64,
@@ -38,7 +38,7 @@ pub(super) struct ArchiveCare {
     spans: BTreeMap<u64, Option<RangeInclusive<u64>>>,
 }
 
-impl ArchiveCare {
+impl ArchiveMaintenance {
     /// For a `node` that has just started, with this `last_index` in its log. Does not touch the disk.
     pub(super) fn new(queue: Arc<Queue>, archive: PathBuf, node: u64, last_index: u64) -> Self {
         let pruner = Pruner::new(archive.clone(), node);
@@ -61,7 +61,7 @@ impl ArchiveCare {
         others: &BTreeMap<u64, ScheduleState>,
     ) -> bool {
         let mut reports: Vec<_> =
-            others.values().map(|standing| standing.archive.clone()).collect();
+            others.values().map(|schedule_state| schedule_state.archive.clone()).collect();
         self.oldest_elsewhere = reports.iter().filter_map(|report| report.oldest_backup).min();
         if let Some(start) = self.start.take() {
             gaps::look_for_fork(&self.queue.runs, &self.archive, self.node, start);
@@ -73,7 +73,10 @@ impl ArchiveCare {
     }
 
     /// For each group, the times between which the archive has its log without a gap.
-    pub(super) fn spans(&mut self, outlook: &Outlook<'_>) -> BTreeMap<u64, RangeInclusive<u64>> {
+    pub(super) fn spans(
+        &mut self,
+        context: &CheckContext<'_>,
+    ) -> BTreeMap<u64, RangeInclusive<u64>> {
         let span_of = |&group: &u64| {
             let span = self
                 .spans
@@ -81,11 +84,11 @@ impl ArchiveCare {
                 .or_insert_with(|| gaps::last_span(&self.archive, group))
                 .clone()?;
             // A replica without a leader receives no entries, so its archive is not growing.
-            let member = outlook.node.member_of(GroupId(group));
+            let member = context.node.member_of(GroupId(group));
             let goes_on = member.is_some_and(|member| member.status().leader.is_some());
             Some((group, *span.start()..=if goes_on { GOES_ON } else { *span.end() }))
         };
-        outlook.groups.iter().filter_map(span_of).collect()
+        context.groups.iter().filter_map(span_of).collect()
     }
 
     /// Prunes the archive, if that is due.
@@ -93,7 +96,7 @@ impl ArchiveCare {
         &mut self,
         directory: &BackupDirectory,
         newest: u64,
-        Plan { every, keep }: Plan,
+        Policy { every, keep }: Policy,
         reserve_bytes: impl FnOnce() -> u64,
     ) {
         if self.pruned_at.is_some_and(|at| at.elapsed() < PRUNING_INTERVAL.min(every)) {

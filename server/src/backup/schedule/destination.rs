@@ -1,4 +1,4 @@
-//! The interface between the schedule's thread and a backup destination (a *place*), which is a directory or a bucket.
+//! The interface between the schedule's thread and a backup destination, which is a directory or a bucket.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +16,12 @@ const REPORT_AGE_MAX: u64 = 10;
 
 /// How often backups are made, and how many are retained.
 #[derive(Clone, Copy)]
-pub(super) struct Plan {
+pub(super) struct Policy {
     pub(super) every: Duration,
     pub(super) keep: u32,
 }
 
-impl Plan {
+impl Policy {
     /// How long one backup may take.
     pub(super) fn time_max(self) -> Duration {
         self.every.max(TIME_LIMIT)
@@ -34,7 +34,7 @@ impl Plan {
 }
 
 /// What a node knows at one check.
-pub(super) struct Outlook<'a> {
+pub(super) struct CheckContext<'a> {
     pub(super) me: u64,
     /// Whether this node would make a backup that is due.
     pub(super) is_ready: bool,
@@ -47,19 +47,19 @@ pub(super) struct Outlook<'a> {
     pub(super) others: &'a BTreeMap<u64, ScheduleState>,
 }
 
-impl Outlook<'_> {
+impl CheckContext<'_> {
     pub(super) fn holdings(&self) -> impl Iterator<Item = &Holding> {
-        self.others.values().filter_map(|standing| standing.archive.holding.as_ref())
+        self.others.values().filter_map(|schedule_state| schedule_state.archive.holding.as_ref())
     }
 }
 
-pub(super) trait Place: Send {
+pub(super) trait Destination: Send {
     /// The extra time that [`look`](Self::look) may take before the destination is considered hung.
     fn look_time_max(&self) -> Duration;
 
     /// Inspects the destination, and performs any maintenance that is due. An error is reported until a later call
     /// succeeds.
-    fn look(&mut self, outlook: &Outlook<'_>) -> Result<(), Error>;
+    fn look(&mut self, context: &CheckContext<'_>) -> Result<(), Error>;
 
     /// Whether a backup is worth attempting, judging by the last `look`.
     fn is_usable(&self) -> bool;
@@ -68,13 +68,13 @@ pub(super) trait Place: Send {
     fn holding(&self) -> Holding;
 
     /// Whether a backup is due, and this node is the one to make it.
-    fn is_own_turn(&self, outlook: &Outlook<'_>) -> bool;
+    fn is_own_turn(&self, context: &CheckContext<'_>) -> bool;
 
-    /// Makes a backup whose start time is that of `outlook`. Returns its path or address, and a summary.
+    /// Makes a backup whose start time is that of `context`. Returns its path or address, and a summary.
     fn back_up(
         &mut self,
         source: &Source<'_>,
-        outlook: &Outlook<'_>,
+        context: &CheckContext<'_>,
     ) -> Result<(String, Summary), Error>;
 
     /// Applies the retention policy after the backup at time `newest`. The default does nothing, for destinations whose
