@@ -76,3 +76,40 @@ pub(super) fn parse_host(text: &str) -> Result<String, String> {
     )?;
     Ok(host.trim_matches(['[', ']']).to_owned())
 }
+
+/// Updates the settings file `text`, which was generated as `before`, to the settings of `wanted`. Returns `None` if the
+/// operator has changed a setting.
+///
+/// Comments are kept and are not compared, because another release may have generated the file with other comments.
+pub(super) fn update_unless_edited(text: &str, before: &str, wanted: &str) -> Option<String> {
+    fn is_setting(line: &&str) -> bool {
+        !line.is_empty() && !line.starts_with('#')
+    }
+    if !text.lines().filter(is_setting).eq(before.lines().filter(is_setting)) {
+        return None;
+    }
+
+    let mut wanted = wanted.lines().filter(is_setting);
+    let update = |line| if is_setting(&line) { wanted.next() } else { Some(line) };
+    Some(text.lines().filter_map(update).flat_map(|line| [line, "\n"]).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_with_other_comments_is_updated_but_one_with_other_settings_is_not() {
+        let before = "# Size.\nexpect = 3\n\nhost = 'a'\n";
+        let wanted = "# Size.\nexpect = 4\n\nhost = 'a'\n";
+        let update = |text| update_unless_edited(text, before, wanted);
+
+        assert_eq!(update(before).as_deref(), Some(wanted));
+        assert_eq!(
+            update("# Nodes.\r\n# Ours.\r\nexpect = 3\r\nhost = 'a'").as_deref(),
+            Some("# Nodes.\n# Ours.\nexpect = 4\nhost = 'a'\n")
+        );
+        assert_eq!(update("expect = 3\nhost = 'b'\n"), None);
+        assert_eq!(update("expect = 3\nhost = 'a'\nzone = 'east'\n"), None);
+    }
+}

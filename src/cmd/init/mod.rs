@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 
 use self::certificates::{Authority, names_in};
 use self::directory::Directory;
-use self::machines::{Machines, parse_host};
+use self::machines::{Machines, parse_host, update_unless_edited};
 use super::shared::shell::quoted;
 
 const AUTHORITY_CERTIFICATE: &str = "ca.crt";
@@ -142,10 +142,14 @@ fn write_gateway_files(
         dir.write(&format!("gateway/{name}"), &text_of(name)?)?;
     }
 
-    let is_edited = dir.has(GATEWAY_SETTINGS)
-        && text_of(GATEWAY_SETTINGS)? != earlier.gateway_settings(has_tls);
-    if !is_edited {
-        return dir.write(GATEWAY_SETTINGS, &machines.gateway_settings(has_tls));
+    let wanted = machines.gateway_settings(has_tls);
+    if !dir.has(GATEWAY_SETTINGS) {
+        return dir.write(GATEWAY_SETTINGS, &wanted);
+    }
+
+    let before = earlier.gateway_settings(has_tls);
+    if let Some(text) = update_unless_edited(&text_of(GATEWAY_SETTINGS)?, &before, &wanted) {
+        return dir.write(GATEWAY_SETTINGS, &text);
     }
     if machines.hosts() != earlier.hosts() {
         let path = dir.path_of(GATEWAY_SETTINGS);
@@ -218,8 +222,8 @@ impl Settings {
 
         let before = earlier.settings(has_tls);
         let wanted = machines.settings(has_tls);
-        if text == before {
-            return Ok(Self { text: wanted, has_tls });
+        if let Some(text) = update_unless_edited(&text, &before, &wanted) {
+            return Ok(Self { text, has_tls });
         }
         for (_, line) in before.lines().zip(wanted.lines()).filter(|(old, new)| old != new) {
             let path = path.display();
