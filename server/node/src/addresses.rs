@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_could_not_find_each_other_are_refused() {
+    fn member_addresses_that_are_duplicated_or_unreachable_are_refused() {
         for (members, named) in [
             (["b:1", "B.:1"], "nodes 1 and 2"),
             (["b:1/b:1", "c:1"], "clients of node 1"),

@@ -68,7 +68,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn progress_lets_the_time_begin_again() {
+    fn progress_restarts_the_timeout() {
         let mut retry = Retry::new(2 * MINUTE);
         let began = Instant::now();
         assert!(!retry.is_over(began + MINUTE) && retry.is_over(began + 2 * MINUTE));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_further_attempt_follows_only_within_the_time() {
+    fn another_attempt_is_made_only_before_the_timeout() {
         assert!(!Retry::new(Duration::ZERO).with_pause(Duration::MAX).wait_for_next());
         assert!(Retry::new(Duration::MAX).with_pause(Duration::ZERO).wait_for_next());
     }

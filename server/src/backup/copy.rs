@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rehearsal_leaves_nothing_behind() {
+    fn the_file_system_check_before_a_backup_leaves_no_files() {
         let dir = tempfile::tempdir().unwrap();
         let incomplete = Incomplete::begin(&dir.path().join("backup")).unwrap();
         rehearse(&incomplete).unwrap();

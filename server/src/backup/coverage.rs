@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_of_voters_knows_of_everything_that_was_answered() {
+    fn the_logs_of_a_majority_of_voters_cover_every_acknowledged_write() {
         let at = |last_index| Some(Witness { last_index, agrees: true });
         assert_eq!(answered_through(&[(Voter, at(7)), (Voter, at(9)), (Voter, None)]), Ok(9));
 
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_former_voters_is_not_believed() {
+    fn a_majority_of_an_outdated_configuration_does_not_prove_coverage() {
         let at = |last_index, agrees| (Voter, Some(Witness { last_index, agrees }));
         let left_behind = [at(7, true), at(8, false), (Voter, None)];
         assert_eq!(answered_through(&left_behind), Err(Obstacle::Changing));

@@ -48,7 +48,7 @@ mod tests {
     struct NoBackup(#[source] Box<dyn Error>);
 
     #[test]
-    fn no_error_of_the_engine_keeps_its_advice_for_nodes() {
+    fn storage_errors_shown_by_tools_omit_the_advice_meant_for_nodes() {
         let cause = io::Error::from_raw_os_error;
         let failed =
             |code| StorageError::Io { operation: "write", path: "a".into(), source: cause(code) };

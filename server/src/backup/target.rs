@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_does_not_begin_without_room() {
+    fn a_backup_does_not_begin_without_enough_disk_space() {
         let dir = tempfile::tempdir().unwrap();
         check_room(dir.path(), 1).unwrap();
         let error = check_room(dir.path(), u64::MAX).unwrap_err().to_string();

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_reads_back_as_it_is_written() {
+    fn a_member_round_trips_through_its_text_form() {
         for text in ["1=127.0.0.1:7101", "2=[::1]:7101/host.example:7001"] {
             assert_eq!(text.parse::<Member>().unwrap().to_string(), text);
         }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_member_is_refused_with_the_right_form() {
+    fn a_malformed_member_is_refused_with_an_error_that_shows_the_expected_form() {
         for (text, named) in [
             ("127.0.0.1:7101", "ID=HOST:PORT"),
             ("x=127.0.0.1:7101", "\"x\""),

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_usual_port_for_clients_is_not_taken_for_a_peer_port() {
+    fn a_well_known_client_port_is_refused_as_a_peer_port() {
         for listed in ["a:7001", "a:7003", "[::1]:6379"] {
             let error = default_client_addr(listed).unwrap_err().to_string();
             assert!(error.contains(&format!("{listed} has a port for clients")), "{error}");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_with_several_of_the_addresses_must_be_told_its_own() {
+    fn a_machine_with_several_of_the_listed_addresses_needs_peer_addr() {
         let own = |addresses: &[&str]| own_among(&addresses.iter().map(|&it| it.into()).collect());
         assert_eq!(own(&["127.0.0.2:1"]).unwrap().as_deref(), Some("127.0.0.2:1"));
         assert!(

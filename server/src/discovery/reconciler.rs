@@ -411,7 +411,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_removed_right_after_it_has_joined_was_removed_by_hand() {
+    fn a_removal_right_after_joining_is_attributed_to_an_operator() {
         assert!(ReconcilerState::new(Some(Instant::now())).note_removal(Duration::MAX));
         assert!(
             !ReconcilerState::new(Some(Instant::now())).note_removal(Duration::ZERO),

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_a_finding_from_two_weeks_before_its_end() {
+    fn a_certificate_is_a_finding_from_two_weeks_before_it_expires() {
         let end = SystemTime::UNIX_EPOCH + 10 * WARNING_PERIOD;
         let kind_at = |now| {
             let mut notes = Notes::default();
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_intermediate_authority_is_critical_unless_it_is_spare() {
+    fn the_expiry_of_an_intermediate_ca_is_critical_unless_it_is_spare() {
         for (of, severity) in
             [(Holder::Intermediate, Severity::Critical), (Holder::Spare, Severity::Warning)]
         {

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_byte_of_a_key_is_hidden() {
+    fn unprintable_bytes_of_a_key_are_shown_escaped() {
         assert_eq!(readable("größe:\"1\"".as_bytes()), "größe:\"1\"");
         assert_eq!(readable(b"a\n\xff\xe2\x80\xaez"), r"a\n\xff\u{202e}z");
     }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn one_list_serves_all_nodes() {
+    fn all_nodes_can_be_given_the_same_peer_list() {
         let all = ["1=a:7101/a:7001", "2=b:7101/b:7001"];
         let own = me("a:7101", "a:7001");
         assert_eq!(list(own.clone(), &all), list(own.clone(), &all[1..]));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_listens_on_all_addresses_needs_one_that_others_are_told() {
+    fn a_node_that_listens_on_all_interfaces_needs_an_advertised_address() {
         let all = ["1=a:7101/a:7001", "2=b:7101/b:7001"];
         let own = me("0.0.0.0:7101", "[::]:7001");
         let found = list(own, &all).unwrap();

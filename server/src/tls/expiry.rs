@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_counts_unless_a_later_one_has_taken_its_place() {
+    fn the_expiry_of_a_ca_counts_unless_a_later_ca_has_replaced_it() {
         let [old, other, new] = [2100, 2200, 2400].map(|year| authority(year, None));
         let end = |holder, year: &str| (holder, year.to_owned());
         assert_eq!(first_end(&old, "", &[&old]), end(Holder::Authority, "2100"));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_intermediate_authority_is_spare_only_if_clients_can_do_without_it() {
+    fn an_expired_intermediate_ca_is_spare_only_if_clients_can_verify_without_it() {
         let [root, of_clients] = [2400, 2500].map(|year| authority(year, None));
         let expired = authority(2001, Some(&root));
         let below = authority(2350, Some(&expired));

@@ -237,7 +237,7 @@ mod tests {
 
     /// Nodes of other releases must be able to read these messages.
     #[test]
-    fn messages_are_encoded_as_they_always_were() {
+    fn messages_keep_their_released_encoding() {
         let ask = AskReadIndex { peer: PeerId(1), term: 2, applied: 3 };
         assert_encoded(&ask, "0101(7)02(7)03(7)");
         assert_encoded(&ReadIndex(None), "0100");

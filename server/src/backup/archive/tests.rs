@@ -66,7 +66,7 @@ impl Shelf {
 }
 
 #[test]
-fn any_damage_is_named_and_another_nodes_file_bridges_it() {
+fn a_damaged_file_is_reported_unless_another_nodes_file_has_its_entries() {
     let shelf = Shelf::new();
     shelf.write(2, "a", &[(3, 7)]);
     shelf.write(1, "a", &[(1, 3), (4, 6), (7, 9)]);
@@ -98,7 +98,7 @@ fn any_damage_is_named_and_another_nodes_file_bridges_it() {
 }
 
 #[test]
-fn two_histories_are_neither_mixed_nor_taken_for_doubles() {
+fn files_of_diverged_histories_are_neither_mixed_nor_pruned_as_duplicates() {
     let shelf = Shelf::new();
     shelf.write(1, "old", &[(1, 4), (5, 20)]);
     shelf.write(2, "new", &[(1, 4), (5, 9)]);
@@ -111,7 +111,7 @@ fn two_histories_are_neither_mixed_nor_taken_for_doubles() {
 }
 
 #[test]
-fn old_files_go_and_a_full_disk_spares_those_since_the_newest_backup() {
+fn old_files_are_pruned_but_even_a_full_disk_keeps_those_since_the_newest_backup() {
     let shelf = Shelf::new();
     let [oldest, newest, _] = [(1, 3), (4, 6), (7, 9)].map(|range| {
         shelf.write(1, "a", &[range]);
@@ -184,7 +184,7 @@ fn a_gap_ends_with_the_second_backup_after_it_whatever_the_clocks_say() {
 }
 
 #[test]
-fn a_node_that_was_set_back_asks_for_a_backup() {
+fn a_node_whose_log_was_rolled_back_behind_its_archive_requests_a_backup() {
     let shelf = Shelf::new();
     let queue = shelf.write(1, "a", &[(1, 100)]);
     for (last_index, is_fork) in [(99, false), (50, true)] {
@@ -207,7 +207,7 @@ fn a_gap_since_the_newest_backup_is_found_again_after_a_restart() {
 }
 
 #[test]
-fn files_that_give_way_to_the_data_leave_a_gap_whatever_other_nodes_report() {
+fn files_deleted_to_free_disk_space_leave_a_gap_whatever_other_nodes_report() {
     let shelf = Shelf::new();
     let other = shelf.write(2, "a", &[(1, 9)]);
     assert!(give_way(&shelf.archive(), 0).unwrap().is_empty());

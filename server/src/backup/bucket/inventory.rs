@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn extra_backups_in_one_period_push_no_older_period_out() {
+    fn extra_backups_in_one_period_do_not_evict_those_of_older_periods() {
         assert_eq!(kept(&[5, 110, 201, 220, 240, 260], 100, 2), [110, 201, 260].into());
     }
 

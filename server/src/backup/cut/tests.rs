@@ -77,7 +77,7 @@ fn the_parts_end_where_the_groups_were_held_and_not_where_they_were_pinned() {
 }
 
 #[test]
-fn a_group_that_commits_during_the_hold_spoils_the_attempt() {
+fn the_attempt_fails_if_a_group_commits_during_the_hold() {
     let second = BusyGroup { ignores_holds: true, ..BusyGroup::default() };
     assert_eq!(attempt(second, Pinning::AfterHold).0, Err(NoCut::WentOn(GROUPS[1])));
 }

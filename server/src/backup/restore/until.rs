@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_needs_its_zone_and_an_entry_may_have_its_group() {
+    fn until_accepts_a_time_with_a_zone_or_an_index_with_an_optional_group() {
         let time = Ok(Until::Time(Moment(86_400_500_000)));
         for text in [
             "1970-01-02T00:00:00.5Z",

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_needs_a_backup_and_the_log_of_every_group_since_then_on_any_machines() {
+    fn point_in_time_recovery_needs_a_backup_and_every_groups_later_log_on_any_machine() {
         let first = holding(&[10, 40], &[(1, 0..=GOES_ON), (2, 0..=50)]);
         let second = Holding { lag_seconds: 3, ..holding(&[], &[(2, 30..=GOES_ON)]) };
         assert_eq!(moments(&[&first, &second], &[1, 2]), Some((10, 97)));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn of_one_bucket_the_latest_listing_counts() {
+    fn the_most_recent_listing_of_a_shared_bucket_is_used() {
         let for_bucket =
             |age, holding| Holding { is_bucket: true, age_seconds: Some(age), ..holding };
         let old = for_bucket(500, holding(&[10, 40], &[(1, 10..=GOES_ON)]));

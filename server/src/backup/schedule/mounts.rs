@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_missing_unless_it_or_a_folder_on_the_way_is_mounted() {
+    fn an_fstab_mount_is_missing_unless_it_or_a_deeper_folder_of_the_path_is_mounted() {
         let wanted = "/dev/a / ext4\n# nas:/ /nas/old nfs\nnas:/ /nas/our\\040share nfs\n";
         let missing = |mounted, dir| missing_in(wanted, mounted, Path::new(dir));
         let dir = "/nas/our share/backups";

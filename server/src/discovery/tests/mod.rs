@@ -1,4 +1,4 @@
-//! Tests of the rules: scenes that chance seldom brings about, and a seeded model.
+//! Tests of the discovery rules: scenarios that random testing rarely reaches, and a seeded model.
 
 mod model;
 
@@ -9,12 +9,12 @@ use super::leader::{Decision, MemberState, Situation};
 use super::report::{DurableState, LeaderDecisions, NodeIdentity, Proposal, Replies, Report};
 use super::rules::{Circumstances, Obstacle, Step, Verdict, next_step, stays_out, verdict_on};
 
-/// A proposal of these machines, each with the directory of its number.
+/// A proposal with these machines as founders. Each machine's directory id is its index.
 fn proposal(ballot: u64, machines: &[usize]) -> Proposal {
     Proposal { ballot, founders: machines.iter().map(|&at| (address(at), at as u64)).collect() }
 }
 
-/// The report of a machine that lists the first three.
+/// The report of a machine whose member list has the first three machines.
 fn report(at: usize, accepted: &[&Proposal], founded: Option<&Proposal>) -> Report {
     let directory = at as u64;
     let accepted = accepted.iter().copied().cloned().collect();
@@ -28,7 +28,7 @@ fn replies(reports: &[Report]) -> Replies {
     reports.iter().map(|report| (report.address.clone(), report.clone())).collect()
 }
 
-/// The step of the first of `reports`.
+/// The next step of the node whose report is first in `reports`.
 fn step(reports: &[Report]) -> Step {
     let circumstances = Circumstances { may_bootstrap: true, is_proposal_overdue: true };
     next_step(&reports[0], &replies(reports), circumstances)
@@ -45,7 +45,7 @@ fn a_directory_never_goes_back_to_an_earlier_ballot() {
 }
 
 #[test]
-fn an_earlier_plan_is_founded_only_behind_a_witness() {
+fn an_earlier_proposal_is_founded_only_if_there_is_a_witness() {
     let [first, with, without] =
         [proposal(1, &[0, 1, 2]), proposal(2, &[0, 1, 2, 3]), proposal(2, &[0, 1, 3])];
     let founder = report(2, &[&first], Some(&first));
@@ -61,7 +61,7 @@ fn an_earlier_plan_is_founded_only_behind_a_witness() {
 }
 
 #[test]
-fn only_the_founder_of_the_earlier_plan_gives_up() {
+fn only_the_founder_of_the_earlier_proposal_sets_its_directory_aside() {
     let [first, second] = [proposal(1, &[0, 1, 2]), proposal(2, &[0, 1, 3])];
     let both = [report(2, &[&first], Some(&first)), report(0, &[&first, &second], Some(&second))];
     assert_eq!(verdict_on(&both[0], &replies(&both)), Some(Verdict::Void));
@@ -69,7 +69,7 @@ fn only_the_founder_of_the_earlier_plan_gives_up() {
 }
 
 #[test]
-fn a_node_that_has_seen_a_cluster_ends_the_bootstrap() {
+fn a_node_that_has_seen_a_cluster_keeps_the_others_from_bootstrapping() {
     let mut reports = [0, 1, 2].map(|at| report(at, &[], None));
     assert_eq!(step(&reports), Step::Accept(proposal(1, &[0, 1, 2])));
     reports[2].state.joining = Some(7);
@@ -83,7 +83,7 @@ fn a_node_that_has_seen_a_cluster_ends_the_bootstrap() {
 }
 
 #[test]
-fn a_silent_voter_stays_while_it_is_listed_or_a_look_up_fails() {
+fn an_unreachable_voter_stays_while_it_is_listed_or_a_look_up_fails() {
     let silent = MemberState { silence: REMOVE_AFTER, ..member_state(&address(3), true) };
     let mut member_states: BTreeMap<_, _> =
         (1..).zip((0..3).map(|at| member_state(&address(at), true))).collect();
@@ -119,8 +119,8 @@ fn a_silent_voter_stays_while_it_is_listed_or_a_look_up_fails() {
 }
 
 #[test]
-fn a_node_stops_if_most_listed_nodes_are_of_other_clusters_even_of_different_ones() {
-    // Machine 0 is judged. Each listed machine is of the given cluster, and 0 means empty.
+fn a_node_stops_if_most_listed_nodes_belong_to_one_or_more_other_clusters() {
+    // Whether machine 0 stops. `clusters` has the cluster id of each listed machine, where 0 means empty.
     let stops = |clusters: &[u64], expect| {
         let of_cluster = |(at, &cluster): (usize, &u64)| {
             let mut report = report(at, &[], None);
@@ -137,7 +137,7 @@ fn a_node_stops_if_most_listed_nodes_are_of_other_clusters_even_of_different_one
 }
 
 #[test]
-fn an_unlisted_node_takes_no_number_even_if_a_leader_has_chosen_one() {
+fn an_unlisted_node_adopts_no_id_even_if_a_leader_has_assigned_one() {
     let identity = NodeIdentity { cluster: 7, node: 5 };
     let mut leader = report(0, &[], None);
     leader.state.identity = Some(NodeIdentity { node: 1, ..identity });
@@ -187,7 +187,7 @@ fn a_learner_that_an_operator_has_removed_joins_again_only_if_a_member_lists_it(
 }
 
 #[test]
-fn a_new_leader_retires_no_learner_whose_number_an_empty_node_may_still_take() {
+fn a_new_leader_retires_no_learner_whose_id_an_empty_node_may_still_adopt() {
     let identity = |node| Some(NodeIdentity { cluster: 7, node });
     // An earlier leader has added learner 2 for the directory on machine 1.
     let decide =
@@ -224,7 +224,7 @@ fn a_new_leader_retires_no_learner_whose_number_an_empty_node_may_still_take() {
 }
 
 #[test]
-fn of_three_restored_copies_the_one_that_starts_gives_way_whichever_asks_first() {
+fn among_three_restored_copies_only_those_that_are_still_starting_stop() {
     let stopping = |starting: &[usize]| {
         let reports = [0, 1, 2].map(|at| {
             let mut report = report(at, &[], None);

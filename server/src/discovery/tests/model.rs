@@ -1,5 +1,5 @@
 //! A model of machines that run the rules, with crashes, wipes, lost messages and differing views of
-//! the list. Raft is an atomic change of members that needs the usual majorities.
+//! the list. Raft is modelled as an atomic membership change that needs the usual majorities.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,11 +25,11 @@ struct Machine {
     is_up: bool,
     listed: Option<BTreeSet<String>>,
     stays_out: bool,
-    /// The answers of the round under way, and the machines that it has yet to ask.
+    /// The replies of the current round, and the machines that it has yet to ask.
     round: Option<(Replies, Vec<usize>)>,
 }
 
-/// A cluster that has had a majority of its founders.
+/// A cluster that a majority of its founders has founded.
 struct Cluster {
     id: u64,
     member_states: BTreeMap<u64, MemberState>,
@@ -48,9 +48,9 @@ struct Outsider {
 struct World {
     random: Rng,
     machines: Vec<Machine>,
-    /// The name stands for so many machines.
+    /// The number of machines that the DNS name resolves to.
     size: usize,
-    /// The machine that runs although the name does not stand for it.
+    /// A machine that runs although the DNS name does not resolve to it.
     outsider: Option<Outsider>,
     remove_after: Duration,
     injects_faults: bool,
@@ -206,7 +206,7 @@ impl World {
         }
     }
 
-    /// Whether silent founders are given up at once. Only safety can be asked for then.
+    /// Whether nodes stop waiting for unreachable founders immediately. Only safety is checked then, not liveness.
     fn is_hasty(&self) -> bool {
         self.machines[0].disk.directory.is_multiple_of(2)
     }
@@ -222,7 +222,7 @@ impl World {
             self.outsider.is_some_and(|it| it.at == at && it.lists_itself);
     }
 
-    /// All directories here are of one bootstrap, so only the founder of a void proposal is foreign.
+    /// All directories here come from one bootstrap, so only the founder of a void proposal can be foreign.
     fn stop_as_foreign(&mut self, at: usize) {
         let identity = self.machines[at].disk.identity.unwrap();
         let is_of_cluster = self.cluster.as_ref().is_some_and(|it| it.id == identity.cluster);
@@ -387,7 +387,7 @@ fn for_each_seed(share: u64, scene: impl Fn(u64) + std::panic::RefUnwindSafe) {
 }
 
 #[test]
-fn differing_views_and_crashes_make_one_cluster() {
+fn exactly_one_cluster_forms_despite_differing_member_lists_and_crashes() {
     for_each_seed(1, |seed| {
         let mut world = World::new(seed, MACHINES);
         world.run(100);
@@ -398,7 +398,7 @@ fn differing_views_and_crashes_make_one_cluster() {
 }
 
 #[test]
-fn two_directories_that_come_and_go_make_no_second_cluster() {
+fn swapping_and_wiping_two_directories_causes_no_split_brain() {
     for_each_seed(1, |seed| {
         let mut world = World::new(seed, EXPECT);
         for _ in 0..10 {
@@ -412,7 +412,7 @@ fn two_directories_that_come_and_go_make_no_second_cluster() {
 }
 
 #[test]
-fn members_follow_the_list_and_no_number_is_used_twice() {
+fn members_follow_the_list_and_no_node_id_is_used_twice() {
     for_each_seed(8, |seed| {
         let mut world = World::new(seed, EXPECT);
         world.run(50);
@@ -485,7 +485,7 @@ fn a_node_that_comes_back_empty_while_all_addresses_rotate_is_replaced_at_once()
 }
 
 #[test]
-fn a_node_that_joins_while_leaders_crash_keeps_the_number_that_it_takes() {
+fn a_node_that_joins_while_leaders_crash_keeps_the_id_that_it_adopts() {
     for_each_seed(2, |seed| {
         let mut world = World::new(seed, EXPECT);
         world.remove_after = Duration::MAX;

@@ -154,7 +154,8 @@ impl Fault<'_> {
 
         let own = self.view.status(self.view.me, FIRST);
         let advice = own.into_iter().chain(statuses()).find_map(|it| it.trouble.as_deref())?;
-        let sentence = "All reachable nodes are empty, and are not allowed to bootstrap a new cluster: no key is served.";
+        let sentence = "All reachable nodes are empty, and are not allowed to bootstrap a new cluster: \
+                        no key is served.";
         let finding = Finding::new(kind, sentence, capitalized(advice));
         Some(Finding { severity: Severity::Critical, ..finding })
     }

@@ -83,7 +83,7 @@ fn ready_nodes(view: &ClusterView) -> Vec<u64> {
 }
 
 #[test]
-fn a_sound_cluster_can_spare_a_node_only_if_it_has_three() {
+fn a_healthy_cluster_needs_three_nodes_before_one_may_be_stopped() {
     let health = assess(&cluster(&[&[1, 2, 3], &[2, 1, 3]]));
     assert_eq!(health.summary, "All is well: 3 nodes, 2 groups.");
     assert!(health.verdict.may_stop_one_more && health.readiness.is_sound_voter);
@@ -93,7 +93,7 @@ fn a_sound_cluster_can_spare_a_node_only_if_it_has_three() {
 }
 
 #[test]
-fn no_cure_removes_a_node_that_belongs_to_another_cluster() {
+fn no_finding_advises_removing_a_node_that_belongs_to_another_cluster() {
     let mut view = cluster(&[&[1, 2, 3]]);
     view.nodes.insert(3, Contact::Silent(LONG));
     member(&mut view, 2, 1).trouble = Some("founded apart".to_owned());
@@ -110,7 +110,7 @@ fn no_cure_removes_a_node_that_belongs_to_another_cluster() {
 }
 
 #[test]
-fn one_missed_question_forbids_a_stop_but_is_no_finding_yet() {
+fn one_missed_poll_forbids_stopping_another_node_but_is_not_yet_a_finding() {
     let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
     view.nodes.insert(3, Contact::Silent(Duration::from_secs(1)));
     assert_eq!((kinds(&view), assess(&view).verdict.may_stop), (vec![], vec![3]));
@@ -124,7 +124,7 @@ fn one_missed_question_forbids_a_stop_but_is_no_finding_yet() {
 }
 
 #[test]
-fn a_group_on_some_nodes_needs_only_those() {
+fn only_the_nodes_with_a_replica_of_a_group_count_for_its_majority() {
     let mut view = cluster(&[&[1, 2, 3, 4, 5], &[3, 4, 5]]);
     view.nodes.insert(2, Contact::Silent(LONG));
     assert!(assess(&view).verdict.may_stop_one_more);
@@ -136,7 +136,7 @@ fn a_group_on_some_nodes_needs_only_those() {
 }
 
 #[test]
-fn a_lost_member_gets_clients_but_counts_for_nothing() {
+fn a_member_that_lost_its_data_is_ready_for_clients_but_is_not_a_healthy_voter() {
     let mut view = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
     member(&mut view, 3, 2).trouble = Some("lost".to_owned());
     assert_eq!(kinds(&view), [(Kind::LostGroup, Some(3))]);
@@ -256,7 +256,7 @@ fn a_missing_group_a_slow_disk_and_a_stuck_move_are_found() {
 }
 
 #[test]
-fn each_dead_node_gets_a_successor_of_its_own_or_may_be_removed() {
+fn the_advice_for_each_dead_node_is_removal_or_a_distinct_replacement_id() {
     let mut view = cluster(&[&[1, 2, 3, 4, 5]]);
     view.nodes.extend([4, 5].map(|node| (node, Contact::Silent(LONG))));
 
@@ -400,7 +400,7 @@ fn an_empty_replica_that_no_leader_has_reached_does_not_count() {
 }
 
 #[test]
-fn a_node_without_a_zone_is_found_only_beside_nodes_with_one() {
+fn a_missing_zone_is_a_finding_only_if_other_nodes_have_one() {
     let mut view = placed(&[2, 3, 4]);
     report(&mut view, 4).lacks_zone = true;
     assert_eq!(kinds(&view), []);
@@ -495,7 +495,7 @@ fn the_only_replica_is_not_replaced_for_a_damaged_file() {
 }
 
 #[test]
-fn no_cure_stops_a_node_that_the_verdict_needs() {
+fn no_finding_advises_stopping_a_node_that_the_verdict_says_must_run() {
     for (members, damaged, may_stop) in [
         (&[1, 2, 3][..], &[1][..], true),
         (&[1, 2, 3], &[1, 2], false),
@@ -591,7 +591,7 @@ fn a_node_that_could_not_start_again_may_not_be_stopped() {
 }
 
 #[test]
-fn one_end_tells_of_a_cut_link_only_if_the_other_is_too_old_to() {
+fn one_nodes_report_of_a_broken_link_suffices_only_if_the_other_runs_an_older_version() {
     let mut view = cluster(&[&[2, 1, 3]]);
     report(&mut view, 1).unheard = Some([3].into());
     assert_eq!(assess(&view).verdict.may_stop, [1, 3]);
