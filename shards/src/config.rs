@@ -150,13 +150,18 @@ impl Config {
         Ok(Self { num: self.num + 1, shards: self.shards, runs: runs_of(owners), groups })
     }
 
-    /// The next configuration, in which the new group `heir`, with the addresses `servers`, replaces `old` and takes
-    /// over its shards.
-    pub(crate) fn with_heir(&self, old: GroupId, heir: GroupId, servers: Vec<String>) -> Self {
+    /// The next configuration, in which the new group `successor`, with the addresses `servers`, replaces `old` and
+    /// takes over its shards.
+    pub(crate) fn with_successor(
+        &self,
+        old: GroupId,
+        successor: GroupId,
+        servers: Vec<String>,
+    ) -> Self {
         let mut next = self.with_num(self.num + 1);
         next.groups.remove(&old);
-        next.groups.insert(heir, servers);
-        next.runs.values_mut().filter(|owner| **owner == old).for_each(|owner| *owner = heir);
+        next.groups.insert(successor, servers);
+        next.runs.values_mut().filter(|owner| **owner == old).for_each(|owner| *owner = successor);
         next
     }
 

@@ -116,7 +116,7 @@ impl Remote {
     }
 
     /// Connects to the `servers` of `group`, leaving out invalid addresses.
-    pub(crate) fn of_group(connect: &Connect, group: GroupId, servers: &[String]) -> Self {
+    pub(crate) fn for_group(connect: &Connect, group: GroupId, servers: &[String]) -> Self {
         Self::new(servers.iter().filter_map(|address| connect(group, address)).collect())
     }
 

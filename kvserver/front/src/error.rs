@@ -21,7 +21,7 @@ pub enum BatchResult {
 
 impl BatchResult {
     /// The result of a request that has only one client's commands.
-    pub(crate) fn of_only_client(self) -> Result<Answers, ExecuteError> {
+    pub(crate) fn into_single_client(self) -> Result<Answers, ExecuteError> {
         match self {
             Self::Whole(result) => result,
             Self::ByClient(mut results) => results.pop().expect("the batch has a part"),

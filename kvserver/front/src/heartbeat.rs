@@ -81,7 +81,7 @@ impl Topic {
 
     /// The same poll for a specific `group`. Polls for different groups can be outstanding at the same time.
     #[must_use]
-    pub const fn of_group(self, group: u64) -> Self {
+    pub const fn with_group(self, group: u64) -> Self {
         Self { group, ..self }
     }
 }
@@ -208,7 +208,7 @@ impl Heartbeat {
     }
 
     /// Records a call from `node`. That proves that the node is up, so an earlier failed inquiry is forgotten.
-    pub fn note_call_of(&self, node: PeerId) {
+    pub fn note_call_from(&self, node: PeerId) {
         self.update(node, |contact| contact.has_failed = false);
     }
 
@@ -286,7 +286,7 @@ mod tests {
         for number in 1..=SILENT_AFTER_BEATS {
             assert!(!heartbeat.is_silent(NODE));
             for group in [1, 2] {
-                heartbeat.ask((NODE, &end), Topic::call(METHOD).of_group(group), Vec::new, drop);
+                heartbeat.ask((NODE, &end), Topic::call(METHOD).with_group(group), Vec::new, drop);
             }
             heartbeat.number.store(number, Ordering::Relaxed);
         }

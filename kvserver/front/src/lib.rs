@@ -4,7 +4,7 @@
 //! ways:
 //! - It sends *requests* to the store ([`resp`], and [`command`] for Rust programs). This is its only access to the
 //!   replicated data.
-//! - Its [`Listeners`] receive each group's change feed (*journal*), which wakes blocked clients, and carries pub/sub
+//! - Its [`Listeners`] receive each group's change feed, which wakes blocked clients, and carries pub/sub
 //!   messages and cache invalidations.
 //! - Its *heartbeat* polls the other nodes. At a node, it gets their connections from the local Raft peer of group 1.
 //! - It calls the front ends of other nodes directly about state that is not replicated: their clients and subscribers

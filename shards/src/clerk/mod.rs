@@ -211,7 +211,7 @@ impl ShardedGroups {
         let (group, servers) = self.routes.owner(slot)?;
         let connection = self.connections.entry(group).or_insert_with(|| GroupConnection {
             servers: servers.to_vec(),
-            remote: Remote::of_group(&self.connect, group, servers),
+            remote: Remote::for_group(&self.connect, group, servers),
         });
         Some(&mut connection.remote)
     }

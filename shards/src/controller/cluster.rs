@@ -216,7 +216,7 @@ impl ClusterController {
                 changed(Change::Leave(vec![group]))
             }
             GroupChange::Remove(group) if self.desired().replicas.is_none() => {
-                Ok(Some(settled.with_heir(group, FIRST, vec![ALL_NODES.to_owned()])))
+                Ok(Some(settled.with_successor(group, FIRST, vec![ALL_NODES.to_owned()])))
             }
             GroupChange::Remove(group) => invalid(&format!(
                 "{group} has all slots; to give them back to {FIRST}, which is on every node, first \
@@ -232,8 +232,8 @@ impl ClusterController {
                 invalid(&format!("a group may have 1 to {REPLICAS_MAX} replicas"))
             }
             GroupChange::Replicas(Some(_)) if groups.contains_key(&FIRST) => {
-                let heir = GroupId(self.last_group + 1);
-                Ok(Some(settled.with_heir(FIRST, heir, members.to_vec())))
+                let successor = GroupId(self.last_group + 1);
+                Ok(Some(settled.with_successor(FIRST, successor, members.to_vec())))
             }
             GroupChange::Replicas(_) | GroupChange::Cancel => Ok(None),
         }

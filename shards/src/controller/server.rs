@@ -114,7 +114,7 @@ fn migrate_while_leading(
             || replicated.read(Controller::placement).is_ok_and(|current| current != placement);
         let migrator = Migrator {
             placement: &placement,
-            remote_of: &|group| Remote::of_group(connect, group, placement.servers(group)),
+            remote_of: &|group| Remote::for_group(connect, group, placement.servers(group)),
             retries: retries.for_next_request(),
             is_outdated: &is_outdated,
             is_withdrawn: &|| false,

@@ -150,7 +150,7 @@ impl StoredController {
         let connect = &self.connect;
         let migrator = Migrator {
             placement: &stored.placement,
-            remote_of: &|group| Remote::of_group(connect, group, stored.placement.servers(group)),
+            remote_of: &|group| Remote::for_group(connect, group, stored.placement.servers(group)),
             retries: Retries::until(deadline),
             is_outdated: &is_outdated,
             is_withdrawn: &|| false,

@@ -53,7 +53,7 @@ impl RemotePressure {
                 reply.is_some_and(|bytes| codec::decode(&bytes).unwrap_or(false));
         };
         let args = || codec::encode(&group.0).expect("a group is one number");
-        let topic = Topic::inquiry(BACK_PRESSURE).of_group(group.0);
+        let topic = Topic::inquiry(BACK_PRESSURE).with_group(group.0);
         match leader().and_then(|node| heartbeat.others().remove_entry(&node)) {
             Some((node, end)) => heartbeat.ask((node, &*end), topic, args, hear),
             None => hear(None),

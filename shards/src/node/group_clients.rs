@@ -115,7 +115,9 @@ impl GroupClients {
             Err(error) => {
                 log::warn!(target: "MOVE", "cannot start the client for {group}: {error}");
                 if view.is_open(group) {
-                    self.on_missed_news("this node cannot start its client for one of the groups");
+                    self.on_missed_events(
+                        "this node cannot start its client for one of the groups",
+                    );
                 }
                 None
             }
@@ -242,7 +244,7 @@ impl GroupClients {
         self.view.take_departures(|Departure { group, first_generation }| {
             match self.client_of_founding(group, first_generation) {
                 Some(client) => client.count_subscribers(),
-                None => self.on_missed_news(
+                None => self.on_missed_events(
                     "a group was added and removed again while this node was lagging",
                 ),
             }
@@ -250,8 +252,8 @@ impl GroupClients {
     }
 
     /// Handles a gap in the events: disconnects this node's subscribers, and makes its blocked clients retry.
-    pub(super) fn on_missed_news(&self, why: &'static str) {
-        self.context().listeners().on_missed_news(why);
+    pub(super) fn on_missed_events(&self, why: &'static str) {
+        self.context().listeners().on_missed_events(why);
     }
 
     /// Sends `command` to `group`, and returns without waiting.

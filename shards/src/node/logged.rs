@@ -14,7 +14,7 @@ use crate::replicas::desired::PlacementStep;
 
 /// A logged request that depends on, or must be consistent with, requests in other groups' logs.
 #[derive(Debug)]
-pub enum Tie {
+pub enum GroupDependency {
     /// A flush, which appears in the log of every group.
     Flush,
     /// The old group deletes the slots of this move. The new group has taken them over before that.
@@ -26,15 +26,19 @@ pub enum Tie {
 }
 
 /// The dependency between `request` and other groups, if it has one.
-pub fn tie_of(request: &LoggedRequest<'_>) -> Option<Tie> {
+pub fn dependency_of(request: &LoggedRequest<'_>) -> Option<GroupDependency> {
     match shard_command_of(request)? {
-        ShardCommand::Broadcast(op) => ShownCommand::of(&op)?.is_flush().then_some(Tie::Flush),
-        ShardCommand::Step(slot_move, Step::Delete { .. }) => Some(Tie::Deletion(slot_move)),
+        ShardCommand::Broadcast(op) => {
+            ShownCommand::of(&op)?.is_flush().then_some(GroupDependency::Flush)
+        }
+        ShardCommand::Step(slot_move, Step::Delete { .. }) => {
+            Some(GroupDependency::Deletion(slot_move))
+        }
         ShardCommand::Reconcile { step: PlacementStep::Open(group), .. } => {
-            Some(Tie::Opening(group))
+            Some(GroupDependency::Opening(group))
         }
         ShardCommand::Change { change: GroupChange::Remove(group), .. } => {
-            Some(Tie::Removal(group))
+            Some(GroupDependency::Removal(group))
         }
         _ => None,
     }

@@ -281,7 +281,7 @@ impl Replayed {
             others.iter().map(Self::fencing_number).fold(self.fencing_number(), u64::max);
         let index_offset = fencing_number - self.index();
         self.store
-            .set_shard_state(GroupShardState::of_merged(index_offset, SharedView::unwatched()));
+            .set_shard_state(GroupShardState::after_merge(index_offset, SharedView::unwatched()));
 
         for slots in plan.to_delete.ranges() {
             self.delete_all(&slots, scratch)?;

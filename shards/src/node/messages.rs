@@ -188,7 +188,7 @@ pub struct GroupReport {
 /// The slots of one group, as far as one of its replicas has applied their moves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Tenure {
+pub struct SlotOwnership {
     /// The slots that the group serves.
     pub owned: Vec<Slots>,
     /// The slots that the group has stopped serving, without knowing yet that their new group has taken them over.

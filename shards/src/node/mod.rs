@@ -58,7 +58,7 @@
 //! | `view` | this node's copy of the controller's state, and which group owns which slot |
 //! | `host`, `local_groups` | the replicas on this node |
 //! | `group_clients` | this process's client for each group |
-//! | `census`, `surveyor` | poll the other nodes for replicas and leaders, and pass the results to those clients |
+//! | `report_collector`, `surveyor` | poll the other nodes for replicas and leaders, and pass the results to those clients |
 //! | `router` | sends each operation of a client or a clerk to its group, and combines the groups' replies |
 //! | `store` | presents the router and this node's replicas to the front end as its store |
 //! | `settings` | propagates the settings to all groups |
@@ -70,13 +70,12 @@
 //! | `links` | lets all groups share one connection between two nodes |
 //! | `gateway` | the router in a process without a replica, and the node's service for such a process |
 //! | `operator_service` | serves `oarlock group` |
-//! | `roll_call` | checks whether nodes are up right now |
+//! | `liveness` | checks whether nodes are up right now |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
 //! | `logged` | decodes logged requests, for a restore or for display |
 //! | `stepped` | groups without a node, for the simulation |
 
 mod back_pressure;
-mod census;
 mod command_check;
 #[doc(hidden)]
 pub mod gateway;
@@ -84,6 +83,7 @@ mod group_clients;
 mod host;
 mod level_one;
 mod links;
+mod liveness;
 mod local_groups;
 #[doc(hidden)]
 pub mod logged;
@@ -91,7 +91,7 @@ mod merge;
 mod messages;
 mod node_changes;
 mod operator_service;
-mod roll_call;
+mod report_collector;
 mod router;
 mod server;
 mod settings;
@@ -109,7 +109,7 @@ pub use host::PlacementOptions;
 pub use merge::{Merged, Replayed};
 pub use messages::{GROUPS_CALL, GroupReport, GroupsCall, GroupsReply, Overview, Report};
 #[doc(hidden)]
-pub use messages::{GROUPS_OVERVIEW, Tenure};
+pub use messages::{GROUPS_OVERVIEW, SlotOwnership};
 pub use server::ShardedNode;
 pub use supervisor::directories::{group_dir, group_dirs};
 

@@ -10,12 +10,12 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 use oarlock_sync::threads::Thread;
 
 use super::host::check_memory;
+use super::liveness::{Liveness, check_liveness};
 use super::local_groups::LocalGroups;
 use super::messages::{
     GROUPS_CALL, GROUPS_OVERVIEW, GroupReport, GroupsCall, GroupsReply, Overview, Report,
     ShardCommand, ShardOutput,
 };
-use super::roll_call::{Presence, roll_call};
 use super::view::View;
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::{ClusterController, Direction, GroupChange};
@@ -25,7 +25,7 @@ use crate::replicas::desired::{PLACED_BY_CONTROLLER, ReplicaSet};
 use crate::replicas::plan::{Plan, Wait};
 
 /// How long to wait for the nodes to confirm that they are up, before a group is added.
-const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1500);
+const LIVENESS_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long an overview waits for the nodes whose last poll failed. It is short, because tools request overviews
 /// several times per second, even while a node hangs.
@@ -103,9 +103,9 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
         return Ok(());
     }
 
-    let presences = roll_call(groups, &hosts, ROLL_CALL_TIMEOUT);
+    let liveness_by_node = check_liveness(groups, &hosts, LIVENESS_TIMEOUT);
     let obstacles: Vec<String> =
-        presences.iter().filter_map(|(node, presence)| obstacle(*node, presence)).collect();
+        liveness_by_node.iter().filter_map(|(node, liveness)| obstacle(*node, liveness)).collect();
     if hosts.len() - obstacles.len() >= replicas {
         return Ok(());
     }
@@ -116,19 +116,19 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
 }
 
 /// The operator's message that explains why `node` cannot accept a replica, or `None` if it can.
-fn obstacle(node: PeerId, presence: &Presence) -> Option<String> {
-    match presence {
-        Presence::Silent => Some(format!(
+fn obstacle(node: PeerId, liveness: &Liveness) -> Option<String> {
+    match liveness {
+        Liveness::Silent => Some(format!(
             "node {node} does not answer (start it, or if it is gone for good, type `oarlock \
              member remove {node}`)"
         )),
-        Presence::NotAsked => {
+        Liveness::NotAsked => {
             Some(format!("this node has no connection to node {node} yet (try again)"))
         }
-        Presence::Answers(status) if status.trouble.is_some() => {
+        Liveness::Answers(status) if status.trouble.is_some() => {
             Some(format!("node {node} has lost its data (see `oarlock health`)"))
         }
-        Presence::Answers(status) => {
+        Liveness::Answers(status) => {
             (!status.has_room).then(|| format!("the disk of node {node} is full"))
         }
     }
@@ -143,9 +143,9 @@ fn answer_overview(groups: Arc<LocalGroups>, slot: ReplySlot) {
     }
 
     wait_elsewhere(move || {
-        let mut presences = roll_call(&groups, &silent, SECOND_LOOK_TIMEOUT);
-        presences.retain(|_, presence| matches!(presence, Presence::Answers(_)));
-        let answering = presences.into_keys().collect();
+        let mut liveness_by_node = check_liveness(&groups, &silent, SECOND_LOOK_TIMEOUT);
+        liveness_by_node.retain(|_, liveness| matches!(liveness, Liveness::Answers(_)));
+        let answering = liveness_by_node.into_keys().collect();
         slot.complete(codec::encode(&overview(&groups, &answering)).ok());
     });
 }

@@ -23,8 +23,8 @@
 //! Each call to a group has its own deadline in that group's client. In addition, an operation waits:
 //!
 //! - While no group serves its slot, because the slot is being migrated or this process has no client of the group yet.
-//!   The old and the new owner are asked in turn, and the request fails with `CLUSTERDOWN` after 3 s. That time restarts
-//!   after a round that took more than 3 s. A flush does not wait for a migration, and is refused.
+//!   The old and the new owner are asked in turn, and the request fails with `CLUSTERDOWN` after 3 s. That time
+//!   restarts after a round that took more than 3 s. A flush does not wait for a migration, and is refused.
 //! - For the script of an `EVALSHA` in its request, if the group is not known to have it. The wait ends when the group
 //!   confirms the script, when the script has been copied from another group, or when every group has been asked.
 //! - Behind a broadcast in its request, until all groups have replied to that broadcast.
@@ -103,11 +103,7 @@ impl Router {
     /// Executes `ops`, of which each range of `transactions` is atomic.
     pub(super) fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
         if self.clients.view.is_sharded() {
-            return self.route(
-                ops,
-                Atomicity::Transactions(transactions),
-                Origin::of_program(done),
-            );
+            return self.route(ops, Atomicity::Transactions(transactions), Origin::local(done));
         }
         let done = self.route_if_handed_back(transactions, OnResult::Whole(done));
         self.clients.first.submit(ServiceRequest::new(Action::Execute(ops), None), done);

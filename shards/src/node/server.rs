@@ -17,13 +17,13 @@ use oarlock_storage::{DiskOptions, Persister};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
-use super::census::{Census, ReportService};
 use super::gateway::GatewayService;
 use super::host::{Host, PlacementOptions};
 use super::links::{Links, MemberService};
 use super::local_groups::LocalGroups;
-use super::messages::{Overview, Tenure};
+use super::messages::{Overview, SlotOwnership};
 use super::operator_service::{OperatorService, overview};
+use super::report_collector::{ReportCollector, ReportService};
 use super::router::clerk_service::ClerkService;
 use super::router::{Router, UnstartedRouter};
 use super::shard_state::GroupShardState;
@@ -49,7 +49,7 @@ pub struct ShardedNode {
     /// Receives the supervisor's reason when a group has failed on this node.
     failures: Receiver<String>,
     alarm: Arc<Alarm>,
-    /// Dropping this stops the `threads`, and the census.
+    /// Dropping this stops the `threads`, and the report collector.
     stop: Mutex<Option<(Sender<()>, Attachment)>>,
     threads: Arc<Mutex<Vec<Thread>>>,
 }
@@ -109,7 +109,8 @@ impl ShardedNode {
             ReplicaFactory { links, dir: dir.to_owned(), disk, options, verify_every, log_tap };
         let hosting = Hosting::new(Arc::clone(&groups), factory, Arc::clone(&alarm));
 
-        let census = groups.first.heartbeat().attach(Arc::new(Census::new(Arc::clone(&groups))));
+        let report_collector =
+            groups.first.heartbeat().attach(Arc::new(ReportCollector::new(Arc::clone(&groups))));
         let (stop_sender, stop) = bounded(0);
         let node = Self {
             groups,
@@ -117,7 +118,7 @@ impl ShardedNode {
             dir: dir.to_owned(),
             failures,
             alarm,
-            stop: Mutex::new(Some((stop_sender, census))),
+            stop: Mutex::new(Some((stop_sender, report_collector))),
             threads: Arc::default(),
         };
         let supervisor_stop = stop.clone();
@@ -175,9 +176,9 @@ impl ShardedNode {
 
     /// The slots of `group`, according to its member on this node.
     #[doc(hidden)]
-    pub fn tenure(&self, group: GroupId) -> Tenure {
+    pub fn tenure(&self, group: GroupId) -> SlotOwnership {
         let view = self.groups.view.get();
-        Tenure {
+        SlotOwnership {
             owned: view.owned.get(&group).map(|owned| owned.ranges().collect()).unwrap_or_default(),
             released: view.released.get(&group).cloned().unwrap_or_default(),
         }

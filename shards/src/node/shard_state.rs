@@ -344,7 +344,7 @@ impl GroupShardState {
     }
 
     /// The shard state of a first group into which all other groups have been merged.
-    pub(super) fn of_merged(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
+    pub(super) fn after_merge(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
         Box::new(Self {
             state: NodeGroupState { index_offset, ..NodeGroupState::new(FIRST) },
             view,

@@ -42,7 +42,7 @@ impl Store for NodeStore {
     }
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
-        self.router.execute_in_batch(ops, batch, Origin::of_program(done));
+        self.router.execute_in_batch(ops, batch, Origin::local(done));
     }
 
     fn execute_for(

@@ -1,8 +1,8 @@
 //! The surveyor thread keeps this node's group clients up to date.
 //!
 //! It starts a client for each group, and tells it where the group's leader and replicas are, according to the nodes'
-//! latest reports (the observed placement, which `census` collects). It also starts the router thread when that is
-//! first needed. With a single group, the surveyor sleeps.
+//! latest reports (the observed placement, which `report_collector` collects). It also starts the router thread when
+//! that is first needed. With a single group, the surveyor sleeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::group_clients::Client;
 use super::links::Links;
 use super::local_groups::{LocalGroups, Member};
 use super::router::UnstartedRouter;
-use super::view::{Pace, View};
+use super::view::{PollInterval, View};
 use crate::config::GroupId;
 
 pub(super) struct Surveyor {
@@ -39,13 +39,13 @@ impl Surveyor {
         wakeups: &Receiver<()>,
         stop: &Receiver<()>,
     ) {
-        let mut pace = Pace::default();
+        let mut poll_interval = PollInterval::default();
         let mut router = Some(router);
         let mut round = None;
         loop {
             Thread::checkpoint();
             let view = self.groups.view.get();
-            let interval = pace.interval(&view);
+            let interval = poll_interval.interval(&view);
             let is_sharded = view.groups().len() > 1;
             if let Some(router) = router.take_if(|_| is_sharded || round.is_some())
                 && let Err(error) = router.start(round.take(), stop.clone())

@@ -134,11 +134,11 @@ impl View {
 /// Each step of a change waits for the previous one to be observed. So the interval is shorter while slots move, and
 /// for a while after the controller's state has changed.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct PollInterval {
     seen: Option<(Arc<ClusterController>, Instant)>,
 }
 
-impl Pace {
+impl PollInterval {
     const QUICK: Duration = Duration::from_millis(50);
     const QUICK_FOR: Duration = Duration::from_secs(3);
     const MOVING: Duration = Duration::from_millis(100);

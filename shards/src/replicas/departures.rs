@@ -25,7 +25,7 @@ impl PlannerInput<'_> {
         // A failed node is replaced in a single change, so that the quorum of group 1 does not grow meanwhile. But a
         // node with a full disk is also unfit, although it still votes and may hold a group's only replica. So every
         // other group must have a majority without the leaving nodes.
-        let are_spare = groups.into_iter().skip(1).all(|group| self.does_without(group, &leaving));
+        let are_spare = groups.into_iter().skip(1).all(|group| self.can_spare(group, &leaving));
         let are_broken = !leaving.iter().any(|node| self.is_fit(*node));
         if !change.add.is_empty() && are_spare && are_broken {
             return Ok(None);
@@ -60,7 +60,7 @@ impl PlannerInput<'_> {
     }
 
     /// Whether `group` has a leader, and a majority of reachable, intact voters outside `nodes`.
-    fn does_without(&self, group: GroupId, nodes: &BTreeSet<PeerId>) -> bool {
+    fn can_spare(&self, group: GroupId, nodes: &BTreeSet<PeerId>) -> bool {
         let counts = |voter: PeerId| {
             let report = self.observed().replica(group, voter, self.now);
             !nodes.contains(&voter.node()) && report.is_some_and(|report| !report.is_lost)

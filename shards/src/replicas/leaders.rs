@@ -51,7 +51,7 @@ impl PlannerInput<'_> {
         let start = nodes.iter().position(|node| has_slots && *node == first_leader);
         nodes.rotate_left(start.unwrap_or(0));
 
-        let mut dealer = Dealer::default();
+        let mut matching = LeaderMatching::default();
         for group in self.controller.placement.groups() {
             let candidates =
                 nodes.iter().copied().filter(|node| match self.desired().groups.get(&group) {
@@ -59,25 +59,25 @@ impl PlannerInput<'_> {
                     replica_set => replica_set
                         .is_none_or(|replica_set| replica_set.replica_on(*node).is_some()),
                 });
-            dealer.deal(group, candidates.collect());
+            matching.assign(group, candidates.collect());
         }
-        dealer.leaders
+        matching.leaders
     }
 }
 
 #[derive(Default)]
-struct Dealer {
+struct LeaderMatching {
     candidates: BTreeMap<GroupId, Vec<PeerId>>,
     leaders: BTreeMap<GroupId, PeerId>,
 }
 
-impl Dealer {
+impl LeaderMatching {
     /// Assigns the leadership of `group` to one of its `candidates`.
     ///
     /// This is an augmenting path search, as in bipartite matching. If it improves the balance, the chosen node passes
     /// one of its other groups to another node, which may do the same, so that the least loaded node that the search
     /// finds gains a group.
-    fn deal(&mut self, group: GroupId, candidates: Vec<PeerId>) {
+    fn assign(&mut self, group: GroupId, candidates: Vec<PeerId>) {
         self.candidates.insert(group, candidates);
 
         // Breadth-first search for the nodes that could lead one more group, each with the group that it would receive.

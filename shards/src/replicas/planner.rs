@@ -334,7 +334,7 @@ impl<'a> Planner<'a> {
             let silent = staying.iter().copied().find(|node| !self.input.answers(*node));
             let surplus = silent.or_else(|| self.allocation.worst(&staying));
             let surplus = surplus.filter(|_| staying.len() > self.replicas);
-            let victim = self.first_to_go(&(&leaving | &overdue)).or(surplus);
+            let victim = self.first_replica_to_drop(&(&leaving | &overdue)).or(surplus);
             return victim.map_or(Ok(None), |node| self.drop_from(group, replica_set, node));
         }
 
@@ -358,7 +358,7 @@ impl<'a> Planner<'a> {
         let may_return = |node: &&PeerId| {
             !self.input.answers(**node) && !self.input.is_silent_for(**node, PATIENCE)
         };
-        match (free.iter().find(may_return), self.first_to_go(&leaving)) {
+        match (free.iter().find(may_return), self.first_replica_to_drop(&leaving)) {
             (None, Some(node)) if !staying.is_empty() => self.drop_from(group, replica_set, node),
             (awaited, _) => {
                 let awaited = awaited.or(free.first()).or(overdue.first());
@@ -368,7 +368,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Chooses the node to drop first. It prefers a failed one, so that the remaining replicas keep a majority.
-    fn first_to_go(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
+    fn first_replica_to_drop(&self, nodes: &BTreeSet<PeerId>) -> Option<PeerId> {
         nodes.iter().copied().min_by_key(|node| self.input.is_fit(*node))
     }
 
@@ -396,7 +396,7 @@ impl<'a> Planner<'a> {
             return reconcile(PlacementStep::Forget(node));
         }
 
-        let does_without = |group: GroupId| {
+        let can_spare = |group: GroupId| {
             let Some(replica_set) = self.desired.groups.get(&group) else {
                 return decode_voters(self.input.controller.placement.servers(group)).is_none();
             };
@@ -406,7 +406,7 @@ impl<'a> Planner<'a> {
             // A group that has never had a replica on the node does not depend on it, even if the group has no leader.
             !replica_set.has_had(node) || (replica_set.replica_on(node).is_none() && has_let_go)
         };
-        let is_drained = self.input.controller.groups().into_iter().skip(1).all(does_without);
+        let is_drained = self.input.controller.groups().into_iter().skip(1).all(can_spare);
         if is_drained { Ok(Some(Action::Release(node))) } else { Err(Wait::Drain(node)) }
     }
 

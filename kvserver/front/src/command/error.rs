@@ -63,7 +63,7 @@ impl Error {
     }
 
     /// The error reply with this line.
-    pub(super) fn of_line(line: &str) -> Self {
+    pub(super) fn from_line(line: &str) -> Self {
         let (code, message) = line.split_once(' ').unwrap_or((line, ""));
         Self::Reply { code: code.to_owned(), message: message.to_owned() }
     }
@@ -74,7 +74,7 @@ impl Error {
 
     /// The error for a command that the store has refused.
     pub(super) fn refused(error: &CommandError) -> Self {
-        Self::of_line(&error.to_string())
+        Self::from_line(&error.to_string())
     }
 }
 

@@ -37,9 +37,9 @@ struct LocalLink<'a> {
     waiter: Option<(Waiter, Receiver<()>)>,
 }
 
-struct Bell(Sender<()>);
+struct ChannelWaker(Sender<()>);
 
-impl Wake for Bell {
+impl Wake for ChannelWaker {
     fn wake(self: Arc<Self>) {
         _ = self.0.try_send(());
     }
@@ -70,22 +70,23 @@ impl Link for LocalLink<'_> {
         finding: Finding,
         deadline: Option<Instant>,
     ) -> Result<Option<Attempt>, Error> {
-        let Some((waiter, rings)) = &self.waiter else {
+        let Some((waiter, wakeups)) = &self.waiter else {
             let cannot_wait = || Error::unsupported("blocking", "this store has no listeners");
             let listeners = self.store.listeners().ok_or_else(cannot_wait)?;
-            let (bell, rings) = bounded(1);
-            let (waiter, first) = Waiter::join(listeners, call, false, Arc::new(Bell(bell)).into());
-            self.waiter = Some((waiter, rings));
+            let (sender, wakeups) = bounded(1);
+            let (waiter, first) =
+                Waiter::join(listeners, call, false, Arc::new(ChannelWaker(sender)).into());
+            self.waiter = Some((waiter, wakeups));
             return Ok(Some(first));
         };
 
         let mut next = waiter.next_attempt(finding);
         while next.is_none() {
-            let has_rung = match deadline {
-                Some(deadline) => rings.recv_deadline(deadline).is_ok(),
-                None => rings.recv().is_ok(),
+            let is_woken = match deadline {
+                Some(deadline) => wakeups.recv_deadline(deadline).is_ok(),
+                None => wakeups.recv().is_ok(),
             };
-            if !has_rung {
+            if !is_woken {
                 break;
             }
             next = waiter.take_call();

@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
             _ if depth > DEPTH_MAX => return None,
             b'_' => Value::Null,
             b'+' | b'(' => Value::Bytes(line.to_vec()),
-            b'-' => Value::Error(Error::of_line(&text)),
+            b'-' => Value::Error(Error::from_line(&text)),
             b':' => Value::Integer(text.parse().ok()?),
             b',' => Value::Double(text.parse().ok()?),
             b'#' => Value::Boolean(line == b"t"),

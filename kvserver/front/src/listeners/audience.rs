@@ -13,7 +13,7 @@ use oarlock_keyspace::{Callers, Change, Keyspace, Settings};
 use oarlock_raft::Index;
 
 use crate::listeners::Listeners;
-use crate::listeners::journal::{Journal, News};
+use crate::listeners::change_feed::{ChangeFeed, EntryEvents};
 use crate::listeners::selection::permissions_marker;
 
 /// The state machine still counts as watched for this many entries after its last listener has left. While it is
@@ -27,10 +27,10 @@ const WATCHED_ENTRIES: u32 = 1000;
 pub struct Audience {
     pub listeners: Arc<Listeners>,
     /// The change feed. A state machine that a program runs without Raft has none, and delivers its events directly.
-    pub journal: Option<Arc<Journal>>,
-    pub is_of_further_group: bool,
+    pub change_feed: Option<Arc<ChangeFeed>>,
+    pub is_additional_group: bool,
     /// The events of the current entry so far, for the change feed.
-    news: News,
+    events: EntryEvents,
     /// Whether an entry since the last `take_news` has an event for which listeners at other nodes may be waiting.
     has_news: bool,
     watched_entries_left: u32,
@@ -49,12 +49,12 @@ impl Audience {
     /// A client that starts caching during the entry misses nothing: the entry is already committed, so the client's
     /// reads see its effects.
     pub fn begin_entry(&self, keyspace: &mut Keyspace, callers: Option<&Callers>) {
-        keyspace.activity.script_calls.is_on = self.listeners.taps.are_open()
-            && self.journal.as_ref().is_none_or(|it| it.is_of_leader.load(Ordering::Relaxed));
+        keyspace.activity.script_calls.is_on = self.listeners.monitor_buffers.are_open()
+            && self.change_feed.as_ref().is_none_or(|it| it.is_of_leader.load(Ordering::Relaxed));
 
         let changes = &mut keyspace.activity.changes;
         changes.is_on = self.listeners.caches.are_in_use()
-            || self.journal.as_ref().is_some_and(|journal| journal.wants_changes());
+            || self.change_feed.as_ref().is_some_and(|change_feed| change_feed.wants_changes());
         if changes.is_on {
             changes.trackers = callers.into_iter().flat_map(Callers::trackers).collect();
         }
@@ -71,9 +71,9 @@ impl Audience {
         keyspace.note_room_for_deliveries();
         let messages = keyspace.take_messages();
         self.has_news |= keyspace.activity.has_news() || !messages.is_empty();
-        self.news.messages.extend((!messages.is_empty()).then(|| messages.into()));
-        self.news.positions.extend(keyspace.activity.awaitable_positions());
-        self.news.has_flushed |= keyspace.activity.has_flushed();
+        self.events.messages.extend((!messages.is_empty()).then(|| messages.into()));
+        self.events.positions.extend(keyspace.activity.awaitable_positions());
+        self.events.has_flushed |= keyspace.activity.has_flushed();
 
         self.listeners.on_entry(keyspace);
         keyspace.activity.reset();
@@ -95,7 +95,7 @@ impl Audience {
         let affected = self.users.iter().filter(has_other_permissions);
         self.markers.extend(affected.map(|user| permissions_marker(user.name())));
 
-        if !self.is_of_further_group {
+        if !self.is_additional_group {
             // Announce this commit at once. Every node must soon learn of a revoked permission, and may hold back
             // pub/sub messages until it does.
             self.has_news = true;
@@ -107,7 +107,7 @@ impl Audience {
     /// directly.
     pub fn end_entry(&mut self, keyspace: &mut Keyspace, index: Index) {
         for call in keyspace.activity.script_calls.take() {
-            self.listeners.taps.show_call(call.db, &call.words);
+            self.listeners.monitor_buffers.show_call(call.db, &call.words);
         }
 
         // If this entry's changed keys were not recorded, or were too many to list, readers invalidate their caches
@@ -116,26 +116,27 @@ impl Audience {
         let mut changes = keyspace.activity.changes.take();
         let markers = mem::take(&mut self.markers);
         if let Some(changes) = &mut changes
-            && (self.news.has_flushed || changes[..] != [Change::Everything])
+            && (self.events.has_flushed || changes[..] != [Change::Everything])
         {
             changes.extend(markers);
         }
 
         let settings_changes = self.settings_changes;
-        let news = News { index, changes, settings_changes, ..mem::take(&mut self.news) };
-        if let Some(journal) = &self.journal {
-            journal.append(news);
+        let events =
+            EntryEvents { index, changes, settings_changes, ..mem::take(&mut self.events) };
+        if let Some(change_feed) = &self.change_feed {
+            change_feed.append(events);
         } else {
-            self.listeners.caches.on_changes(news.changes());
-            self.listeners.on_messages(&news.messages);
+            self.listeners.caches.on_changes(events.changes());
+            self.listeners.on_messages(&events.messages);
         }
     }
 
     /// Reports that a snapshot, which ends at `index`, has replaced the state.
     pub fn skip_to(&self, index: Index) {
         self.listeners.wake_all();
-        match &self.journal {
-            Some(journal) => journal.skip_to(index),
+        match &self.change_feed {
+            Some(change_feed) => change_feed.skip_to(index),
             None => self.listeners.on_gap("this node has skipped entries by installing a snapshot"),
         }
     }
@@ -163,10 +164,13 @@ mod tests {
         keyspace.raise_level(Level::HIGHEST);
         keyspace.activity.is_on = true;
         keyspace.activity.changes.is_on = true;
-        let journal = Arc::new(Journal::default());
+        let change_feed = Arc::new(ChangeFeed::default());
         let markers = vec![permissions_marker("app")];
-        let mut audience =
-            Audience { journal: Some(Arc::clone(&journal)), markers, ..Audience::default() };
+        let mut audience = Audience {
+            change_feed: Some(Arc::clone(&change_feed)),
+            markers,
+            ..Audience::default()
+        };
 
         for number in 0..5000 {
             let words = ["INCR", &format!("{number:01000}")].into_iter().map(Into::into).collect();
@@ -174,7 +178,7 @@ mod tests {
             execute(Database::writing(&mut keyspace, 1, None), &[op]);
         }
         audience.end_entry(&mut keyspace, 1);
-        assert_eq!(journal.read(Some(0)).news[0].changes(), [Change::Everything]);
+        assert_eq!(change_feed.read(Some(0)).events[0].changes(), [Change::Everything]);
     }
 
     #[test]

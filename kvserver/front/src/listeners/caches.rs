@@ -135,7 +135,7 @@ impl Caches {
 
     /// Whether a write to any of the `keys` would send an invalidation to some client. `writer` is the writing client's
     /// tracker id, if it has one.
-    pub(crate) fn would_tell<'a>(
+    pub(crate) fn would_invalidate<'a>(
         &self,
         mut keys: impl Iterator<Item = &'a [u8]>,
         writer: Option<TrackerId>,

@@ -39,22 +39,22 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    pub(crate) fn of_key(position: u64) -> Self {
+    pub(crate) fn from_key(position: u64) -> Self {
         Self { bucket: (position % BUCKETS) as usize, prefix_len: None }
     }
 
-    pub(crate) fn of_channel(name: &[u8]) -> Self {
-        Self::of_key(SipHasher13::new_with_keys(0, 0).hash(name))
+    pub(crate) fn from_channel(name: &[u8]) -> Self {
+        Self::from_key(SipHasher13::new_with_keys(0, 0).hash(name))
     }
 
-    pub(crate) fn of_pattern(pattern: &[u8]) -> Self {
+    pub(crate) fn from_pattern(pattern: &[u8]) -> Self {
         let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
-        Self::of_prefix(&pattern[..literal.take(PREFIX_BYTES_MAX).count()])
+        Self::from_prefix(&pattern[..literal.take(PREFIX_BYTES_MAX).count()])
     }
 
-    fn of_prefix(prefix: &[u8]) -> Self {
+    fn from_prefix(prefix: &[u8]) -> Self {
         let hash = SipHasher13::new_with_keys(1, 0).hash(prefix);
-        Self { prefix_len: Some(prefix.len()), ..Self::of_key(hash) }
+        Self { prefix_len: Some(prefix.len()), ..Self::from_key(hash) }
     }
 
     fn prefix_bit(self) -> u32 {
@@ -65,15 +65,15 @@ impl Mark {
 impl Interest {
     /// Whether a client may wait for the key at `position`.
     pub(crate) fn has_key(&self, position: u64) -> bool {
-        self.has(Mark::of_key(position))
+        self.has(Mark::from_key(position))
     }
 
     /// Whether a client may subscribe to the channel of `message`.
     pub(crate) fn has_message(&self, Message { channel, .. }: &Message) -> bool {
         let lens = 0..=channel.len().min(PREFIX_BYTES_MAX);
         let mut lens = lens.filter(|len| self.prefix_lens >> len & 1 == 1);
-        self.has(Mark::of_channel(channel))
-            || lens.any(|len| self.has(Mark::of_prefix(&channel[..len])))
+        self.has(Mark::from_channel(channel))
+            || lens.any(|len| self.has(Mark::from_prefix(&channel[..len])))
     }
 
     pub(crate) fn has_patterns(&self) -> bool {
@@ -93,7 +93,7 @@ impl Interest {
 
 /// Maintains the `Interest` of a gateway's listeners. At a node it is never started, and does nothing.
 #[derive(Default)]
-pub struct InterestKeeper {
+pub struct InterestRegistry {
     on_growth: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// No other lock is taken under this one.
     state: Mutex<State>,
@@ -108,7 +108,7 @@ struct State {
     subscribed: BTreeMap<Mark, u32>,
 }
 
-impl InterestKeeper {
+impl InterestRegistry {
     /// Starts maintaining the filter. `on_growth` is called whenever the filter grows, and must not block.
     pub fn start(&self, on_growth: impl Fn() + Send + Sync + 'static) {
         self.on_growth.get_or_init(|| Box::new(on_growth));
@@ -129,7 +129,7 @@ impl InterestKeeper {
     /// queue worker waits for the same keys again after each job.
     pub(super) fn add_keys(&self, positions: impl Iterator<Item = u64>) {
         if self.on_growth.get().is_some() {
-            positions.for_each(|position| self.add(Mark::of_key(position), 0));
+            positions.for_each(|position| self.add(Mark::from_key(position), 0));
         }
     }
 
@@ -145,7 +145,7 @@ impl InterestKeeper {
     pub(super) fn renew(&self, awaited: &[u64]) {
         let State { interest, subscribed, .. } = &mut *self.state.lock();
         *interest = Interest::default();
-        let keys = awaited.iter().copied().map(Mark::of_key);
+        let keys = awaited.iter().copied().map(Mark::from_key);
         subscribed.keys().copied().chain(keys).for_each(|mark| interest.add(mark));
     }
 
@@ -177,10 +177,10 @@ mod tests {
         Message::new(channel.into(), "".into())
     }
 
-    fn keeper() -> InterestKeeper {
-        let keeper = InterestKeeper::default();
-        keeper.start(|| {});
-        keeper
+    fn registry() -> InterestRegistry {
+        let registry = InterestRegistry::default();
+        registry.start(|| {});
+        registry
     }
 
     #[test]
@@ -196,11 +196,11 @@ mod tests {
             let pattern = text(b"ab*?[]\\");
             let channel = text(b"ab*");
 
-            let keeper = keeper();
-            keeper.count(|| Mark::of_pattern(&pattern), 1);
+            let registry = registry();
+            registry.count(|| Mark::from_pattern(&pattern), 1);
             if Pattern::new(&pattern).matches(&channel) {
                 matches += 1;
-                assert!(keeper.get().0.has_message(&message(&channel)), "seed {seed}");
+                assert!(registry.get().0.has_message(&message(&channel)), "seed {seed}");
             }
         }
         assert!(matches > 1000);
@@ -208,18 +208,18 @@ mod tests {
 
     #[test]
     fn an_interest_grows_at_once_and_shrinks_when_it_is_renewed() {
-        let keeper = keeper();
+        let registry = registry();
         for change in [1, 1, -1] {
-            keeper.count(|| Mark::of_channel(b"stays"), change);
+            registry.count(|| Mark::from_channel(b"stays"), change);
         }
         for change in [1, -1] {
-            keeper.count(|| Mark::of_pattern(b"leaves.*"), change);
+            registry.count(|| Mark::from_pattern(b"leaves.*"), change);
         }
-        keeper.add_keys([7, 8, 7].into_iter());
-        assert_eq!(keeper.version(), 4);
+        registry.add_keys([7, 8, 7].into_iter());
+        assert_eq!(registry.version(), 4);
 
         let wanted = || {
-            let (interest, _) = keeper.get();
+            let (interest, _) = registry.get();
             let channels = [&b"stays"[..], b"leaves.1", b"other"];
             (
                 channels.map(|it| interest.has_message(&message(it))),
@@ -227,7 +227,7 @@ mod tests {
             )
         };
         assert_eq!(wanted(), ([true, true, false], [true, true]));
-        keeper.renew(&[8]);
+        registry.renew(&[8]);
         assert_eq!(wanted(), ([true, false, false], [false, true]));
     }
 }

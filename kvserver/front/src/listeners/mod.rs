@@ -1,7 +1,7 @@
 //! Delivers the effects of applied entries to clients that are blocked, subscribe to pub/sub messages, or cache keys.
 //!
 //! Such a client is known only to its own process, so no log entry or snapshot mentions it. Each replica of a group
-//! keeps a change feed, the [`journal`], and a node reads one replica's feed for each group. Blocked clients have a
+//! keeps a [change feed](change_feed), and a node reads one replica's feed for each group. Blocked clients have a
 //! shortcut: a local replica wakes them directly, because it knows how many elements a key has.
 //!
 //! # Blocking pops
@@ -28,14 +28,14 @@
 pub mod audience;
 pub(crate) mod caches;
 #[doc(hidden)]
+pub mod change_feed;
+#[doc(hidden)]
 pub mod feeds;
 #[doc(hidden)]
 pub mod interest;
 pub(crate) mod invalidations;
-#[doc(hidden)]
-pub mod journal;
+pub(crate) mod monitor_buffers;
 pub(crate) mod selection;
-pub(crate) mod taps;
 mod tracking_table;
 pub(crate) mod waiters;
 
@@ -50,9 +50,9 @@ use oarlock_keyspace::{Keyspace, Message, Settings};
 use parking_lot::Mutex;
 
 use self::caches::Caches;
+use self::change_feed::EntryEvents;
 use self::feeds::{Broadcast, Feeds};
-use self::interest::InterestKeeper;
-use self::journal::News;
+use self::interest::InterestRegistry;
 use self::waiters::{Hold, Supply, WaiterId, Waiters};
 
 /// The blocked clients, subscribers and client-side caches of one node. The state machines of all its groups share this
@@ -72,8 +72,8 @@ pub struct Listeners {
     #[doc(hidden)]
     pub caches: Arc<Caches>,
     #[doc(hidden)]
-    pub interest: Arc<InterestKeeper>,
-    pub(crate) taps: Arc<taps::Taps>,
+    pub interest: Arc<InterestRegistry>,
+    pub(crate) monitor_buffers: Arc<monitor_buffers::MonitorBuffers>,
 }
 
 impl fmt::Debug for Listeners {
@@ -150,7 +150,7 @@ impl Listeners {
 
     /// Disconnects the subscribers, and logs `why`.
     #[doc(hidden)]
-    pub fn send_subscribers_away(&self, why: &'static str) {
+    pub fn disconnect_subscribers(&self, why: &'static str) {
         self.feeds.send(&Broadcast::Gap(why));
     }
 
@@ -159,12 +159,12 @@ impl Listeners {
     #[doc(hidden)]
     pub fn on_gap(&self, why: &'static str) {
         self.caches.invalidate_all();
-        self.send_subscribers_away(why);
+        self.disconnect_subscribers(why);
     }
 
     /// Like `on_gap`, and also makes all blocked clients check their keys again.
     #[doc(hidden)]
-    pub fn on_missed_news(&self, why: &'static str) {
+    pub fn on_missed_events(&self, why: &'static str) {
         self.wake_all();
         self.on_gap(why);
     }
@@ -190,16 +190,16 @@ impl Listeners {
         keyspace.activity = activity;
     }
 
-    /// Wakes the clients that are blocked on the keys of `news`, an entry that was read from a change feed instead of
+    /// Wakes the clients that are blocked on the keys of `events`, an entry that was read from a change feed instead of
     /// being applied here.
     #[doc(hidden)]
-    pub fn on_distant_writes(&self, news: &News) {
-        if news.has_flushed {
+    pub fn on_remote_writes(&self, events: &EntryEvents) {
+        if events.has_flushed {
             self.wake_all();
-        } else if !news.positions.is_empty() && self.has_waiters() {
+        } else if !events.positions.is_empty() && self.has_waiters() {
             let mut waiters = self.waiters.lock();
-            for position in &news.positions {
-                waiters.on_distant_write(*position, Waker::wake_by_ref);
+            for position in &events.positions {
+                waiters.on_remote_write(*position, Waker::wake_by_ref);
             }
         }
     }

@@ -5,10 +5,10 @@
 //! may skip a revocation that is soon undone. So the filter must never be silent towards such a client. The node keeps
 //! no state for that, because the gateway may continue at another node.
 //!
-//! - **Caches.** The entry that changes a user's permissions has a [marker](permissions_marker) in the feed. A reply that
-//!   passes the marker of the gateway's user makes the gateway invalidate all cached keys. So does a reply that withholds
-//!   a key by newer users than the group had at that entry, since the marker is then still to come. After the marker,
-//!   the group refuses to read a withheld key, so no client can cache it again.
+//! - **Caches.** The entry that changes a user's permissions has a [marker](permissions_marker) in the feed. A reply
+//!   that passes the marker of the gateway's user makes the gateway invalidate all cached keys. So does a reply that
+//!   withholds a key by newer users than the group had at that entry, since the marker is then still to come. After the
+//!   marker, the group refuses to read a withheld key, so no client can cache it again.
 //! - **Subscribers.** A reply that withholds a message says so, and names the version of the users that it was filtered
 //!   by. The gateway accepts the reply only while its own copy has that version. It then disconnects exactly those
 //!   subscribers whose channels that copy forbids, as a node does. With any other version it asks again.
@@ -20,8 +20,8 @@ use std::sync::{Arc, OnceLock};
 use oarlock_keyspace::{Change, Message, TrackerId};
 use siphasher::sip::SipHasher13;
 
+use super::change_feed::{EntryEvents, FeedBatch};
 use super::interest::Interest;
-use super::journal::{News, NewsBatch};
 
 /// The tracker id that identifies permission markers. No client has this id.
 const MARKER_TRACKER: TrackerId = TrackerId::MAX;
@@ -62,7 +62,7 @@ pub struct Selection {
 
 impl Selection {
     /// Filters `batch` by this selection and by the `permissions`, which must be at least as new as the batch.
-    pub(crate) fn apply(&self, batch: &NewsBatch, permissions: &impl FeedPermissions) -> NewsBatch {
+    pub(crate) fn apply(&self, batch: &FeedBatch, permissions: &impl FeedPermissions) -> FeedBatch {
         let own_marker = permissions_marker(permissions.user_name());
         let shows_changes = self.wants_changes && permissions.may_track();
         // If the changed keys are omitted, the reply must say so. A client may have started caching after the poll was
@@ -72,9 +72,9 @@ impl Selection {
         let mut withholds_messages = false;
 
         let mut selected = Vec::new();
-        for news in &batch.news {
+        for events in &batch.events {
             let mut messages = Vec::new();
-            for message in news.all_messages().filter(|it| self.interest.has_message(it)) {
+            for message in events.all_messages().filter(|it| self.interest.has_message(it)) {
                 if permissions.may_hear(message) {
                     messages.push(message.clone());
                 } else {
@@ -83,7 +83,7 @@ impl Selection {
             }
 
             let mut changes = Vec::new();
-            for change in news.changes().iter().filter(|_| shows_changes) {
+            for change in events.changes().iter().filter(|_| shows_changes) {
                 let invalidates_all = match change {
                     Change::Read(_, MARKER_TRACKER) => *change == own_marker,
                     Change::Written(key, _) | Change::Read(key, _)
@@ -97,17 +97,17 @@ impl Selection {
                     }
                 };
                 if invalidates_all {
-                    changes_after = changes_after.max(news.index);
+                    changes_after = changes_after.max(events.index);
                 }
             }
 
-            let positions = news.positions.iter().copied();
-            let part = News {
+            let positions = events.positions.iter().copied();
+            let part = EntryEvents {
                 messages: (!messages.is_empty()).then(|| messages.into()).into_iter().collect(),
                 positions: positions.filter(|it| self.interest.has_key(*it)).collect(),
                 changes: Some(changes),
-                outline: OnceLock::new(),
-                ..**news
+                filter_summary: OnceLock::new(),
+                ..**events
             };
             if !part.is_empty() {
                 selected.push(Arc::new(part));
@@ -117,10 +117,10 @@ impl Selection {
         // If nothing is withheld, the version stays 0, so the gateway does not wait for its ACL to catch up.
         let mut settings_changes = 0;
         if withholds_messages {
-            selected.push(Arc::new(News::withheld_messages(batch.through)));
+            selected.push(Arc::new(EntryEvents::withheld_messages(batch.through)));
             settings_changes = permissions.settings_changes();
         }
-        NewsBatch { news: selected, changes_after, settings_changes, ..*batch }
+        FeedBatch { events: selected, changes_after, settings_changes, ..*batch }
     }
 }
 
@@ -129,8 +129,8 @@ mod tests {
     use oarlock_keyspace::Level;
 
     use super::*;
-    use crate::listeners::interest::{InterestKeeper, Mark};
-    use crate::listeners::journal::Journal;
+    use crate::listeners::change_feed::ChangeFeed;
+    use crate::listeners::interest::{InterestRegistry, Mark};
 
     /// The user `app`, who may use the key and the channel `own`.
     struct App {
@@ -162,27 +162,31 @@ mod tests {
         }
     }
 
-    /// What a gateway with subscribers to `own` and `secret` decodes, after an entry 1 with `news`.
-    fn reply(news: News, wants_changes: bool, user: &App) -> NewsBatch {
-        let keeper = InterestKeeper::default();
-        keeper.start(|| {});
+    /// What a gateway with subscribers to `own` and `secret` decodes, after an entry 1 with `events`.
+    fn reply(events: EntryEvents, wants_changes: bool, user: &App) -> FeedBatch {
+        let registry = InterestRegistry::default();
+        registry.start(|| {});
         for channel in ["own", "secret"] {
-            keeper.count(|| Mark::of_channel(channel.as_bytes()), 1);
+            registry.count(|| Mark::from_channel(channel.as_bytes()), 1);
         }
-        let selection = Selection { reader: 1, interest: keeper.get().0, wants_changes };
+        let selection = Selection { reader: 1, interest: registry.get().0, wants_changes };
 
-        let journal = Journal::default();
-        journal.append(News { index: 1, settings_changes: APP.settings_changes, ..news });
-        let bytes = selection.apply(&journal.read(Some(0)), user).encode(Level::THREE).unwrap();
+        let change_feed = ChangeFeed::default();
+        change_feed.append(EntryEvents {
+            index: 1,
+            settings_changes: APP.settings_changes,
+            ..events
+        });
+        let bytes = selection.apply(&change_feed.read(Some(0)), user).encode(Level::THREE).unwrap();
         assert!(!bytes.windows(6).any(|it| it == b"secret"));
-        NewsBatch::decode(&bytes).unwrap()
+        FeedBatch::decode(&bytes).unwrap()
     }
 
-    fn changed(change: Change) -> News {
-        News { changes: Some(vec![change]), ..News::default() }
+    fn changed(change: Change) -> EntryEvents {
+        EntryEvents { changes: Some(vec![change]), ..EntryEvents::default() }
     }
 
-    fn written(key: &str) -> News {
+    fn written(key: &str) -> EntryEvents {
         changed(Change::Written(key.into(), None))
     }
 
@@ -197,7 +201,7 @@ mod tests {
     fn only_the_marker_of_its_own_user_invalidates_the_caches_of_a_gateway() {
         for (name, changes_after) in [("app", 1), ("other", 0)] {
             let batch = reply(changed(permissions_marker(name)), true, &APP);
-            assert_eq!((batch.changes_after, batch.news.len()), (changes_after, 0), "{name}");
+            assert_eq!((batch.changes_after, batch.events.len()), (changes_after, 0), "{name}");
         }
     }
 
@@ -213,7 +217,7 @@ mod tests {
     fn only_a_reply_that_withholds_a_wanted_message_names_the_version_of_the_users() {
         for (channel, is_withheld) in [("own", false), ("unwanted", false), ("secret", true)] {
             let messages = vec![[Message::new(channel.into(), "text".into())].into()];
-            let batch = reply(News { messages, ..News::default() }, false, &APP);
+            let batch = reply(EntryEvents { messages, ..EntryEvents::default() }, false, &APP);
             assert_eq!(batch.withholds_messages(), is_withheld, "{channel}");
             assert_eq!(batch.settings_changes, if is_withheld { 5 } else { 0 }, "{channel}");
         }

@@ -248,7 +248,7 @@ impl<B> Waiters<B> {
 
     /// Handles a write to the key at `position` when this node cannot count the key's elements. Calls only the first
     /// waiter, for a probe. If that one pops data, the next is called.
-    pub(super) fn on_distant_write(&mut self, position: u64, mut ring: impl FnMut(&B)) {
+    pub(super) fn on_remote_write(&mut self, position: u64, mut ring: impl FnMut(&B)) {
         for line in self.lines.get_mut(&position).into_iter().flatten() {
             line.supply = 0;
             line.call(

@@ -14,7 +14,7 @@
 //! | while its lane has two requests in flight. A lane for one of several groups already waits with one request in flight, unless 32 clients or 512 commands are waiting | a result arrives, or 10 ms have passed |
 //! | for clients that have just received replies, and are expected to send again | they have sent, no command has arrived for 150 µs, 1 ms has passed, or 32 clients or 512 commands are waiting |
 //! | while 256 requests of its kind are in flight | one of them completes; there is no time limit |
-//! | while the results of the requests in flight could [fill their memory budget](answer_room) | one of them completes. If it has timed out, the commands of its lane that waited behind it get `TRYAGAIN` |
+//! | while the results of the requests in flight could [fill their memory budget](result_budget) | one of them completes. If it has timed out, the commands of its lane that waited behind it get `TRYAGAIN` |
 //!
 //! In the lane for several groups, the threshold of the second row is 1,024 commands instead of 512.
 //!
@@ -30,8 +30,8 @@
 //! An operation that fails does so alone, and a group that fails does so only for its own clients. But pipelines that
 //! need several groups share their requests, so each also waits for the slowest group of the other clients' pipelines.
 
-pub(super) mod answer_room;
 pub(super) mod closed_loop;
+pub(super) mod result_budget;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -40,8 +40,8 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::{Batch, Callers, Op};
 use oarlock_sync::stages;
 
-use self::answer_room::{AnswerRoom, AnswerSize, Charge};
 use self::closed_loop::Forecast;
+use self::result_budget::{AnswerSize, Charge, ResultBudget};
 use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
 use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest, answers_fit};
 use super::{Destination, Store};
@@ -174,15 +174,15 @@ impl Batches {
         } else if answer_bytes.is_some() {
             lane.timed_out_at = None;
         }
-        queue.room.release(batch.charge, answer_bytes);
+        queue.budget.release(batch.charge, answer_bytes);
         queue.expected_clients += batch.parts.iter().filter(|part| part.next_is_expected).count();
         queue.last_activity = Some(now);
     }
 
     /// Sets the memory that the requests in flight and their answers may take.
-    pub(super) fn set_room(&mut self, bytes: usize) {
+    pub(super) fn set_result_budget(&mut self, bytes: usize) {
         let for_each = bytes / self.queues.len();
-        self.queues.iter_mut().for_each(|queue| queue.room.bytes_max = for_each);
+        self.queues.iter_mut().for_each(|queue| queue.budget.bytes_max = for_each);
     }
 
     /// Sends all requests that are due to the store.
@@ -238,7 +238,7 @@ struct CommandQueue {
     bytes: usize,
     /// The number of requests that the store has not answered yet.
     in_flight: usize,
-    room: AnswerRoom,
+    budget: ResultBudget,
     /// The number of clients that were just answered, and whose next command is expected at once.
     expected_clients: usize,
     /// When a command or an answer last arrived.
@@ -310,7 +310,7 @@ impl CommandQueue {
         let oldest = lane.waiting.front()?.since;
         if self.in_flight >= IN_FLIGHT_MAX {
             None
-        } else if self.room.is_full() {
+        } else if self.budget.is_full() {
             // The commands that have waited behind a request share its time-out.
             lane.timed_out_at.filter(|at| oldest <= *at)
         } else if lane.in_flight >= in_flight_target {
@@ -380,13 +380,13 @@ impl CommandQueue {
         }
 
         let size = if batch.takes_turn {
-            AnswerSize::OfTurn
+            AnswerSize::SlowCommand
         } else if ops.iter().any(|op| op.words().is_some()) {
             AnswerSize::OpenEnded(answer_bytes_max)
         } else {
             AnswerSize::AtMost(answer_bytes_max)
         };
-        let charge = (!self.room.is_full()).then(|| self.room.charge(bytes, size));
+        let charge = (!self.budget.is_full()).then(|| self.budget.charge(bytes, size));
         Some(DueRequest { group, since, ops, batch, parts, callers, charge })
     }
 }

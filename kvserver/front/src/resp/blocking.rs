@@ -108,7 +108,7 @@ impl Connection {
         batch.push_client(request.ops.len(), &request.transactions, request.flags);
 
         let (promise, awaited) = promise();
-        let done = Box::new(move |result: BatchResult| promise.keep(result.of_only_client()));
+        let done = Box::new(move |result: BatchResult| promise.keep(result.into_single_client()));
         let callers = Callers::of(request.ops.len(), request.caller);
         self.front.store.execute_for(callers, Instant::now(), request.ops.into_vec(), batch, done);
         awaited.wait().unwrap_or(Err(ExecuteError::Stopped))

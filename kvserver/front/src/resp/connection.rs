@@ -32,7 +32,7 @@ use self::tls::Tls;
 use self::unconfirmed::{LastByteApart, Unconfirmed, acknowledged_bytes};
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::commands::context::SocketStatus;
-use super::event_queue::Entrance;
+use super::event_queue::AddressKind;
 use super::event_queue::Hold;
 use super::event_queue::poller::Interest;
 use super::pipeline::StoreRequest;
@@ -116,7 +116,7 @@ pub(super) struct RequestState {
 
 /// The listener that accepted a connection, and the time at which it did.
 pub(super) struct Arrival {
-    pub(super) entrance: Entrance,
+    pub(super) address_kind: AddressKind,
     pub(super) at: Instant,
     /// The deadline for authentication. Set while a client that needs a password has not sent one.
     pub(super) login_deadline: Option<Instant>,
@@ -190,7 +190,7 @@ impl ClientSocket {
     pub(super) fn new(
         stream: TcpStream,
         is_over_limit: bool,
-        entrance: Entrance,
+        address_kind: AddressKind,
         now: Instant,
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
@@ -203,7 +203,7 @@ impl ClientSocket {
             addr: addr_of(&stream),
             stream,
             tls: None,
-            arrival: Arrival { entrance, at: now, login_deadline: None },
+            arrival: Arrival { address_kind, at: now, login_deadline: None },
             registered: Registration { interest, ..Registration::default() },
             deadline: None,
             write_deadline: None,
@@ -283,7 +283,7 @@ impl ClientSocket {
     pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
         let Some(processor) = self.processor() else { return false };
         // Other clients rely on a woken blocked client to retry its command, even if it reads no
-        // replies. A `MONITOR` client must keep its command streams (taps) at the other nodes open.
+        // replies. A `MONITOR` client must keep its buffers at the other nodes open.
         if processor.is_sleeping() || processor.monitor_due_at().is_some() {
             return true;
         }

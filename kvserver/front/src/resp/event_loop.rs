@@ -19,7 +19,7 @@ use rustc_hash::FxHashMap;
 use self::scheduling::with_default_scheduling;
 use super::connection::unconfirmed::HOLD_MAX;
 use super::connection::{ClientSocket, addr_of};
-use super::event_queue::{Entrance, EventQueue, Events, Hold};
+use super::event_queue::{AddressKind, EventQueue, Events, Hold};
 use super::server_state::drops::DropReason;
 use super::serving::deliveries::Deliveries;
 use super::serving::fan_out::{FanOut, Step};
@@ -97,7 +97,9 @@ impl EventLoop {
             self.settle_deliveries();
 
             let port = &self.driver.port;
-            self.driver.batches.set_room(port.front.memory.free_bytes() / port.loops.len());
+            self.driver
+                .batches
+                .set_result_budget(port.front.memory.free_bytes() / port.loops.len());
             self.driver.batches.submit(self.driver.now);
         }
 
@@ -176,8 +178,8 @@ impl EventLoop {
         for (token, event) in events.announced {
             self.drive(token, |driver, socket| driver.on_announced(token, socket, event));
         }
-        for (stream, entrance) in events.streams {
-            self.accept(stream, entrance);
+        for (stream, address_kind) in events.streams {
+            self.accept(stream, address_kind);
         }
 
         for token in events.to_disconnect {
@@ -263,7 +265,7 @@ impl EventLoop {
     }
 
     /// Begins to serve a new connection, which the listener has already counted.
-    fn accept(&mut self, stream: TcpStream, entrance: Entrance) {
+    fn accept(&mut self, stream: TcpStream, address_kind: AddressKind) {
         let clients_max = self.driver.port.front.clients_max();
         let connections = self.driver.port.connections.load(Ordering::Relaxed);
         let is_over_limit = connections > clients_max;
@@ -279,12 +281,11 @@ impl EventLoop {
         let token = self.next_token;
         self.next_token += 1;
         let addr = addr_of(&stream);
-        let added = ClientSocket::new(stream, is_over_limit, entrance, self.driver.now).and_then(
-            |socket| {
+        let added = ClientSocket::new(stream, is_over_limit, address_kind, self.driver.now)
+            .and_then(|socket| {
                 self.events.poller.add(&socket.stream, token, socket.registered.interest)?;
                 Ok(socket)
-            },
-        );
+            });
 
         match added {
             Ok(mut socket) if self.shutdown_deadline.is_none() => {
@@ -357,7 +358,7 @@ impl EventLoop {
         if disposition != Disposition::Keep {
             return self.remove(token, disposition);
         }
-        if !self.deliveries.look_at(token, socket, self.driver.now) {
+        if !self.deliveries.settle_connection(token, socket, self.driver.now) {
             if socket.unconfirmed.is_reset() {
                 self.driver.on_lost(socket, &io::ErrorKind::ConnectionReset.into());
             } else {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use self::poller::Poller;
 use super::Destination;
-use super::batch::answer_room::Charge;
+use super::batch::result_budget::Charge;
 use crate::error::{BatchResult, ExecuteError};
 
 /// A value that is dropped when a wait is over. Its drop must not block.
@@ -28,7 +28,7 @@ pub(super) type Hold = Arc<dyn Send + Sync>;
 #[derive(Default)]
 pub(super) struct Events {
     /// New connections.
-    pub(super) streams: Vec<(TcpStream, Entrance)>,
+    pub(super) streams: Vec<(TcpStream, AddressKind)>,
     /// [`EventQueue::take`] leaves these in the queue.
     pub(super) published: Published,
     pub(super) answered: Vec<AnsweredBatch>,
@@ -46,7 +46,7 @@ pub(super) struct Events {
 
 /// The kind of address at which a connection has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entrance {
+pub(super) enum AddressKind {
     /// The client address. It takes plaintext, and TLS too if the node has a certificate.
     Open,
     /// The client address, which takes only TLS.
@@ -57,7 +57,7 @@ pub(super) enum Entrance {
     Sentinel { requires_tls: bool },
 }
 
-impl Entrance {
+impl AddressKind {
     pub(super) fn requires_tls(self) -> bool {
         !matches!(self, Self::Open | Self::Sentinel { requires_tls: false })
     }

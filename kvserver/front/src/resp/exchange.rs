@@ -2,8 +2,8 @@
 //! nodes.
 //!
 //! The heartbeat announces this node's subscribers to the other nodes. The thread `resp-exchange` sends this node's
-//! fan-out queries (*surveys*), the keys on which its clients are blocked, and its barriers. It also answers the
-//! surveys of the other nodes.
+//! cluster queries, the keys on which its clients are blocked, and its barriers. It also answers the
+//! cluster queries of the other nodes.
 //!
 //! None of this goes through a log, because clients belong to one process and end with it. A node that does not reply
 //! is left out of the result, and so is a node of a release that lacks these calls.
@@ -22,15 +22,15 @@ use oarlock_sync::threads::Thread;
 use super::server_state::FrontEnd;
 use super::server_state::announcer::{Counting, Outcome, PATIENCE, RENEWAL_INTERVAL};
 use super::server_state::awaited::{Barrier, PeerCall, RETELL_INTERVAL};
+use super::server_state::cluster_query::ClusterQuery;
 use super::server_state::kills;
 use super::server_state::question::{Findings, Question};
 use super::server_state::subscriptions::Subscriptions;
-use super::server_state::survey::Survey;
 use super::server_state::tallies::Announcement;
 use crate::heartbeat::{Beat, Heartbeat, Section, Topic};
 
 const ANNOUNCE: Method = Method::urgent("Clients.Announce");
-const SURVEY: Method = Method::bulk("Clients.Survey");
+const CLUSTER_QUERY: Method = Method::bulk("Clients.Survey");
 const AWAIT: Method = Method::urgent("Clients.Await");
 const BARRIER: Method = Method::urgent("Clients.Barrier");
 const AWAIT_KILLS: Method = Method::urgent("Clients.AwaitKills");
@@ -38,7 +38,7 @@ const AWAIT_KILLS: Method = Method::urgent("Clients.AwaitKills");
 /// The most bytes of findings in one reply, which must fit in a frame.
 const REPLY_BYTES_MAX: usize = codec::MAX_BYTES / 2;
 
-/// A node answers no further question of a survey after this time.
+/// A node answers no further question of a cluster query after this time.
 const ANSWERING_MAX: Duration = Duration::from_millis(250);
 
 /// The service `Clients` of one front end.
@@ -50,7 +50,7 @@ pub struct Exchange {
     unanswered: Receiver<Asked>,
 }
 
-/// A survey of another node.
+/// A cluster query of another node.
 struct Asked {
     questions: Vec<Question>,
     reply: ReplySlot,
@@ -62,7 +62,7 @@ impl Exchange {
     /// The exchange of the node `me`, whose `front` has no client yet.
     pub fn new(me: PeerId, front: Arc<FrontEnd>) -> Arc<Self> {
         front.clients.take_ids_of(me);
-        front.surveys.serve();
+        front.cluster_queries.serve();
         let (queue, unanswered) = unbounded();
         Arc::new(Self { me, front, queue, unanswered })
     }
@@ -87,8 +87,8 @@ impl Exchange {
                 recv(self.front.awaited.unsent) -> call => {
                     self.make_call(&heartbeat.others(), call.expect("the calls have a sender"));
                 }
-                recv(self.front.surveys.unsent) -> survey => {
-                    self.ask(&heartbeat.others(), &survey.expect("the surveys have a sender"));
+                recv(self.front.cluster_queries.unsent) -> query => {
+                    self.ask(&heartbeat.others(), &query.expect("the cluster queries have a sender"));
                 }
                 recv(self.unanswered) -> asked => self.answer(asked.expect("the exchange has a sender")),
                 recv(stopped) -> _ => return,
@@ -107,7 +107,7 @@ impl Exchange {
     fn make_call(&self, others: &Peers, call: PeerCall) {
         match call {
             PeerCall::Tell(telling) => {
-                let keys = (self.me.0, self.front.awaited.take_untold());
+                let keys = (self.me.0, self.front.awaited.take_unannounced());
                 let args = codec::encode(&keys).expect("a node tells few keys");
                 for end in others.values() {
                     let telling = Arc::clone(&telling);
@@ -147,37 +147,37 @@ impl Exchange {
         }
     }
 
-    fn ask(&self, others: &Peers, survey: &Arc<Survey>) {
+    fn ask(&self, others: &Peers, query: &Arc<ClusterQuery>) {
         let bytes_max = self.front.tally_bytes_max();
-        let Ok(args) = codec::encode(&survey.questions) else {
+        let Ok(args) = codec::encode(&query.questions) else {
             warn_of_omission();
-            return survey.on_sent(0);
+            return query.on_sent(0);
         };
 
         let nodes = self.front.subscriptions.announcer.probe_all();
         let ends: Vec<_> = nodes.iter().filter_map(|node| others.get(node)).collect();
-        survey.on_sent(ends.len());
+        query.on_sent(ends.len());
         for end in ends {
-            let asker = Arc::downgrade(survey);
+            let asker = Arc::downgrade(query);
             let done = Completion::new(move |reply| {
-                let Some(survey) = asker.upgrade() else { return };
+                let Some(query) = asker.upgrade() else { return };
                 let found = reply.and_then(|reply| codec::decode(&reply).ok());
-                if !survey.on_reply(found.unwrap_or_default(), bytes_max) {
+                if !query.on_reply(found.unwrap_or_default(), bytes_max) {
                     warn_of_omission();
                 }
             });
             // An inquiry may be delivered twice, so it is used only for questions without side
             // effects.
-            if survey.questions.iter().any(Question::has_effect) {
-                end.start(SURVEY, args.clone(), done);
+            if query.questions.iter().any(Question::has_effect) {
+                end.start(CLUSTER_QUERY, args.clone(), done);
             } else {
-                end.start_inquiry(SURVEY, args.clone(), done);
+                end.start_inquiry(CLUSTER_QUERY, args.clone(), done);
             }
         }
     }
 
-    /// Answers the queued surveys whose deadlines have not passed. Workers that start together send
-    /// identical surveys, which share one result unless they have side effects.
+    /// Answers the queued cluster queries whose deadlines have not passed. Workers that start together send
+    /// identical cluster queries, which share one result unless they have side effects.
     fn answer(&self, first: Asked) {
         let later = self.unanswered.try_iter().take(self.unanswered.len());
         let mut waiting: BTreeMap<Vec<Question>, Vec<_>> = BTreeMap::new();
@@ -258,7 +258,7 @@ impl Service for Exchange {
                 .pass_to_waiters(Barrier::new(codec::decode(args).unwrap_or_default(), on_passed));
         } else if method == AWAIT_KILLS.name {
             self.front.kills.await_all(kills::hold(move || reply.reply(Vec::new())));
-        } else if method != SURVEY.name {
+        } else if method != CLUSTER_QUERY.name {
             return Err(UnknownMethod(method.to_owned()));
         } else if let Ok(questions) = codec::decode(args) {
             let asked = Asked { questions, reply, deadline: Instant::now() + PATIENCE };

@@ -10,7 +10,7 @@
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{Group, Spec};
 
-use self::Sign::{Connection, Library};
+use self::NamePrefix::{Connection, Library};
 
 /// A way in which some libraries are served differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,14 +35,14 @@ pub(super) enum Need {
 }
 
 /// How a connection's library is recognised: by the prefix of a name.
-enum Sign {
+enum NamePrefix {
     /// The name in `CLIENT SETINFO LIB-NAME`.
     Library(&'static str),
     /// The name in `CLIENT SETNAME`.
     Connection(&'static str),
 }
 
-const NEEDS: &[(Need, &[Sign])] = &[
+const NEEDS: &[(Need, &[NamePrefix])] = &[
     // After a disconnection, these libraries ask the Sentinels again and repeat the command. An
     // error would be passed on to the application instead.
     (
@@ -92,9 +92,9 @@ const WRITES_OF_WORKERS: &[(&[&str], KeyTest)] = &[
     // RQ fetches a job.
     (&["blmove", "lmove", "lpop"], |key| key.starts_with(b"rq:queue:")),
     // RQ notes the states of jobs and workers.
-    (&["del", "expire", "hdel", "hmset", "hset", "lrem", "persist", "sadd", "set"], is_of_rq),
-    (&["srem", "zrem", "zremrangebyscore"], is_of_rq),
-    (&["zadd"], |key| is_of_rq(key) && !key.starts_with(b"rq:scheduled:")),
+    (&["del", "expire", "hdel", "hmset", "hset", "lrem", "persist", "sadd", "set"], is_rq_key),
+    (&["srem", "zrem", "zremrangebyscore"], is_rq_key),
+    (&["zadd"], |key| is_rq_key(key) && !key.starts_with(b"rq:scheduled:")),
     (&["hincrby", "hincrbyfloat"], |key| key.starts_with(b"rq:worker:")),
     (&["xadd"], |key| key.starts_with(b"rq:results:")),
     (&["evalsha"], |key| key.starts_with(b"rq:scheduler-lock:")),
@@ -112,9 +112,9 @@ impl Need {
     /// Whether this special case applies to a client with this `library` name and `connection`
     /// name.
     pub(super) fn is_of(self, library: &str, connection: &str) -> bool {
-        let mut signs =
-            NEEDS.iter().filter(|(need, _)| *need == self).flat_map(|(_, signs)| *signs);
-        signs.any(|sign| match sign {
+        let mut prefixes =
+            NEEDS.iter().filter(|(need, _)| *need == self).flat_map(|(_, prefixes)| *prefixes);
+        prefixes.any(|prefix| match prefix {
             Library(name) => library.starts_with(name),
             Connection(name) => connection.starts_with(name),
         })
@@ -124,17 +124,17 @@ impl Need {
 /// Whether `command`, even if it only reads, identifies its client as a worker that exits on an
 /// error.
 pub(super) fn names_key_of_worker<H>(command: &Spec<H>, arguments: &[Bytes]) -> bool {
-    is_of_rq(telling_key(command, arguments))
+    is_rq_key(identifying_key(command, arguments))
 }
 
 /// Whether `command` is one of the [`WRITES_OF_WORKERS`].
 pub(super) fn is_write_of_worker<H>(command: &Spec<H>, arguments: &[Bytes]) -> bool {
-    let key = telling_key(command, arguments);
+    let key = identifying_key(command, arguments);
     WRITES_OF_WORKERS.iter().any(|(names, is_meant)| names.contains(&command.name) && is_meant(key))
 }
 
 /// The key or channel by which the workers' commands are known.
-fn telling_key<'a, H>(command: &Spec<H>, arguments: &'a [Bytes]) -> &'a [u8] {
+fn identifying_key<'a, H>(command: &Spec<H>, arguments: &'a [Bytes]) -> &'a [u8] {
     let position = match command.name {
         "brpop" => arguments.len() - 2,
         _ if command.group == Group::Scripting => 3,
@@ -143,7 +143,7 @@ fn telling_key<'a, H>(command: &Spec<H>, arguments: &'a [Bytes]) -> &'a [u8] {
     arguments.get(position).map_or(&[], |key| key)
 }
 
-fn is_of_rq(key: &[u8]) -> bool {
+fn is_rq_key(key: &[u8]) -> bool {
     key.starts_with(b"rq:")
 }
 

@@ -17,7 +17,7 @@ use super::connection::tls::SESSION_BYTES;
 use super::event_loop::scheduling::use_batch_scheduling;
 use super::event_loop::{DETECTING_MAX, EventLoop};
 use super::event_queue::poller::Poller;
-use super::event_queue::{Entrance, EventQueue};
+use super::event_queue::{AddressKind, EventQueue};
 use super::server_state::FrontEnd;
 use super::serving::memory::LoopHandle;
 use super::serving::{OtherProtocol, PortState, PortTls};
@@ -71,7 +71,7 @@ struct Acceptors {
 struct Dispatcher {
     port: Arc<PortState>,
     /// The kind of the first listener.
-    entrance: Entrance,
+    address_kind: AddressKind,
     /// Counts connections. The count modulo the number of event loops selects the next one.
     turn: AtomicUsize,
     is_closing: Mutex<bool>,
@@ -99,8 +99,11 @@ impl RespListener {
         mut tls: Option<RespTls>,
     ) -> io::Result<Self> {
         let second = tls.as_mut().and_then(|tls| tls.second_listener.take());
-        let entrance =
-            if tls.is_some() && second.is_none() { Entrance::OnlyTls } else { Entrance::Open };
+        let address_kind = if tls.is_some() && second.is_none() {
+            AddressKind::OnlyTls
+        } else {
+            AddressKind::Open
+        };
         let tls =
             tls.map(|RespTls { acceptor, serve_other, .. }| PortTls { acceptor, serve_other });
 
@@ -117,7 +120,7 @@ impl RespListener {
         let has_workers = AtomicBool::new(false);
         let dispatcher = Arc::new(Dispatcher {
             port: Arc::new(PortState { front, other, tls, connections, has_workers, loops }),
-            entrance,
+            address_kind,
             turn: AtomicUsize::new(0),
             is_closing: Mutex::new(false),
             closing: Condvar::new(),
@@ -135,9 +138,9 @@ impl RespListener {
             this.event_loops.lock().push(thread);
         }
 
-        this.accept(listener, entrance)?;
+        this.accept(listener, address_kind)?;
         if let Some(second) = second {
-            this.accept(second, Entrance::SecondForTls)?;
+            this.accept(second, AddressKind::SecondForTls)?;
         }
         supervisor.stop_on_loss(&this.acceptors);
         Ok(this)
@@ -146,15 +149,15 @@ impl RespListener {
     /// Also serves `listener`, on which this node acts only as a Sentinel.
     #[doc(hidden)]
     pub fn serve_as_sentinel(&self, listener: Listener) -> io::Result<()> {
-        let requires_tls = self.acceptors.dispatcher.entrance.requires_tls();
-        self.accept(listener, Entrance::Sentinel { requires_tls })
+        let requires_tls = self.acceptors.dispatcher.address_kind.requires_tls();
+        self.accept(listener, AddressKind::Sentinel { requires_tls })
     }
 
-    fn accept(&self, listener: Listener, entrance: Entrance) -> io::Result<()> {
+    fn accept(&self, listener: Listener, address_kind: AddressKind) -> io::Result<()> {
         let dispatcher = Arc::clone(&self.acceptors.dispatcher);
         let accept_thread = listener.accept("resp-accept", move |stream| {
             dispatcher.wait_for_room();
-            dispatcher.dispatch(stream, entrance);
+            dispatcher.dispatch(stream, address_kind);
         })?;
         self.acceptors.threads.lock().push(accept_thread);
         Ok(())
@@ -178,7 +181,7 @@ impl RespListener {
     /// Serves a connection that was accepted elsewhere.
     pub fn serve_stream(&self, stream: TcpStream) {
         let dispatcher = &self.acceptors.dispatcher;
-        dispatcher.dispatch(stream, dispatcher.entrance);
+        dispatcher.dispatch(stream, dispatcher.address_kind);
     }
 
     /// Closes the port: stops accepting, answers the commands that have already arrived, closes all
@@ -228,13 +231,13 @@ impl Dispatcher {
     }
 
     /// Passes `stream` to the next event loop, or closes it if the port has too many connections.
-    fn dispatch(&self, stream: TcpStream, entrance: Entrance) {
+    fn dispatch(&self, stream: TcpStream, address_kind: AddressKind) {
         let connections = self.port.connections.fetch_add(1, Ordering::Relaxed);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.port.loops.len();
         let mut stream = Some(stream);
         if connections < self.connections_max() {
             let events = &self.port.loops[turn].events;
-            events.push(|events| events.streams.extend(stream.take().zip(Some(entrance))));
+            events.push(|events| events.streams.extend(stream.take().zip(Some(address_kind))));
         }
         if let Some(stream) = stream {
             self.port.reject_connection(stream);

@@ -54,13 +54,13 @@ pub struct MasterNaming {
     front: Arc<FrontEnd>,
     /// Present while this node leads. It is locked before the [named master](FrontEnd::master).
     chooser: Mutex<Option<Chooser>>,
-    spells: Mutex<Spells>,
+    round_counts: Mutex<RoundCounts>,
 }
 
 /// The number of consecutive rounds without a named master, and of those in which this node was cut
 /// off.
 #[derive(Default)]
-struct Spells {
+struct RoundCounts {
     unnamed: u32,
     cut_off: u32,
 }
@@ -70,7 +70,7 @@ impl MasterNaming {
     /// client address.
     pub fn new(me: PeerId, front: Arc<FrontEnd>, sentinel_addr: Option<String>) -> Arc<Self> {
         front.master.join(me, sentinel_addr);
-        Arc::new(Self { me, front, chooser: Mutex::default(), spells: Mutex::default() })
+        Arc::new(Self { me, front, chooser: Mutex::default(), round_counts: Mutex::default() })
     }
 
     /// Takes part in the `heartbeat`, until the result is dropped.
@@ -108,9 +108,9 @@ impl MasterNaming {
     fn begin_round(&self, others: &Peers) {
         let status = self.front.store.status();
         self.front.master.review(&status, self.front.is_fit(&status), Instant::now());
-        let mut spells = self.spells.lock();
-        self.name_self_under_silent_leader(&status, &mut spells.unnamed);
-        self.send_subscribers_away_if_cut_off(&mut spells.cut_off);
+        let mut round_counts = self.round_counts.lock();
+        self.name_self_under_silent_leader(&status, &mut round_counts.unnamed);
+        self.disconnect_subscribers_if_cut_off(&mut round_counts.cut_off);
 
         let leads = status.leader == Some(self.me);
         let mut chooser = self.chooser.lock();
@@ -126,14 +126,14 @@ impl MasterNaming {
     /// they can get that group's messages at those nodes.
     ///
     /// If the group has no leader at all, subscribers stay and wait.
-    fn send_subscribers_away_if_cut_off(&self, cut_off_rounds: &mut u32) {
+    fn disconnect_subscribers_if_cut_off(&self, cut_off_rounds: &mut u32) {
         *cut_off_rounds =
             if self.front.is_cut_off() { cut_off_rounds.saturating_add(1) } else { 0 };
         if let Some(listeners) = &self.front.listeners
             && *cut_off_rounds > CUT_OFF_ROUNDS_MAX
         {
             listeners
-                .send_subscribers_away("this node does not reach the leader of one of the groups");
+                .disconnect_subscribers("this node does not reach the leader of one of the groups");
         }
     }
 

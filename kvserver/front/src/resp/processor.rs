@@ -189,7 +189,7 @@ impl CommandProcessor {
         }
         if self.pending.is_none() {
             // These were kept for the previous command.
-            self.state.survey = None;
+            self.state.cluster_query = None;
             self.fences.demand = None;
         }
         if self.state.is_closing {

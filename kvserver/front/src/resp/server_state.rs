@@ -8,6 +8,7 @@ pub(super) mod audit;
 pub(super) mod awaited;
 mod channel_pattern;
 pub(super) mod clients;
+pub(super) mod cluster_query;
 pub(super) mod denials;
 pub(super) mod drops;
 pub(super) mod figures;
@@ -24,7 +25,6 @@ pub(super) mod role;
 pub(super) mod saving;
 pub(super) mod slow_log;
 pub(super) mod subscriptions;
-pub(super) mod survey;
 pub(super) mod tallies;
 mod tls_addrs;
 pub(super) mod tracker;
@@ -48,6 +48,7 @@ use self::account::{MemoryAccount, UNIT_BYTES};
 use self::audit::Audit;
 use self::awaited::{AwaitedKeys, Barrier};
 use self::clients::{Client, Clients, cannot_push};
+use self::cluster_query::ClusterQueries;
 use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
@@ -63,7 +64,6 @@ use self::role::{NodeRole, Role};
 use self::saving::{Saver, Saving};
 use self::slow_log::{SlowCommand, SlowLog};
 use self::subscriptions::{Subscriber, Subscriptions};
-use self::survey::Surveys;
 use self::tls_addrs::TlsAddrs;
 use self::tracker::Tracker;
 use self::users::KnownUsers;
@@ -72,7 +72,7 @@ use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
 use crate::listeners::Listeners;
 use crate::listeners::caches::{CacheCounts, TableLimits};
-use crate::listeners::taps::Taps;
+use crate::listeners::monitor_buffers::MonitorBuffers;
 use crate::status::NodeStatus;
 
 /// How long the front end waits before it retries a failed request on its own initiative.
@@ -82,8 +82,8 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CLIENTS_MIN: usize = 1000;
 /// Tracked keys may use this fraction of the client memory limit, in addition to that limit.
 const TRACKING_SHARE_DIVISOR: usize = 4;
-/// The same applies to other nodes' subscriber counts (tallies), the results of fan-out queries
-/// (surveys), and the subscriptions of gateways.
+/// The same applies to other nodes' subscriber counts (tallies), the results of cluster queries,
+/// and the subscriptions of gateways.
 const TALLY_SHARE_DIVISOR: usize = 4;
 
 /// The options of a front end.
@@ -149,11 +149,11 @@ pub struct FrontEnd {
     /// The subscriptions of clients at the Sentinel address. They receive no messages that clients
     /// publish.
     sentinel_subscriptions: Arc<Subscriptions>,
-    pub(super) surveys: Surveys,
+    pub(super) cluster_queries: ClusterQueries,
     pub(super) awaited: AwaitedKeys,
     pub(super) kills: Arc<Kills>,
     pub(super) pause: Pause,
-    pub(super) taps: Arc<Taps>,
+    pub(super) monitor_buffers: Arc<MonitorBuffers>,
     pub(super) saving: Saving,
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
@@ -180,7 +180,10 @@ impl FrontEnd {
         Arc::new(Self {
             role,
             gateways: Gateways::default(),
-            taps: listeners.as_ref().map(|it| Arc::clone(&it.taps)).unwrap_or_default(),
+            monitor_buffers: listeners
+                .as_ref()
+                .map(|it| Arc::clone(&it.monitor_buffers))
+                .unwrap_or_default(),
             listeners,
             users: KnownUsers::new(Arc::clone(&store), options.password.as_deref()),
             denials: Denials::default(),
@@ -192,7 +195,7 @@ impl FrontEnd {
             clients: Clients::default(),
             subscriptions: Arc::new(subscriptions),
             sentinel_subscriptions: Arc::default(),
-            surveys: Surveys::default(),
+            cluster_queries: ClusterQueries::default(),
             awaited: AwaitedKeys::default(),
             kills: Arc::default(),
             pause: Pause::default(),
@@ -292,9 +295,13 @@ impl FrontEnd {
         self.health.get().is_some_and(|source| (source.is_cut_off)())
     }
 
-    /// The number of other nodes that receive fan-out queries (surveys), whether they reply or not.
+    /// The number of other nodes that receive cluster queries, whether they reply or not.
     pub(super) fn other_node_count(&self) -> usize {
-        if self.surveys.is_served() { self.subscriptions.announcer.other_node_count() } else { 0 }
+        if self.cluster_queries.is_served() {
+            self.subscriptions.announcer.other_node_count()
+        } else {
+            0
+        }
     }
 
     pub(super) fn tally_bytes_max(&self) -> usize {
@@ -345,7 +352,7 @@ impl FrontEnd {
             &self.clients,
             &self.subscriptions,
             &self.pause,
-            &self.taps,
+            &self.monitor_buffers,
             &self.stats.drops,
             &self.kills,
         )

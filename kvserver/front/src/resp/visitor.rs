@@ -104,10 +104,10 @@ impl Guest {
         self.decide(|login| login.user.check(&right.row(), &[]))
     }
 
-    /// Records the action `deed` in the audit log, with the visitor's user and address.
+    /// Records `action` in the audit log, with the visitor's user and address.
     #[doc(hidden)]
-    pub fn log_deed(&self, deed: &str) {
-        self.front.audit.record(&self.name, &self.address, deed);
+    pub fn log_deed(&self, action: &str) {
+        self.front.audit.record(&self.name, &self.address, action);
     }
 
     /// Whether the ACL has been read from a leader since the visitor connected.
@@ -139,7 +139,7 @@ impl Guest {
 
         let login = self.login(None)?;
         check(&login).map_err(|denial| {
-            self.record(Refusal::of_command(login.user.name(), &denial, false));
+            self.record(Refusal::denied_command(login.user.name(), &denial, false));
             NotAllowed::NoRight(denial.describe(&login.user))
         })
     }
@@ -164,7 +164,7 @@ impl Guest {
         if !matches!(self.proof, Proof::Password(_)) {
             return Err(NotAllowed::NeedsPassword);
         }
-        self.record(Refusal::of_login(self.name.as_bytes()));
+        self.record(Refusal::failed_login(self.name.as_bytes()));
         Err(NotAllowed::WrongPassword)
     }
 

@@ -29,7 +29,7 @@ pub struct NodeAccess {
 
 /// Whether a node serves this gateway, according to the last heartbeat.
 #[derive(Clone, Debug, Default)]
-pub(super) enum Standing {
+pub(super) enum ServingState {
     /// The node is down, is starting, or runs a release that does not support gateways.
     #[default]
     NoReport,
@@ -47,16 +47,16 @@ pub(super) struct Contact {
 
 #[derive(Default)]
 struct State {
-    standing: Standing,
+    serving_state: ServingState,
     has_been_asked: bool,
     has_open_beat: bool,
-    /// Whether the node has reported a `CLIENT KILL` of this gateway that the `Keeper` has not handled yet.
+    /// Whether the node has reported a `CLIENT KILL` of this gateway that the `NodePoller` has not handled yet.
     is_killed: bool,
 }
 
 impl Contact {
     /// Starts connecting to the `addresses`. If `wanted` is given, the handshake accepts only that node.
-    pub(super) fn dial(
+    pub(super) fn connect(
         addresses: Vec<String>,
         wanted: Option<Identity>,
         access: &NodeAccess,
@@ -70,16 +70,16 @@ impl Contact {
         Ok(Self { addresses, end: Arc::new(TcpEnd::connect(options)?), state: Arc::default() })
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        match self.state.lock().standing.clone() {
-            Standing::Serves(_) if !self.end.is_connected() => Standing::NoReport,
-            standing => standing,
+    pub(super) fn serving_state(&self) -> ServingState {
+        match self.state.lock().serving_state.clone() {
+            ServingState::Serves(_) if !self.end.is_connected() => ServingState::NoReport,
+            serving_state => serving_state,
         }
     }
 
     /// The node's last report, if it serves the gateway now.
     pub(super) fn report(&self) -> Option<Arc<Report>> {
-        if let Standing::Serves(report) = self.standing() { Some(report) } else { None }
+        if let ServingState::Serves(report) = self.serving_state() { Some(report) } else { None }
     }
 
     /// Whether the node has reported a `CLIENT KILL` of this gateway since the last call. Clears that flag.
@@ -116,13 +116,16 @@ impl Contact {
         let heartbeat = Arc::downgrade(heartbeat);
         let done = Completion::with_denial(move |verdict| {
             let report = |bytes: Vec<u8>| codec::decode(&bytes).ok().map(Arc::new);
-            let standing = match verdict {
-                Ok(reply) => reply.and_then(report).map_or(Standing::NoReport, Standing::Serves),
-                Err(denial) => Standing::Refuses(denial.to_string()),
+            let serving_state = match verdict {
+                Ok(reply) => {
+                    reply.and_then(report).map_or(ServingState::NoReport, ServingState::Serves)
+                }
+                Err(denial) => ServingState::Refuses(denial.to_string()),
             };
             let mut state = shared.lock();
-            state.is_killed |= matches!(&standing, Standing::Serves(report) if report.is_killed);
-            state.standing = standing;
+            state.is_killed |=
+                matches!(&serving_state, ServingState::Serves(report) if report.is_killed);
+            state.serving_state = serving_state;
             state.has_open_beat = false;
             drop(state);
             heartbeat.upgrade().iter().for_each(|it| it.hurry());

@@ -17,7 +17,7 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::{Completion, End, Method, codec};
 use parking_lot::Mutex;
 
-use super::messages::{CallKind, GROUP_CALL, LONG_NEWS, NEWS, NewsQuestion, append_trailer};
+use super::messages::{CallKind, FEED_POLL, FeedPoll, GROUP_CALL, LONG_FEED_POLL, append_trailer};
 use super::nodes::Nodes;
 use crate::config::GroupId;
 use crate::node::back_pressure::ASK_INTERVAL;
@@ -69,7 +69,7 @@ impl GroupEnds {
     }
 
     /// Returns the function with which the client of `group` gets an `End` for a node.
-    pub(super) fn of_group(self: &Arc<Self>, group: GroupId) -> EndTo {
+    pub(super) fn for_group(self: &Arc<Self>, group: GroupId) -> EndTo {
         let ends = Arc::downgrade(self);
         Box::new(move |node| Some(Arc::new(GroupEnd { ends: Weak::clone(&ends), node, group })))
     }
@@ -152,11 +152,11 @@ impl GroupEnds {
         let Some(open) = questions.open.get_mut(&id).filter(is_due) else { return };
         open.version = Some(version);
         let (node, question) =
-            (open.node, NewsQuestion { group: open.group, interest, question: open.args.clone() });
+            (open.node, FeedPoll { group: open.group, interest, question: open.args.clone() });
         drop(questions);
 
         let args = codec::encode(&question).expect("an interest has a fixed size");
-        self.send_question((id, version), node, NEWS, args);
+        self.send_question((id, version), node, FEED_POLL, args);
     }
 
     fn send_question(
@@ -169,14 +169,14 @@ impl GroupEnds {
         let ends = Arc::downgrade(self);
         let same_args = args.clone();
         let done = Completion::with_denial(move |verdict| match (verdict, ends.upgrade()) {
-            (Err(_), Some(ends)) if method == NEWS => {
+            (Err(_), Some(ends)) if method == FEED_POLL => {
                 if ends.set_answer_long((id, version), true) {
-                    ends.send_question((id, version), node, LONG_NEWS, same_args);
+                    ends.send_question((id, version), node, LONG_FEED_POLL, same_args);
                 }
             }
             (verdict, Some(ends)) => {
                 ends.set_answer_long((id, version), false);
-                ends.on_news(id, version, verdict.unwrap_or_default());
+                ends.on_feed_reply(id, version, verdict.unwrap_or_default());
             }
             (_, None) => {}
         });
@@ -195,7 +195,7 @@ impl GroupEnds {
 
     /// Completes the poll `id`. A reply for an older `version` of the `Interest` may lack events, so in that case the
     /// poll is resent instead.
-    fn on_news(self: &Arc<Self>, id: u64, version: u64, reply: Option<Vec<u8>>) {
+    fn on_feed_reply(self: &Arc<Self>, id: u64, version: u64, reply: Option<Vec<u8>>) {
         if version != self.listeners.interest.version()
             && !NodeMistake::TakesNewsOfOldInterest.is_made()
         {

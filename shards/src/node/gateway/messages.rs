@@ -28,20 +28,20 @@ pub(super) const BEAT: Method = Method::urgent("Gateway.Beat");
 /// eviction.
 pub(super) const GROUP_CALL: &str = "Gateway.Call";
 
-/// Polls a group's change feed. The argument is a [`NewsQuestion`], and the reply has the same format as that of
+/// Polls a group's change feed. The argument is a [`FeedPoll`], and the reply has the same format as that of
 /// `Kv.News`.
-pub(super) const NEWS: Method = Method::urgent("Gateway.News");
+pub(super) const FEED_POLL: Method = Method::urgent("Gateway.News");
 
 /// Repeats a change feed poll on the bulk lane, after a node has denied it because the long reply would delay short
 /// calls.
 ///
 /// Gateways of release 0.4.0 lack this method, so a node never denies their polls.
-pub(super) const LONG_NEWS: Method = Method::bulk("Gateway.LongNews");
+pub(super) const LONG_FEED_POLL: Method = Method::bulk("Gateway.LongNews");
 
 /// Reports the gateway's subscriber counts to a node, like `Clients.Announce` between nodes.
 pub(super) const ANNOUNCE: Method = Method::urgent("Gateway.Announce");
 
-/// Executes a cluster-wide command at the gateway's coordinator (*home*).
+/// Executes a cluster-wide command at the gateway's coordinator.
 pub(super) const COMMAND: Method = Method::urgent("Gateway.Command");
 
 /// The heartbeat that a gateway sends to every node.
@@ -107,14 +107,14 @@ pub(super) struct GroupReport {
 
 /// A poll of a group's change feed, with the filter for the keys and channels that the gateway needs.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct NewsQuestion {
+pub(super) struct FeedPoll {
     pub(super) group: GroupId,
     pub(super) interest: Interest,
     /// The arguments of `Kv.News`.
     pub(super) question: Vec<u8>,
 }
 
-impl Wire for NewsQuestion {
+impl Wire for FeedPoll {
     const MAX_BYTES: usize = 4 << 10;
 }
 

@@ -11,8 +11,8 @@
 //!
 //! A request goes to the node of the group's leader. If that node seems unreachable, the sender also sends the request
 //! through another node, which the request id makes safe (`kvserver/src/service/pending.rs`). Every node counts the
-//! gateway's subscribers. Commands about the whole cluster go to the gateway's *home*, which is the leader of group 1,
-//! or another node if that one is not available.
+//! gateway's subscribers. Commands about the whole cluster go to the gateway's *coordinator*, which is the leader of
+//! group 1, or another node if that one is not available.
 //!
 //! | file | where it runs | job |
 //! |---|---|---|
@@ -20,16 +20,16 @@
 //! | `service`, `requests`, `replies` | at a node | answer them, check each request, and limit its reply |
 //! | `nodes`, `contact` | at the gateway | find the nodes, and know which of them serve |
 //! | `ends` | at the gateway | carry the calls of a group's client to a node |
-//! | `home` | at the gateway | repeats the calls to its home |
-//! | `keeper` | at the gateway | passes the nodes' reports on, in each beat |
+//! | `coordinator` | at the gateway | sends cluster-wide commands to the coordinator, and retries them |
+//! | `poller` | at the gateway | polls the nodes, and passes their reports on |
 //! | `store` | at the gateway | all of that as the front end's store |
 
 mod contact;
+mod coordinator;
 mod ends;
-mod home;
-mod keeper;
 mod messages;
 mod nodes;
+mod poller;
 mod replies;
 mod requests;
 mod service;

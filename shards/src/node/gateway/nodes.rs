@@ -19,7 +19,7 @@ use oarlock_rpc::End;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 use parking_lot::{Mutex, RwLock};
 
-use super::contact::{Contact, NodeAccess, Standing};
+use super::contact::{Contact, NodeAccess, ServingState};
 use super::messages::{ClusterKey, Report};
 
 /// After this many regular heartbeat rounds without a report, a node counts as unreachable. Its seed address is then
@@ -144,10 +144,10 @@ impl Nodes {
 
     /// The connection to the coordinator, which executes the gateway's cluster-wide commands. The leader of group 1 is
     /// preferred, because any other node may be cut off from it.
-    pub(super) fn home(&self) -> Option<Arc<TcpEnd>> {
+    pub(super) fn coordinator(&self) -> Option<Arc<TcpEnd>> {
         let Serving { ends, settled, leader, .. } = &*self.serving.read();
-        let home = leader.filter(|it| settled.contains(it)).or(settled.first().copied())?;
-        ends.get(&home).cloned()
+        let coordinator = leader.filter(|it| settled.contains(it)).or(settled.first().copied())?;
+        ends.get(&coordinator).cloned()
     }
 
     /// The ends to all nodes that serve.
@@ -177,13 +177,13 @@ impl Nodes {
     /// due, and publishes which nodes serve the gateway.
     pub(super) fn tend(&self, round: Round<'_>) -> Findings {
         let mut search = self.search.lock();
-        search.tend_seeds(round, &self.access);
+        search.probe_seeds(round, &self.access);
         search.follow_members();
 
         let mut findings = Findings::default();
         let members: Vec<_> = search.members.keys().copied().collect();
         for node in members {
-            search.tend_member(node, round, &self.access, &mut findings);
+            search.poll_member(node, round, &self.access, &mut findings);
         }
         self.publish(&search);
         findings
@@ -230,7 +230,7 @@ impl Search {
     }
 
     /// Probes each seed address whose node is unknown, or has not served this gateway for about 3 s.
-    fn tend_seeds(&mut self, round: Round<'_>, access: &NodeAccess) {
+    fn probe_seeds(&mut self, round: Round<'_>, access: &NodeAccess) {
         for seed in &mut self.seeds {
             if let Some(report) = seed.probe.as_ref().and_then(Contact::report)
                 && *self.cluster.get_or_insert(report.cluster) == report.cluster
@@ -244,7 +244,7 @@ impl Search {
             let is_settled = member.is_some_and(|it| it.unserved_for < UNREACHED_AFTER_BEATS);
             seed.probe.take_if(|probe| is_settled || probe.is_silent());
             if !is_settled && seed.probe.is_none() {
-                seed.probe = dial(vec![seed.address.clone()], None, access);
+                seed.probe = connect(vec![seed.address.clone()], None, access);
             }
 
             let Some(probe) = &seed.probe else { continue };
@@ -270,7 +270,7 @@ impl Search {
         }
     }
 
-    fn tend_member(
+    fn poll_member(
         &mut self,
         node: PeerId,
         round: Round<'_>,
@@ -292,7 +292,7 @@ impl Search {
         member.contact.take_if(|it| is_silent || (report.is_none() && it.addresses != addresses));
         if member.contact.is_none() && !addresses.is_empty() {
             let wanted = Identity { cluster_id: cluster.id, node_id: node.0 };
-            member.contact = dial(addresses, Some(wanted), access);
+            member.contact = connect(addresses, Some(wanted), access);
         }
 
         let report = report.filter(|_| !is_silent);
@@ -320,9 +320,9 @@ impl Search {
     /// A single node may refuse for a local reason. So once the members are known, the result is `Refused`, which
     /// disconnects all clients, only if a majority of them refuses.
     fn outage(&self) -> Outage {
-        let refusal = |contact: &Contact| match contact.standing() {
-            Standing::Refuses(why) => Some(why),
-            Standing::Serves(_) if self.cluster.is_some() && !self.serves(contact) => {
+        let refusal = |contact: &Contact| match contact.serving_state() {
+            ServingState::Refuses(why) => Some(why),
+            ServingState::Serves(_) if self.cluster.is_some() && !self.serves(contact) => {
                 Some(format!("{}: {OTHER_CLUSTER}", contact.addresses[0]))
             }
             _ => None,
@@ -342,9 +342,13 @@ impl Search {
     }
 }
 
-fn dial(addresses: Vec<String>, wanted: Option<Identity>, access: &NodeAccess) -> Option<Contact> {
+fn connect(
+    addresses: Vec<String>,
+    wanted: Option<Identity>,
+    access: &NodeAccess,
+) -> Option<Contact> {
     let first = addresses[0].clone();
-    let contact = Contact::dial(addresses, wanted, access);
+    let contact = Contact::connect(addresses, wanted, access);
     contact.map_err(|error| log::warn!(target: "NETW", "cannot connect to {first}: {error}")).ok()
 }
 

@@ -49,7 +49,7 @@ impl ReplyLimit {
     }
 
     fn shorten(&self, answers: &[Answer]) -> Option<Answers> {
-        let ([Answer::Bytes(output)], AnswerForm::OfShard | AnswerForm::OfBroadcast) =
+        let ([Answer::Bytes(output)], AnswerForm::Shard | AnswerForm::Broadcast) =
             (answers, self.form)
         else {
             return Some(refuse_excess(answers, self.bytes_max));

@@ -36,9 +36,9 @@ pub(super) struct Admitted {
 pub(super) enum AnswerForm {
     Plain,
     /// One encoded [`ShardOutput`].
-    OfShard,
+    Shard,
     /// One encoded `ShardOutput` of a broadcast command, which may contain the settings.
-    OfBroadcast,
+    Broadcast,
 }
 
 /// Validates `request` for `group`, and records `user` as the caller of its operations.
@@ -83,7 +83,7 @@ pub(super) fn admit(
                     request.client = ClientId::random(request.client.born);
                 }
             }
-            (checked, if is_broadcast { AnswerForm::OfBroadcast } else { AnswerForm::OfShard })
+            (checked, if is_broadcast { AnswerForm::Broadcast } else { AnswerForm::Shard })
         }
         _ => return Err(Forbidden),
     };
@@ -132,11 +132,11 @@ impl Admitted {
         let deferred = |count| Answers::from(vec![Answer::Error(OpError::Deferred); count]);
         let postponing = self.batched_ops.map(deferred).and_then(|answers| match self.form {
             AnswerForm::Plain => Some(answers),
-            AnswerForm::OfShard => {
+            AnswerForm::Shard => {
                 let output = codec::encode(&ShardOutput::Answers(answers)).ok()?;
                 Some(vec![Answer::Bytes(output.into())].into())
             }
-            AnswerForm::OfBroadcast => None,
+            AnswerForm::Broadcast => None,
         });
         postponing
             .map_or(KvReply::Superseded, |it| KvReply::Answers(RequestOutcome::Paused(it).into()))
@@ -151,7 +151,7 @@ impl Admitted {
         clients: &Arc<GroupClients>,
         done: impl FnOnce(Answers) + Send + 'static,
     ) {
-        if self.form != AnswerForm::OfBroadcast && !self.checked.has_receivers() {
+        if self.form != AnswerForm::Broadcast && !self.checked.has_receivers() {
             return done(answers);
         }
         let counted = |answers: &Answers| {
@@ -159,7 +159,7 @@ impl Admitted {
             self.checked.count_receivers(&mut answers);
             Answers::from(answers)
         };
-        let ([Answer::Bytes(encoded)], AnswerForm::OfShard | AnswerForm::OfBroadcast) =
+        let ([Answer::Bytes(encoded)], AnswerForm::Shard | AnswerForm::Broadcast) =
             (&*answers, self.form)
         else {
             return done(if self.form == AnswerForm::Plain { counted(&answers) } else { answers });

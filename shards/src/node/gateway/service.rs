@@ -10,8 +10,8 @@ use oarlock_rpc::tcp::GatewayDetails;
 use oarlock_rpc::{Denial, ReplySlot, Service, URGENT_BYTES_MAX, UnknownMethod, codec};
 
 use super::messages::{
-    ANNOUNCE, BEAT, Beat, COMMAND, CallKind, ClusterKey, GROUP_CALL, GroupReport, LONG_NEWS, NEWS,
-    NewsQuestion, Report, VERSION, split_trailer,
+    ANNOUNCE, BEAT, Beat, COMMAND, CallKind, ClusterKey, FEED_POLL, FeedPoll, GROUP_CALL,
+    GroupReport, LONG_FEED_POLL, Report, VERSION, split_trailer,
 };
 use super::replies::ReplyLimit;
 use super::requests::{self, Admitted};
@@ -81,7 +81,7 @@ impl GatewayService {
         })
     }
 
-    fn take_beat(&self, args: &[u8], reply: ReplySlot) {
+    fn handle_beat(&self, args: &[u8], reply: ReplySlot) {
         let Some((&VERSION, args)) = args.split_first() else {
             let release = env!("CARGO_PKG_VERSION");
             return reply.deny(Denial::new(format!(
@@ -108,7 +108,7 @@ impl GatewayService {
         }
     }
 
-    fn take_group_call(&self, args: &[u8], reply: ReplySlot) {
+    fn handle_group_call(&self, args: &[u8], reply: ReplySlot) {
         let Some((args, kind, group)) = split_trailer(args) else { return };
         let ServingNode { link, groups, .. } = &*self.node;
         let server = groups.server(group);
@@ -122,7 +122,7 @@ impl GatewayService {
         let admitted = link.user().ok().zip(groups.clients.present_or_departed(group));
         match (admitted, kind) {
             (Some((user, client)), CallKind::Request) => {
-                self.take_request(args, group, user, &client, reply);
+                self.handle_request(args, group, user, &client, reply);
             }
             (Some((user, client)), CallKind::Workload) => {
                 let is_throttled = link.front().is_gateway_throttled(self.gateway_id);
@@ -133,7 +133,7 @@ impl GatewayService {
         }
     }
 
-    fn take_request(
+    fn handle_request(
         &self,
         args: &[u8],
         group: GroupId,
@@ -192,10 +192,10 @@ impl GatewayService {
             && admitted.checked.needed_changes.is_none_or(has_users)
     }
 
-    fn take_question(&self, method: &str, args: &[u8], user: GatewayUser, reply: ReplySlot) {
-        let Ok(NewsQuestion { group, interest, question }) = codec::decode(args) else { return };
+    fn handle_feed_poll(&self, method: &str, args: &[u8], user: GatewayUser, reply: ReplySlot) {
+        let Ok(FeedPoll { group, interest, question }) = codec::decode(args) else { return };
         let Some(client) = self.node.groups.clients.present_or_departed(group) else { return };
-        let must_be_short = method == NEWS.name && self.reply_bytes_max.is_some();
+        let must_be_short = method == FEED_POLL.name && self.reply_bytes_max.is_some();
         client.read_news(&question, (self.reader, interest), move |batch, selection| {
             match user.select(batch, selection).and_then(|it| it.encode(LEVEL_MIN).ok()) {
                 Some(encoded) if must_be_short && encoded.len() > URGENT_BYTES_MAX => {
@@ -209,8 +209,15 @@ impl GatewayService {
 
 impl Service for GatewayService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        if ![BEAT.name, GROUP_CALL, NEWS.name, LONG_NEWS.name, ANNOUNCE.name, COMMAND.name]
-            .contains(&method)
+        if ![
+            BEAT.name,
+            GROUP_CALL,
+            FEED_POLL.name,
+            LONG_FEED_POLL.name,
+            ANNOUNCE.name,
+            COMMAND.name,
+        ]
+        .contains(&method)
         {
             return Err(UnknownMethod(method.to_owned()));
         }
@@ -221,16 +228,16 @@ impl Service for GatewayService {
         let reply = self.counted(reply);
         let link = &self.node.link;
         if method == GROUP_CALL {
-            self.take_group_call(args, reply);
+            self.handle_group_call(args, reply);
         } else if method == BEAT.name {
-            self.take_beat(args, reply);
+            self.handle_beat(args, reply);
         } else if method == ANNOUNCE.name {
             link.take_announcement(args, reply);
         } else if let Ok(user) = link.user() {
             if method == COMMAND.name {
                 link.execute(user, args, reply);
             } else {
-                self.take_question(method, args, user, reply);
+                self.handle_feed_poll(method, args, user, reply);
             }
         }
         Ok(())

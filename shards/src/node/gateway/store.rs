@@ -1,4 +1,4 @@
-//! Starts and stops a gateway, and implements its front end's [`Store`] with the router and the `Keeper`.
+//! Starts and stops a gateway, and implements its front end's [`Store`] with the router and the `NodePoller`.
 
 use std::io;
 use std::ops::Range;
@@ -22,11 +22,11 @@ use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
 use super::contact::NodeAccess;
+use super::coordinator::CoordinatorCalls;
 use super::ends::GroupEnds;
-use super::home::HomeCalls;
-use super::keeper::{Keeper, Known, Waits};
 use super::messages::COMMAND;
 use super::nodes::Nodes;
+use super::poller::{KnownState, NodePoller, PendingWork};
 use crate::config::{FIRST, GroupId};
 use crate::node::group_clients::GroupClients;
 use crate::node::router::origin::{OnResult, Origin};
@@ -62,7 +62,7 @@ pub struct GatewayFigures {
 /// A gateway's front end and its background threads. Dropping it stops the threads.
 pub struct RunningGateway {
     front: Arc<FrontEnd>,
-    keeper: Arc<Keeper>,
+    poller: Arc<NodePoller>,
     beating: Option<(Attachment, Thread)>,
     /// Dropping the sender stops the router's thread.
     routing: Option<(Sender<()>, Threads)>,
@@ -72,7 +72,7 @@ type Threads = Arc<Mutex<Vec<Thread>>>;
 
 struct GatewayStore {
     router: Router,
-    keeper: Arc<Keeper>,
+    poller: Arc<NodePoller>,
 }
 
 impl RunningGateway {
@@ -85,7 +85,7 @@ impl RunningGateway {
         let nodes = Arc::new(Nodes::new(&join, access));
         let context = ClientContext::new(request_timeout);
         let ends = GroupEnds::new(Arc::clone(&nodes), Arc::clone(context.listeners()));
-        let first = GroupClient::start(FIRST.0, &context, ends.of_group(FIRST))?;
+        let first = GroupClient::start(FIRST.0, &context, ends.for_group(FIRST))?;
         let clients = GroupClients::new(SharedView::unwatched(), Arc::new(first));
 
         let heartbeat = Heartbeat::new({
@@ -97,41 +97,41 @@ impl RunningGateway {
             .listeners()
             .interest
             .start(move || hurried.upgrade().iter().for_each(|it| it.hurry()));
-        let keeper = Arc::new(Keeper {
+        let poller = Arc::new(NodePoller {
             name,
             password,
             heartbeat: Arc::clone(&heartbeat),
-            home: HomeCalls::new(Arc::clone(&nodes), request_timeout),
+            coordinator: CoordinatorCalls::new(Arc::clone(&nodes), request_timeout),
             nodes,
             ends,
             clients: Arc::clone(&clients),
             front: OnceLock::new(),
-            known: Known::default(),
-            waits: Waits::default(),
+            known: KnownState::default(),
+            pending_work: PendingWork::default(),
         });
 
         let (round_sender, next_rounds) = unbounded();
         let router = Router { clients, next_rounds: round_sender, scripts: Arc::default() };
-        let store = GatewayStore { router: router.clone(), keeper: Arc::clone(&keeper) };
-        let home = Arc::clone(&keeper.home);
+        let store = GatewayStore { router: router.clone(), poller: Arc::clone(&poller) };
+        let coordinator = Arc::clone(&poller.coordinator);
         let front =
             FrontEnd::for_gateway(
                 Arc::new(store),
                 front,
                 move |command, done| match codec::encode(&command) {
-                    Ok(args) => home.call(COMMAND, args, done),
+                    Ok(args) => coordinator.call(COMMAND, args, done),
                     Err(_) => done(Err(ExecuteError::TooLarge)),
                 },
             );
-        keeper.front.get_or_init(|| Arc::downgrade(&front));
+        poller.front.get_or_init(|| Arc::downgrade(&front));
 
         // From here on, an early return drops the gateway, which stops what has started.
         let (stop, stopped) = bounded(0);
         let threads = Arc::default();
         let routing = Some((stop, Arc::clone(&threads)));
-        let mut gateway = Self { front, keeper: Arc::clone(&keeper), beating: None, routing };
+        let mut gateway = Self { front, poller: Arc::clone(&poller), beating: None, routing };
         UnstartedRouter { router, next_rounds, threads }.start(None, stopped)?;
-        gateway.beating = Some((heartbeat.attach(keeper), heartbeat.start(PeerId(0))?));
+        gateway.beating = Some((heartbeat.attach(poller), heartbeat.start(PeerId(0))?));
         Ok(gateway)
     }
 
@@ -142,8 +142,8 @@ impl RunningGateway {
 
     /// Returns a function that reports the current state of the gateway's connections to its cluster.
     pub fn watcher(&self) -> impl Fn() -> GatewayFigures + Send + Sync + use<> {
-        let nodes = Arc::clone(&self.keeper.nodes);
-        let view = Arc::clone(&self.keeper.clients.view);
+        let nodes = Arc::clone(&self.poller.nodes);
+        let view = Arc::clone(&self.poller.clients.view);
         move || {
             let view = view.get();
             let without_leader = |it: &GroupId| format!("{it} has no leader; see `oarlock health`");
@@ -164,16 +164,16 @@ impl Drop for RunningGateway {
             drop(stop);
             drop(std::mem::take(&mut *threads.lock()));
         }
-        self.keeper.clients.close_others();
-        self.keeper.clients.first.close();
-        self.keeper.home.close();
-        self.keeper.nodes.close();
+        self.poller.clients.close_others();
+        self.poller.clients.first.close();
+        self.poller.coordinator.close();
+        self.poller.nodes.close();
     }
 }
 
 impl GatewayStore {
     fn context(&self) -> &ClientContext {
-        self.keeper.clients.context()
+        self.poller.clients.context()
     }
 
     /// Refreshes the gateway's copy of the ACL.
@@ -181,8 +181,8 @@ impl GatewayStore {
     /// If the refresh fails, a gateway that already has a copy, and is not refused by the nodes, continues with it.
     /// That is safe because the nodes check every operation again.
     fn read_users(&self, done: BatchDone) {
-        let has_users = self.keeper.known.settings_version() > 0 && !self.keeper.known.is_refused();
-        self.keeper.catch_up(Box::new(move |result| {
+        let has_users = self.poller.known.settings_version() > 0 && !self.poller.known.is_refused();
+        self.poller.catch_up(Box::new(move |result| {
             let result = if has_users { Ok(()) } else { result };
             done(BatchResult::Whole(result.map(|()| vec![Answer::Reply("$-1\r\n".into())].into())));
         }));
@@ -200,7 +200,7 @@ impl Store for GatewayStore {
     }
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
-        self.router.execute_in_batch(ops, batch, Origin::of_program(done));
+        self.router.execute_in_batch(ops, batch, Origin::local(done));
     }
 
     fn execute_for(
@@ -211,8 +211,8 @@ impl Store for GatewayStore {
         batch: Batch,
         done: BatchDone,
     ) {
-        let keeper = Arc::clone(&self.keeper);
-        if let Some(refusal) = keeper.known.is_refused().then(|| keeper.nodes.outage()).flatten() {
+        let poller = Arc::clone(&self.poller);
+        if let Some(refusal) = poller.known.is_refused().then(|| poller.nodes.outage()).flatten() {
             return done(BatchResult::Whole(Err(ExecuteError::NoLeader {
                 reason: refusal.to_string(),
             })));
@@ -221,9 +221,9 @@ impl Store for GatewayStore {
             return self.read_users(done);
         }
 
-        let number = keeper.waits.begin_request();
+        let number = poller.pending_work.begin_request();
         let done = move |mut result| {
-            keeper.waits.end_request(number);
+            poller.pending_work.end_request(number);
             // A `GroupClient` does not know why no node is available, so fill in the reason here.
             let results = match &mut result {
                 BatchResult::Whole(result) => std::slice::from_mut(result),
@@ -231,7 +231,7 @@ impl Store for GatewayStore {
             };
             for result in results {
                 if let Err(ExecuteError::NoLeader { reason }) = result
-                    && let Some(outage) = keeper.nodes.outage()
+                    && let Some(outage) = poller.nodes.outage()
                 {
                     *reason = outage.to_string();
                 }
@@ -247,7 +247,7 @@ impl Store for GatewayStore {
     }
 
     fn is_current(&self) -> bool {
-        !self.keeper.known.is_refused()
+        !self.poller.known.is_refused()
     }
 
     fn last_pause_end(&self, now: Instant) -> Option<Instant> {
@@ -255,7 +255,7 @@ impl Store for GatewayStore {
     }
 
     fn has_leader(&self) -> bool {
-        self.keeper.clients.first.has_leader()
+        self.poller.clients.first.has_leader()
     }
 
     fn must_wait(&self, ops: &[Op]) -> bool {
@@ -267,17 +267,17 @@ impl Store for GatewayStore {
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {
-        let view = &self.keeper.clients.view;
+        let view = &self.poller.clients.view;
         let ranges = view.is_sharded().then(|| view.get().ranges())?;
         Some(ranges.into_iter().map(|(slots, _)| (slots, PeerId(0))).collect())
     }
 
     fn settings(&self) -> Settings {
-        self.keeper.known.settings()
+        self.poller.known.settings()
     }
 
     fn settings_changes(&self) -> u64 {
-        self.keeper.known.settings_version()
+        self.poller.known.settings_version()
     }
 
     fn is_working_long(&self) -> bool {
@@ -285,13 +285,13 @@ impl Store for GatewayStore {
     }
 
     fn back_pressure_until(&self, slot: u16, _: (u64, Waker)) -> Option<Instant> {
-        let view = &self.keeper.clients.view;
+        let view = &self.poller.clients.view;
         let group = if view.is_sharded() { view.get().likely_owner(slot) } else { FIRST };
-        self.keeper.ends.back_pressure_until(group)
+        self.poller.ends.back_pressure_until(group)
     }
 
     fn status(&self) -> NodeStatus {
-        self.keeper.known.status(self.keeper.clients.first.leader().map(|(_, leader)| leader))
+        self.poller.known.status(self.poller.clients.first.leader().map(|(_, leader)| leader))
     }
 
     fn local_data_bytes(&self) -> u64 {
@@ -299,7 +299,7 @@ impl Store for GatewayStore {
     }
 
     fn key_counts(&self) -> KeyCounts {
-        self.keeper.known.key_counts()
+        self.poller.known.key_counts()
     }
 
     fn known_level(&self) -> Level {
@@ -312,8 +312,8 @@ impl Store for GatewayStore {
 
     /// Fetches a current report first, because the report says which groups exist.
     fn catch_up(&self, done: CaughtUp) {
-        let clients = Arc::clone(&self.keeper.clients);
-        self.keeper.catch_up(Box::new(move |result| match result {
+        let clients = Arc::clone(&self.poller.clients);
+        self.poller.catch_up(Box::new(move |result| match result {
             Ok(()) => Arc::clone(&clients.first).catch_up(Box::new(move |result| match result {
                 Ok(()) => clients.catch_up_with_others(done),
                 failed => done(failed),
@@ -323,7 +323,7 @@ impl Store for GatewayStore {
     }
 
     fn catch_up_with(&self, slots: &[u16], done: CaughtUp) {
-        if let Err(done) = self.keeper.clients.catch_up_with_owners(slots, done) {
+        if let Err(done) = self.poller.clients.catch_up_with_owners(slots, done) {
             self.catch_up(done);
         }
     }

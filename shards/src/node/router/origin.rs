@@ -26,7 +26,7 @@ pub(in crate::node) struct Origin {
 
 impl Origin {
     /// A request from a thread of this node. Its operations are not subject to the ACL.
-    pub(in crate::node) fn of_program(done: Done) -> Self {
+    pub(in crate::node) fn local(done: Done) -> Self {
         Self { id: None, callers: None, admitted_at: None, done: OnResult::Whole(done) }
     }
 }
@@ -71,16 +71,17 @@ impl OnResult {
             (Self::ByClient(done), Some(batch))
                 if !is_answered && !NodeMistake::FailsWholeBatch.is_made() =>
             {
-                let of_client = |part: Range<usize>| of_client(&mut ops[part], cause);
-                done(BatchResult::ByClient(batch.clients().map(of_client).collect()));
+                let result_for_client =
+                    |part: Range<usize>| result_for_client(&mut ops[part], cause);
+                done(BatchResult::ByClient(batch.clients().map(result_for_client).collect()));
             }
-            (whole, _) => whole.send(of_all(&mut ops, cause)),
+            (whole, _) => whole.send(result_for_all(&mut ops, cause)),
         }
     }
 }
 
 /// All answers, or else one error for all of `ops`.
-fn of_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, ExecuteError> {
+fn result_for_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, ExecuteError> {
     if ops.iter().all(|op| op.answer.is_some()) {
         return Ok(Answers(ops.iter_mut().filter_map(|op| op.answer.take()).collect()));
     }
@@ -99,17 +100,17 @@ fn of_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, Execute
     })
 }
 
-/// Like [`of_all`], for the operations of one client.
+/// Like [`result_for_all`], for the operations of one client.
 ///
 /// If one of its writes has an answer, all answers are kept, and only the other operations fail. A single error for all
 /// of them could lose data, because a pop's answer is the only copy of its element.
-fn of_client(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, ExecuteError> {
+fn result_for_client(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, ExecuteError> {
     if ops.iter().any(|op| op.may_have_written && op.answer.is_some()) {
         for op in ops.iter_mut().filter(|op| op.answer.is_none()) {
             op.answer = Some(reply_in_partly_executed_pipeline(op.error.as_ref().unwrap_or(cause)));
         }
     }
-    of_all(ops, cause)
+    result_for_all(ops, cause)
 }
 
 /// The reply for a command that has failed with `error`, in a pipeline of which some write has been executed.

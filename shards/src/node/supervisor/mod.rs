@@ -20,7 +20,7 @@ use oarlock_sync::threads::{ScopedJoinHandle, Thread};
 use self::hosting::Hosting;
 use self::room::Reclaimer;
 use super::local_groups::LocalGroups;
-use super::view::Pace;
+use super::view::PollInterval;
 use crate::config::FIRST;
 
 /// Checks the groups periodically and at each of the `wakeups`, until `stop` is closed.
@@ -36,7 +36,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
             hosting.fail(format!("cannot start a thread: {error}"));
         }
 
-        let mut pace = Pace::default();
+        let mut poll_interval = PollInterval::default();
         let mut reclaimer = Reclaimer::default();
         let mut migrator: Option<ScopedJoinHandle<'_, ()>> = None;
         loop {
@@ -62,7 +62,7 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
             let has_work = view.groups().len() > 1
                 || hosting.has_replicas()
                 || !view.controller.desired().leaving.is_empty();
-            let next_check = if has_work { after(pace.interval(&view)) } else { never() };
+            let next_check = if has_work { after(poll_interval.interval(&view)) } else { never() };
             select! {
                 recv(wakeups) -> _ => {}
                 recv(next_check) -> _ => {}

@@ -1,5 +1,5 @@
 //! Three nodes whose supervisors and surveyors have no threads: a test takes their steps. A call between
-//! the nodes runs on the caller's thread, so a survey is over when its step returns.
+//! the nodes runs on the caller's thread, so a round of polls is over when its step returns.
 #![expect(clippy::disallowed_methods, reason = "these tests wait for Raft in real time")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +19,11 @@ use tempfile::TempDir;
 
 use crate::config::{FIRST, GroupId};
 use crate::controller::cluster::GroupChange;
-use crate::node::census::{Census, ReportService};
 use crate::node::host::{Host, PlacementOptions};
 use crate::node::links::{Links, MemberService};
 use crate::node::local_groups::LocalGroups;
 use crate::node::messages::{ShardCommand, ShardOutput};
+use crate::node::report_collector::{ReportCollector, ReportService};
 use crate::node::shard_state::GroupShardState;
 use crate::node::supervisor::directories::group_dir;
 use crate::node::supervisor::hosting::{Alarm, Hosting, ReplicaFactory};
@@ -44,7 +44,7 @@ const REPORT: &str = "Census.Report";
 pub(super) enum Questions {
     #[default]
     Arrive,
-    /// As between two dials: only inquiries arrive.
+    /// As between two connection attempts: only inquiries arrive.
     FindLinkPaused,
     /// Those for the report fail, as they did just before the node came up.
     FailForReports,
@@ -147,9 +147,10 @@ impl Node {
         Self { groups, wire, hosting, alarm, failures, surveyor, dir }
     }
 
-    /// One round of the census and the surveyor.
+    /// One round of the report collector and the surveyor.
     pub(super) fn survey(&mut self) {
-        Census::new(Arc::clone(&self.groups)).ask_all(&self.groups.first.heartbeat().full_beat());
+        ReportCollector::new(Arc::clone(&self.groups))
+            .ask_all(&self.groups.first.heartbeat().full_beat());
         self.surveyor.tend_groups(&self.groups.view.get());
     }
 

@@ -342,7 +342,7 @@ fn client_in_a_closed_loop_is_expected_until_it_is_late_twice() {
 #[virtual_time::test]
 fn reads_wait_for_room_for_their_answers_and_fail_when_the_request_before_them_times_out() {
     let mut fixture = Fixture::new();
-    fixture.batches.set_room(30 << 20);
+    fixture.batches.set_result_budget(30 << 20);
     for token in [1, 2, 3, 5] {
         fixture.push(token, request(Op::Get { key: "k".into() }, 100, Sharing::None));
     }
@@ -368,7 +368,7 @@ fn reads_wait_for_room_for_their_answers_and_fail_when_the_request_before_them_t
 #[virtual_time::test]
 fn new_commands_do_not_wait_behind_postponed_ones() {
     let mut fixture = Fixture::new();
-    fixture.batches.set_room(0);
+    fixture.batches.set_result_budget(0);
     for token in 1..=3 {
         fixture.batches.push_again(token, reads(1000), UNEXPECTED, fixture.now).unwrap();
     }

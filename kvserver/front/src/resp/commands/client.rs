@@ -9,7 +9,7 @@ use oarlock_keyspace::commands::integer;
 use oarlock_keyspace::{Level, parse_integer};
 
 use super::command::help;
-use super::context::Handler::Survey;
+use super::context::Handler::ClusterQuery;
 use super::context::{Mute, QuestionOf};
 use super::prelude::*;
 use crate::mistake::NodeMistake;
@@ -106,7 +106,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: AtLeast(2),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Survey(list_question, list),
+        handler: ClusterQuery(list_question, list),
         ..DEFAULTS
     },
     Command {
@@ -116,7 +116,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Survey(kill_question, kill),
+        handler: ClusterQuery(kill_question, kill),
         ..DEFAULTS
     },
     Command {
@@ -126,7 +126,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Survey(unblock_question, unblock),
+        handler: ClusterQuery(unblock_question, unblock),
         ..DEFAULTS
     },
     Command {
@@ -137,7 +137,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Survey(pause_question, pause),
+        handler: ClusterQuery(pause_question, pause),
         ..DEFAULTS
     },
     Command {
@@ -148,7 +148,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         arity: Exactly(2),
         flags: &[Admin, NoScript, Loading, Stale],
-        handler: Survey(unpause_question, unpause),
+        handler: ClusterQuery(unpause_question, unpause),
         ..DEFAULTS
     },
     Command {
@@ -285,7 +285,7 @@ fn list(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn list_question(_: &FrontEnd, _: &Client, mut args: Args<'_>) -> CommandResult<Question> {
     let conditions = match (args.take_keyword().as_deref(), args.rest()) {
         (None, _) => Vec::new(),
-        (Some(b"TYPE"), [client_type]) => vec![of_type(client_type)?],
+        (Some(b"TYPE"), [client_type]) => vec![type_condition(client_type)?],
         (Some(b"ID"), ids @ [_, ..]) => {
             let ids: Option<Vec<i64>> = ids.iter().map(|id| parse_integer(id)).collect();
             vec![with_ids(&ids.ok_or_else(|| CommandError::new("Invalid client ID"))?)]
@@ -300,7 +300,7 @@ fn with_ids(ids: &[i64]) -> Condition {
 }
 
 /// The condition for one of the types of clients that Redis has.
-fn of_type(name: &[u8]) -> CommandResult<Condition> {
+fn type_condition(name: &[u8]) -> CommandResult<Condition> {
     match name.to_ascii_lowercase().as_slice() {
         b"normal" => Ok(Condition::IsSubscriber(false)),
         b"pubsub" => Ok(Condition::IsSubscriber(true)),
@@ -393,7 +393,7 @@ fn await_kills(Context { front, state, .. }: &mut Context<'_>) {
     let hold = kills::hold(move || waker.wake());
     state.awaited_kills = Some(Arc::downgrade(&hold));
 
-    if state.survey.as_ref().is_some_and(|survey| survey.has_found_any()) {
+    if state.cluster_query.as_ref().is_some_and(|cluster_query| cluster_query.has_found_any()) {
         front.awaited.send(PeerCall::AwaitKills(Arc::clone(&hold)));
     }
     front.kills.await_all(hold);
@@ -428,7 +428,7 @@ impl KillFilter {
                 b"ID" => conditions.push(Condition::IdIn([positive(value, "client-id")?].into())),
                 b"ADDR" => conditions.push(Condition::Address(value.clone())),
                 b"LADDR" => conditions.push(Condition::LocalAddress(value.clone())),
-                b"TYPE" => conditions.push(of_type(value)?),
+                b"TYPE" => conditions.push(type_condition(value)?),
                 b"MAXAGE" if parse_integer(value).is_none() => {
                     return Err(CommandError::new("maxage is not an integer or out of range"));
                 }

@@ -144,7 +144,7 @@ fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn authenticate(context: &mut Context<'_>, user: &[u8], password: &[u8]) -> CommandResult<()> {
     let Some(login) = context.front.users.log_in(user, Proof::Password(PasswordHash::of(password)))
     else {
-        context.front.denials.record(Refusal::of_login(user), context.state.client.line());
+        context.front.denials.record(Refusal::failed_login(user), context.state.client.line());
         let message = "invalid username-password pair or user is disabled.";
         return Err(CommandError::with_code("WRONGPASS", message));
     };

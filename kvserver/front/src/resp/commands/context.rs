@@ -21,11 +21,11 @@ use crate::resp::libraries::Need;
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::cluster_query::ClusterQuery;
 use crate::resp::server_state::monitor::Monitor;
 use crate::resp::server_state::question::{Findings, Question};
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::subscriptions::{Subscriber, Topic};
-use crate::resp::server_state::survey::Survey;
 use crate::resp::server_state::tracker::Tracker;
 use crate::resp::server_state::users::Login;
 
@@ -62,7 +62,7 @@ pub(crate) enum Handler {
     /// Like `Local`, once the node has caught up with the leader. The reply cannot be turned off.
     Subscription(LocalHandler),
     /// Like `Local`, once the other nodes have answered the question.
-    Survey(QuestionOf, LocalHandler),
+    ClusterQuery(QuestionOf, LocalHandler),
 }
 
 /// The default values for a row of the command table.
@@ -86,7 +86,7 @@ impl Context<'_> {
         | Handler::Select(function)
         | Handler::Unqueued(function)
         | Handler::Subscription(function)
-        | Handler::Survey(_, function)
+        | Handler::ClusterQuery(_, function)
         | Handler::ConfigGet(function)) = command.handler
         else {
             unreachable!("{} needs the store", command.name)
@@ -110,7 +110,7 @@ impl Context<'_> {
         (result, took)
     }
 
-    /// The answers of all nodes to the question of a [`Handler::Survey`], beginning with this node's.
+    /// The answers of all nodes to the question of a [`Handler::ClusterQuery`], beginning with this node's.
     pub(in crate::resp) fn ask_all(
         &self,
         ask: QuestionOf,
@@ -123,16 +123,16 @@ impl Context<'_> {
     }
 
     fn findings_of_others(&self, question: Question) -> Option<Findings> {
-        let survey = self.state.survey.as_ref()?;
-        if let Some(findings) = survey.findings(&question) {
+        let cluster_query = self.state.cluster_query.as_ref()?;
+        if let Some(findings) = cluster_query.findings(&question) {
             return Some(findings);
         }
 
-        // Inside a transaction, the survey only counted the affected targets (a *rehearsal*). The
+        // Inside a transaction, the cluster query only counted the affected targets (a *rehearsal*). The
         // action is sent now, without waiting for its result.
-        let rehearsed = survey.findings(&question.clone().rehearsal())?;
+        let rehearsed = cluster_query.findings(&question.clone().rehearsal())?;
         if rehearsed.count > 0 {
-            self.front.surveys.begin([question].into(), Waker::noop().clone());
+            self.front.cluster_queries.begin([question].into(), Waker::noop().clone());
         }
         Some(rehearsed)
     }
@@ -190,8 +190,8 @@ pub(crate) struct ClientState {
     /// elements. So a scheduler may push the job that it has just removed, and a worker may record the job that it has
     /// just popped.
     consumes_until: Option<Instant>,
-    /// The survey for the present command.
-    pub(in crate::resp) survey: Option<Arc<Survey>>,
+    /// The cluster query for the present command.
+    pub(in crate::resp) cluster_query: Option<Arc<ClusterQuery>>,
     /// Whether the last blocking command found data immediately.
     pub(crate) expects_data: bool,
     /// Whether the connection is closed once the replies so far are sent.
@@ -229,7 +229,7 @@ impl ClientState {
             consumes_until: None,
             resends_at_switch,
             awaited_kills: None,
-            survey: None,
+            cluster_query: None,
             expects_data: false,
             is_closing: false,
             settings_changes: front.store.settings_changes(),
@@ -296,7 +296,7 @@ impl ClientState {
     pub(crate) fn subscribes_to(&self, message: &Message, pattern: Option<&Bytes>) -> bool {
         let (topic, name) = match pattern {
             Some(pattern) => (Topic::Pattern, pattern),
-            None => (Topic::of_channel(message.is_sharded), &message.channel),
+            None => (Topic::for_channel(message.is_sharded), &message.channel),
         };
         self.subscriber.as_ref().is_some_and(|it| it.names(topic).contains(name))
     }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use oarlock_keyspace::Level;
 
-use super::context::Handler::Survey;
+use super::context::Handler::ClusterQuery;
 use super::prelude::*;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
@@ -20,7 +20,7 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     group: Group::Server,
     arity: Exactly(1),
     flags: &[Admin, NoScript, Loading, Stale],
-    handler: Survey(question, monitor),
+    handler: ClusterQuery(question, monitor),
     ..DEFAULTS
 }];
 
@@ -28,14 +28,14 @@ pub(super) static COMMANDS: &[Command] = &[Command {
 fn monitor(Context { front, state, .. }: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     state.client.handle_for_pushes()?;
     state.monitor.get_or_insert_with(|| {
-        Box::new(Monitor::new(&state.client, Arc::clone(&front.taps), Instant::now()))
+        Box::new(Monitor::new(&state.client, Arc::clone(&front.monitor_buffers), Instant::now()))
     });
     state.client.update(|details| details.is_monitor = true);
     Ok(Reply::ok())
 }
 
 /// The first fan-out query makes the other nodes start recording commands for this monitor (it
-/// opens their *taps*).
+/// opens their buffers).
 fn question(_: &FrontEnd, client: &Client, _: Args<'_>) -> CommandResult<Question> {
     Ok(Question::Commands { monitor: client.id })
 }

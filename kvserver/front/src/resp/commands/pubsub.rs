@@ -9,7 +9,7 @@ use oarlock_keyspace::{Bytes, KEY_BYTES_MAX, Level, Op, OpError, PATTERN_BYTES_M
 
 use super::command::help;
 use super::context::ClientState;
-use super::context::Handler::{Subscription, Survey};
+use super::context::Handler::{ClusterQuery, Subscription};
 use super::prelude::*;
 use crate::resp::libraries::Need;
 use crate::resp::server_state::FrontEnd;
@@ -92,7 +92,7 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Lists the channels that have subscribers, all or by a pattern",
         since: "2.8.0",
         arity: AtLeast(2),
-        handler: Survey(channels_question, channels),
+        handler: ClusterQuery(channels_question, channels),
         ..PUBSUB
     },
     Command {
@@ -100,7 +100,7 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Lists the shard channels that have subscribers, all or by a pattern",
         since: "7.0.0",
         arity: AtLeast(2),
-        handler: Survey(channels_question, channels),
+        handler: ClusterQuery(channels_question, channels),
         ..PUBSUB
     },
     Command {

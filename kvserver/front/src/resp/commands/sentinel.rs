@@ -229,7 +229,7 @@ pub(super) fn master_line(context: &Context<'_>) -> String {
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`. redis-rb asks the next Sentinel after nil, but not after an error.
 fn master_address(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    let Ok(view) = SentinelView::of_fit_node(context, args.take()?) else {
+    let Ok(view) = SentinelView::for_master(context, args.take()?) else {
         return Ok(Reply::NullArray);
     };
     let master = view.refer()?;
@@ -239,7 +239,7 @@ fn master_address(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResul
 /// `SENTINEL MASTER name`. node-redis asks the next Sentinel only after an error.
 fn master(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let name = args.take()?;
-    let view = SentinelView::of_fit_node(context, name)?;
+    let view = SentinelView::for_master(context, name)?;
     Ok(describe_master(view.refer()?, name, "master", &view))
 }
 
@@ -302,7 +302,7 @@ fn sentinels(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 
 /// `SENTINEL FAILOVER name`
 fn failover(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    SentinelView::of_fit_node(context, args.take()?)?;
+    SentinelView::for_master(context, args.take()?)?;
     if !context.front.master.request_change() {
         let message = "no other node is fit to be the master; see `oarlock health`";
         return Err(CommandError::with_code("NOGOODSLAVE", message));

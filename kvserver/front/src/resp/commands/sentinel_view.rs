@@ -35,7 +35,7 @@ impl<'a> SentinelView<'a> {
     }
 
     /// The view for a client that asks for the master `name`. Fails if this node names none.
-    pub(super) fn of_fit_node(context: &'a Context<'_>, name: &Bytes) -> CommandResult<Self> {
+    pub(super) fn for_master(context: &'a Context<'_>, name: &Bytes) -> CommandResult<Self> {
         context.front.master.note_name(name);
         let view = Some(Self::of(context.front, &context.state.client)).filter(Self::is_fit);
         view.ok_or_else(|| CommandError::with_code("MASTERDOWN", NAMES_NO_MASTER))

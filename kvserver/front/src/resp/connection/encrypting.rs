@@ -23,7 +23,7 @@ impl ClientSocket {
 
     /// Whether the connection has begun a handshake or must make one, and has not completed it.
     pub(in crate::resp) fn owes_handshake(&self) -> bool {
-        let is_required = self.arrival.entrance.requires_tls();
+        let is_required = self.arrival.address_kind.requires_tls();
         matches!(self.phase, Phase::Detecting { .. })
             && self.tls.as_ref().map_or(is_required, |tls| tls.is_handshaking())
     }

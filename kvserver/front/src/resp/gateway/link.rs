@@ -13,8 +13,8 @@ use oarlock_rpc::{ReplySlot, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
-use super::rights::{GatewayUser, may_subscribe};
-use super::role::{HOME_COMMANDS, HomeCommand};
+use super::permissions::{GatewayUser, may_subscribe};
+use super::role::{FORWARDED_COMMANDS, ForwardedCommand};
 use crate::resp::commands::table::front_end_command_of;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::gateways::{GatewayProfile, Presence};
@@ -27,7 +27,7 @@ use crate::status::NodeStatus;
 const COMMANDS_MAX: usize = 64;
 
 /// A command, with the login that executes it, the gateway that has sent it, and the slot for its reply.
-type Errand = (HomeCommand, Login, Weak<Presence>, ReplySlot);
+type QueuedCommand = (ForwardedCommand, Login, Weak<Presence>, ReplySlot);
 
 /// The node's side of one connection.
 pub struct GatewayLink {
@@ -40,15 +40,15 @@ pub struct GatewayLink {
     presence: Mutex<Weak<Presence>>,
     /// The queue of the thread that executes the gateway's cluster-wide commands. The first such command starts that
     /// thread.
-    errands: Mutex<Option<Sender<Errand>>>,
+    command_queue: Mutex<Option<Sender<QueuedCommand>>>,
 }
 
 impl GatewayLink {
     /// Creates the state for a connection from `address`. `claim` has the credentials from its handshake.
     pub fn new(front: Arc<FrontEnd>, claim: Claim<'_>, address: SocketAddr) -> Arc<Self> {
         let (name, proof) = claim.name_and_proof();
-        let (presence, errands) = Default::default();
-        Arc::new(Self { front, name: name.to_owned(), proof, address, presence, errands })
+        let (presence, command_queue) = Default::default();
+        Arc::new(Self { front, name: name.to_owned(), proof, address, presence, command_queue })
     }
 
     /// Authenticates the gateway, and returns its user. If this node's copy of the ACL may be stale, starts a refresh
@@ -120,28 +120,29 @@ impl GatewayLink {
         reply.complete(codec::encode(&is_taken).ok());
     }
 
-    /// Executes a cluster-wide command for which this node is the gateway's coordinator (*home*). The reply is in the
+    /// Executes a cluster-wide command for which this node is the gateway's coordinator. The reply is in the
     /// Redis protocol.
     pub fn execute(&self, user: GatewayUser, args: &[u8], reply: ReplySlot) {
-        let Ok(command) = codec::decode::<HomeCommand>(args) else { return };
+        let Ok(command) = codec::decode::<ForwardedCommand>(args) else { return };
         if command.words.is_empty()
             || !front_end_command_of(&command.words)
-                .is_some_and(|name| HOME_COMMANDS.contains(&name))
+                .is_some_and(|name| FORWARDED_COMMANDS.contains(&name))
         {
             return;
         }
 
         let presence = self.presence.lock().clone();
-        let mut errands = self.errands.lock();
-        if errands.is_none() {
+        let mut command_queue = self.command_queue.lock();
+        if command_queue.is_none() {
             let (sender, receiver) = bounded(COMMANDS_MAX);
             let front = Arc::clone(&self.front);
-            let run = move || receiver.iter().for_each(|errand| run_errand(&front, errand));
-            *errands = Thread::optional("resp-home").spawn_detached(run).ok().map(|()| sender);
+            let run = move || receiver.iter().for_each(|queued| execute_queued(&front, queued));
+            *command_queue =
+                Thread::optional("resp-home").spawn_detached(run).ok().map(|()| sender);
         }
-        if let Some(errands) = &*errands {
+        if let Some(command_queue) = &*command_queue {
             // If the queue is full, the call gets no reply, and the gateway retries it.
-            _ = errands.try_send((command, user.login, presence, reply));
+            _ = command_queue.try_send((command, user.login, presence, reply));
         }
     }
 
@@ -168,7 +169,7 @@ impl Drop for GatewayLink {
 /// Executes a gateway's command with the same checks as for any client.
 ///
 /// `PUBSUB` gets no reply until the gateway has announced all its subscribers, because the counts would be wrong.
-fn run_errand(front: &Arc<FrontEnd>, (command, mut login, presence, reply): Errand) {
+fn execute_queued(front: &Arc<FrontEnd>, (command, mut login, presence, reply): QueuedCommand) {
     let counts_subscribers = command.words[0].eq_ignore_ascii_case(b"pubsub");
     let may_answer =
         || !counts_subscribers || presence.upgrade().is_some_and(|it| it.has_announced_all());

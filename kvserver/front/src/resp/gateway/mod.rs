@@ -7,19 +7,19 @@
 //! |---|---|---|
 //! | `link` | at a node | one connection of a gateway: its login, its entry in the client list, and its commands |
 //! | `memory` | at a node | keeps the calls and replies of gateways within the clients' memory |
-//! | `rights` | at a node | what the gateway's user may send and hear |
+//! | `permissions` | at a node | what the gateway's user may send and hear |
 //! | `role` | at the gateway | how its front end differs from that of a node |
 //! | `own_clients` | at the gateway | announces, wakes and kills its clients |
 
 mod link;
 mod memory;
 mod own_clients;
-mod rights;
+mod permissions;
 mod role;
 
 pub use link::GatewayLink;
-pub use rights::{Checked, GatewayUser};
-pub use role::HomeCommand;
+pub use permissions::{Checked, GatewayUser};
+pub use role::ForwardedCommand;
 
 pub use super::server_state::gateways::{ConnectedGateway, GatewayProfile};
 pub use super::server_state::users::is_read_of_users;

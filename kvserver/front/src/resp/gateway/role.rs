@@ -1,7 +1,7 @@
 //! What a gateway's front end does differently from that of a node.
 //!
 //! To its clients, a gateway is one standalone server. It cannot answer commands about the whole cluster itself, so it
-//! forwards them to its *home*: one of the nodes, which executes them as the gateway's user.
+//! forwards them to its *coordinator*: one of the nodes, which executes them as the gateway's user.
 
 use std::sync::Arc;
 use std::task::Wake;
@@ -13,7 +13,7 @@ use oarlock_keyspace::{Bytes, Protocol};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-use super::rights::may_subscribe;
+use super::permissions::may_subscribe;
 use crate::error::ExecuteError;
 use crate::resp::Store;
 use crate::resp::server_state::clients::Client;
@@ -23,9 +23,9 @@ use crate::resp::server_state::subscriptions::{Subscriptions, Topic};
 use crate::resp::server_state::users::Login;
 use crate::resp::server_state::{FrontEnd, RespOptions, error_reply};
 
-/// The commands that a gateway forwards to its coordinator (*home*). Each must be safe to repeat, because the gateway
+/// The commands that a gateway forwards to its coordinator. Each must be safe to repeat, because the gateway
 /// retries it if the coordinator fails.
-pub(super) const HOME_COMMANDS: [&str; 15] = [
+pub(super) const FORWARDED_COMMANDS: [&str; 15] = [
     "acl|dryrun",
     "acl|getuser",
     "acl|list",
@@ -45,35 +45,35 @@ pub(super) const HOME_COMMANDS: [&str; 15] = [
 
 /// A forwarded command, with the protocol version for its reply.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct HomeCommand {
+pub struct ForwardedCommand {
     pub(super) words: Vec<Bytes>,
     pub(super) protocol: Protocol,
 }
 
-impl Wire for HomeCommand {
+impl Wire for ForwardedCommand {
     const MAX_BYTES: usize = 2 << 20;
 }
 
-/// Takes the encoded reply to a [`HomeCommand`], and must not block.
-type OnHomeReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
+/// Takes the encoded reply to a [`ForwardedCommand`], and must not block.
+type OnForwardedReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
 /// The role of a gateway's front end. `F` forwards a command to the coordinator.
 struct GatewayRole<F>(F);
 
 impl FrontEnd {
-    /// The front end of a gateway. `send_home` must not block.
+    /// The front end of a gateway. `send_to_coordinator` must not block.
     #[doc(hidden)]
     pub fn for_gateway(
         store: Arc<dyn Store>,
         options: RespOptions,
-        send_home: impl Fn(HomeCommand, OnHomeReply) + Send + Sync + 'static,
+        send_to_coordinator: impl Fn(ForwardedCommand, OnForwardedReply) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let role = Box::new(GatewayRole(send_home));
+        let role = Box::new(GatewayRole(send_to_coordinator));
         Self::with_role(store, options, role, Subscriptions::counted_by_nodes())
     }
 }
 
-impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
+impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRole<F> {
     fn check_is_served(&self, group: Group) -> CommandResult<()> {
         if group == Group::Sentinel {
             let message =
@@ -96,7 +96,7 @@ impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
         protocol: Protocol,
         client: &Arc<Client>,
     ) -> Option<Receiver<Piece>> {
-        if !HOME_COMMANDS.contains(&name) {
+        if !FORWARDED_COMMANDS.contains(&name) {
             return None;
         }
 
@@ -108,7 +108,7 @@ impl<F: Fn(HomeCommand, OnHomeReply) + Send + Sync> Role for GatewayRole<F> {
             _ = sender.send(Piece::Last(reply));
             client.wake();
         };
-        self.0(HomeCommand { words: arguments.to_vec(), protocol }, Box::new(on_reply));
+        self.0(ForwardedCommand { words: arguments.to_vec(), protocol }, Box::new(on_reply));
         Some(receiver)
     }
 

@@ -128,13 +128,13 @@ impl Chooser {
 
         let master = self.naming.map(|naming| naming.node);
         let progress = master.and_then(|master| self.nodes.get(&master));
-        let must_go = progress.is_none_or(|progress| self.must_go(progress));
+        let must_be_replaced = progress.is_none_or(|progress| self.must_be_replaced(progress));
         let needs_notice = progress.is_some_and(|progress| self.answers(progress))
             && self.notice_in.is_none_or(|round| round == self.round);
 
         // The leader prefers itself as the successor, which saves clients a network hop.
         let candidates = self.fit_nodes().into_iter().filter(|node| Some(*node) != master);
-        let successor = candidates.min_by_key(|node| *node != self.me).filter(|_| must_go);
+        let successor = candidates.min_by_key(|node| *node != self.me).filter(|_| must_be_replaced);
 
         self.notice_in = (successor.is_some() && needs_notice).then_some(self.round);
         let inherited = master.filter(|_| !self.has_decided);
@@ -146,7 +146,7 @@ impl Chooser {
         }
     }
 
-    fn must_go(&self, master: &Progress) -> bool {
+    fn must_be_replaced(&self, master: &Progress) -> bool {
         // A partitioned leader also sees the master as down. So the master counts as dead only if a
         // majority of nodes has replied more recently than it.
         let is_witness = |it: &&Progress| !it.is_down && it.answered_in > master.answered_in;

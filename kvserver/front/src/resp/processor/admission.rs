@@ -53,40 +53,39 @@ impl UserCheck {
     /// Fails unless the client is permitted to execute `command`, according to a sufficiently recent ACL.
     pub(super) fn admit(
         &mut self,
-        applicant: &Applicant<'_>,
+        context: &ClientContext<'_>,
         command: &Command,
         arguments: &mut Arguments,
     ) -> Result<(), NotAdmitted> {
-        let is_current = applicant.are_users_current && !awaits_read(applicant.state);
+        let is_current = context.are_users_current && !awaits_read(context.state);
         let checked =
-            applicant.state.login.as_ref().map(|login| login.user.check(command, arguments));
+            context.state.login.as_ref().map(|login| login.user.check(command, arguments));
 
-        let store = &applicant.front.store;
-        let is_doubtful = !is_current && (applicant.reaches_store(command) || store.has_leader());
+        let store = &context.front.store;
+        let is_doubtful = !is_current && (context.reaches_store(command) || store.has_leader());
         let gives_password = credentials_in(command, arguments).is_some() && store.may_lag();
         let needs_read = is_doubtful
             || (gives_password && store.has_leader())
             || matches!(checked, Some(Err(_)))
-            || (checked.is_none() && applicant.state.client.certificate_name().is_some())
+            || (checked.is_none() && context.state.client.certificate_name().is_some())
             || (checked.is_some() && (acl::shows_users(command) || reveals_data(command)))
-            || applicant.is_failing_login(command, arguments);
-        let follows_change = self.changes_users && !applicant.pipeline.commands.is_empty();
-        if follows_change || (needs_read && !self.has_tried(applicant.parser)) {
+            || context.is_failing_login(command, arguments);
+        let follows_change = self.changes_users && !context.pipeline.commands.is_empty();
+        if follows_change || (needs_read && !self.has_tried(context.parser)) {
             return Err(NotAdmitted::Yet);
         }
 
         let needs_users = !is_current || (needs_read && reveals_data(command));
-        if needs_users && let Some(error) = self.error_without_users(applicant, command, arguments)
-        {
+        if needs_users && let Some(error) = self.error_without_users(context, command, arguments) {
             return Err(NotAdmitted::WithoutUsers(error));
         }
         let result = match checked {
             None if !command.has(Flag::NoAuth) => {
                 Err(CommandError::with_code("NOAUTH", "Authentication required."))
             }
-            Some(Err(denial)) => Err(applicant.record_denial(command, &denial)),
+            Some(Err(denial)) => Err(context.record_denial(command, &denial)),
             _ if command.name == "acl|setuser" => {
-                acl::setuser::prepare(applicant.front, &COMMANDS, arguments)
+                acl::setuser::prepare(context.front, &COMMANDS, arguments)
             }
             _ => Ok(()),
         };
@@ -102,19 +101,19 @@ impl UserCheck {
     /// The error for a command that must not be checked against a possibly stale ACL, if the read has failed.
     fn error_without_users(
         &self,
-        applicant: &Applicant<'_>,
+        context: &ClientContext<'_>,
         command: &Command,
         arguments: &[Bytes],
     ) -> Option<CommandError> {
-        let error = self.read_error.clone().filter(|_| self.has_tried(applicant.parser))?;
+        let error = self.read_error.clone().filter(|_| self.has_tried(context.parser))?;
 
-        if applicant.reaches_store(command) {
+        if context.reaches_store(command) {
             // A request of a rejected pipeline gets the error by itself, and is not sent.
-            let makes_request = match (command.handler, &applicant.state.transaction) {
+            let makes_request = match (command.handler, &context.state.transaction) {
                 (Handler::Exec, Some(transaction)) => !transaction.ops.is_empty(),
                 (handler, _) => matches!(handler, Handler::Data(_) | Handler::Watch),
             };
-            let is_rejected = makes_request && applicant.is_in_rejected_pipeline();
+            let is_rejected = makes_request && context.is_in_rejected_pipeline();
             return (!is_rejected).then_some(error);
         }
 
@@ -124,10 +123,10 @@ impl UserCheck {
 
         // Clients give up after `WRONGPASS`, but the leader might have accepted this password.
         let (name, _) = credentials_in(command, arguments)?;
-        let users = &applicant.front.users;
+        let users = &context.front.users;
         let has_only_own = users.own_password().is_some() && users.stored().is_empty();
         let is_sure = has_only_own && name == DEFAULT_USER.as_bytes();
-        (!is_sure && applicant.is_failing_login(command, arguments)).then_some(error)
+        (!is_sure && context.is_failing_login(command, arguments)).then_some(error)
     }
 
     /// Begins a read of the users, which will hold for the first `fed` bytes of the client's input.
@@ -200,7 +199,7 @@ fn awaits_read(state: &ClientState) -> bool {
 }
 
 /// The state of a client, just after its command was parsed.
-pub(super) struct Applicant<'a> {
+pub(super) struct ClientContext<'a> {
     pub(super) front: &'a FrontEnd,
     /// Whether this node's users were current before the client's login was last reviewed.
     pub(super) are_users_current: bool,
@@ -210,7 +209,7 @@ pub(super) struct Applicant<'a> {
     pub(super) pipeline: &'a PipelineBuilder,
 }
 
-impl Applicant<'_> {
+impl ClientContext<'_> {
     /// Whether `command` reads or changes data now, or begins to get messages.
     fn reaches_store(&self, command: &Command) -> bool {
         match command.handler {
@@ -236,7 +235,8 @@ impl Applicant<'_> {
     /// Notes a denial for `ACL LOG`, and returns its error.
     fn record_denial(&self, command: &Command, denial: &Denial) -> CommandError {
         let user = &self.state.login.as_ref().expect("only a user is denied").user;
-        let refusal = Refusal::of_command(user.name(), denial, self.state.transaction.is_some());
+        let refusal =
+            Refusal::denied_command(user.name(), denial, self.state.transaction.is_some());
         // Libraries try this command on each connection. Redis 7.4 does not know it, and so logs nothing.
         if command.name != "client|maint_notifications" {
             self.front.denials.record(refusal, self.state.client.line());

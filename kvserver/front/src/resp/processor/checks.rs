@@ -12,7 +12,7 @@ use oarlock_keyspace::commands::{
     Args, Arguments, CommandError, DataCommand, WaitingCall, level_of_change,
 };
 
-use super::admission::{Applicant, NotAdmitted, UserCheck};
+use super::admission::{ClientContext, NotAdmitted, UserCheck};
 use super::back_pressure::WriteAllowance;
 use super::client_pause;
 use super::failover::{self, Failover};
@@ -113,7 +113,7 @@ impl Checks<'_> {
         if matches!(route, Route::Alone) {
             self.check_is_not_abandoned(command)?;
             self.wait_for_catch_up(command)?;
-            self.wait_for_survey(command)?;
+            self.wait_for_cluster_query(command)?;
             self.wait_for_naming(command)?;
             self.check_may_act_as_sentinel(command)?;
         }
@@ -159,14 +159,14 @@ impl Checks<'_> {
     fn check_permissions(&mut self, command: &mut ParsedCommand) -> Verdict {
         let is_subscription = is_subscription(command.row);
         let refuses_subscription = is_subscription && NodeMistake::RefusesSubscriptions.is_made();
-        let applicant = Applicant {
+        let context = ClientContext {
             front: self.front,
             are_users_current: self.are_users_current && !refuses_subscription,
             state: self.state,
             parser: self.parser,
             pipeline: self.pipeline,
         };
-        match self.users.admit(&applicant, command.row, &mut command.arguments) {
+        match self.users.admit(&context, command.row, &mut command.arguments) {
             Ok(()) => Ok(()),
             Err(NotAdmitted::Yet) => wait_if(true, Reason::Users),
             // The read has failed for an earlier command. If it fails for this one too, the connection is closed.
@@ -274,11 +274,11 @@ impl Checks<'_> {
         wait_if_some(must_wait.then(|| self.now + ATTEMPT_MAX), Reason::CatchUp)
     }
 
-    fn wait_for_survey(&self, command: &ParsedCommand) -> Verdict {
-        let must_wait = self.state.survey.is_none()
-            && !survey_questions(self.front, self.state, command).is_empty()
+    fn wait_for_cluster_query(&self, command: &ParsedCommand) -> Verdict {
+        let must_wait = self.state.cluster_query.is_none()
+            && !questions_for_nodes(self.front, self.state, command).is_empty()
             && self.front.other_node_count() > 0;
-        wait_if_some(must_wait.then(|| self.now + PATIENCE), Reason::Survey)
+        wait_if_some(must_wait.then(|| self.now + PATIENCE), Reason::ClusterQuery)
     }
 
     fn wait_for_naming(&self, command: &ParsedCommand) -> Verdict {
@@ -289,7 +289,7 @@ impl Checks<'_> {
     }
 
     fn check_may_act_as_sentinel(&self, command: &ParsedCommand) -> Verdict {
-        if failover::turns_away(self.front, self.state, command.row) {
+        if failover::closes_sentinel_connection(self.front, self.state, command.row) {
             Err(Stop::Close)
         } else {
             Ok(())
@@ -299,17 +299,17 @@ impl Checks<'_> {
 
 /// What the other nodes must be asked before `command` is executed. A command with wrong arguments has no question,
 /// and gets its error when it is executed.
-pub(super) fn survey_questions(
+pub(super) fn questions_for_nodes(
     front: &FrontEnd,
     state: &ClientState,
     command: &ParsedCommand,
 ) -> BTreeSet<Question> {
     let question_of = |row: &Command, arguments: &Arguments| {
-        let Handler::Survey(ask, _) = row.handler else { return None };
+        let Handler::ClusterQuery(ask, _) = row.handler else { return None };
         let question = ask(front, &state.client, Args::new(row, arguments));
         question.ok().filter(|it| !it.is_only_about(&front.clients))
     };
-    // The transaction may yet fail, so its survey must have no effect.
+    // The transaction may yet fail, so its cluster query must have no effect.
     let rehearsal_of = |queued: &Queued| {
         let Queued::Local(id, arguments) = queued else { return None };
         question_of(&COMMANDS.rows()[usize::from(*id)], arguments).map(Question::rehearsal)

@@ -173,7 +173,11 @@ pub(super) fn is_naming_settled(front: &FrontEnd, state: &ClientState, now: Inst
 
 /// Whether the connection is closed at `command`, so that the client tries the next Sentinel. Lettuce does so only if
 /// its handshake fails. No reply to the query for the address makes both redis-rb and Redisson do so.
-pub(super) fn turns_away(front: &FrontEnd, state: &ClientState, command: &Command) -> bool {
+pub(super) fn closes_sentinel_connection(
+    front: &FrontEnd,
+    state: &ClientState,
+    command: &Command,
+) -> bool {
     tries_sentinel(state, command) && !is_fit(front)
 }
 

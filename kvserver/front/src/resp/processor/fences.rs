@@ -112,7 +112,7 @@ impl Fences {
 
         let keys = writes().flat_map(keys_of);
         let flushes = || writes().any(|op| scope_of(op) == Ok(Scope::AllKeys));
-        if has_own_reason || caches.would_tell(keys, own_id) || flushes() {
+        if has_own_reason || caches.would_invalidate(keys, own_id) || flushes() {
             let slot_of =
                 |op| if let Ok(Scope::Slot(slot)) = scope_of(op) { Some(slot) } else { None };
             let slots: Option<Vec<u16>> = writes().map(slot_of).collect();

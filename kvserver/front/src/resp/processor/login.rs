@@ -113,12 +113,12 @@ fn may_go_on_waiting(front: &FrontEnd, state: &ClientState, blocked: Option<&Wai
         let mut names = state.subscriber.iter().flat_map(|subscriber| subscriber.names(topic));
         names.all(|name| front.role.may_keep_subscription(login, topic, name))
     };
-    let may_give = |name: &[u8]| COMMANDS.find(name).is_some_and(|it| user.check(it, &[]).is_ok());
+    let may_run = |name: &[u8]| COMMANDS.find(name).is_some_and(|it| user.check(it, &[]).is_ok());
     let awaits_file = state.wants_only_file && state.background_reply.is_some();
 
     [Topic::Channel, Topic::Pattern, Topic::ShardChannel].into_iter().all(may_get)
-        && (state.monitor.is_none() || may_give(b"monitor"))
-        && (!awaits_file || may_give(b"sync"))
+        && (state.monitor.is_none() || may_run(b"monitor"))
+        && (!awaits_file || may_run(b"sync"))
         && blocked.is_none_or(|call| user.authorize(&mut call.plan(Attempt::Take).op).is_ok())
 }
 

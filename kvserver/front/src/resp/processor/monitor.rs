@@ -6,7 +6,7 @@ use std::time::Instant;
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::Flag;
 
-use crate::listeners::taps::line_of;
+use crate::listeners::monitor_buffers::line_of;
 use crate::resp::commands::context::{ClientState, Command, Handler};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::subscriptions::queue_bytes_max;
@@ -32,8 +32,9 @@ impl MonitorFeed {
         arguments: &[Bytes],
     ) {
         let client = &state.client;
-        let is_shown =
-            front.taps.are_open() && !command.has(Flag::Admin) && !client.is_at_sentinel();
+        let is_shown = front.monitor_buffers.are_open()
+            && !command.has(Flag::Admin)
+            && !client.is_at_sentinel();
         let line = is_shown.then(|| line_of(command.name, arguments, state.db, &client.addr));
         let Some(transaction) = &state.transaction else {
             self.clear();
@@ -72,7 +73,7 @@ impl MonitorFeed {
 
 fn show(front: &FrontEnd, lines: impl IntoIterator<Item = Bytes>) {
     for line in lines {
-        front.taps.show(&line, queue_bytes_max(&front.memory), Instant::now());
+        front.monitor_buffers.show(&line, queue_bytes_max(&front.memory), Instant::now());
     }
 }
 
@@ -91,8 +92,10 @@ pub(super) fn write_lines(
         return Err("this node's copy of the ACL may be stale");
     }
 
-    let surveys = (front.other_node_count() > 0).then_some(&front.surveys);
-    for line in monitor.fetch(surveys, now).ok_or("commands arrive faster than it can read them")? {
+    let cluster_queries = (front.other_node_count() > 0).then_some(&front.cluster_queries);
+    for line in
+        monitor.fetch(cluster_queries, now).ok_or("commands arrive faster than it can read them")?
+    {
         out.extend_from_slice(&line);
     }
     Ok(())

@@ -2,8 +2,10 @@
 //!
 //! A connection is suspended while it waits, or while its request is at the store.
 //!
-//! - [`hold`](CommandProcessor::hold) begins a wait, and [`end_wait_if_over`](CommandProcessor::end_wait_if_over) ends it.
-//! - [`send`](CommandProcessor::send) puts a request in flight, and [`answer`](CommandProcessor::answer) takes its result.
+//! - [`hold`](CommandProcessor::hold) begins a wait, and [`end_wait_if_over`](CommandProcessor::end_wait_if_over) ends
+//!   it.
+//! - [`send`](CommandProcessor::send) puts a request in flight, and [`answer`](CommandProcessor::answer) takes its
+//!   result.
 
 use std::mem;
 use std::task::Waker;
@@ -64,9 +66,9 @@ impl CommandProcessor {
             }
             Reason::Fence(point) => self.fences.begin_before(&command, point, front, state, parser),
             Reason::CatchUp => self.subscribing.begin_catch_up(front, state, parser, slice.now),
-            Reason::Survey => {
-                let questions = checks::survey_questions(front, state, &command);
-                state.survey = Some(front.surveys.begin(questions, state.waker()));
+            Reason::ClusterQuery => {
+                let questions = checks::questions_for_nodes(front, state, &command);
+                state.cluster_query = Some(front.cluster_queries.begin(questions, state.waker()));
             }
             _ => {}
         }
@@ -184,7 +186,7 @@ impl CommandProcessor {
             }
             Reason::Fence(_) => self.fences.outcome().is_some(),
             Reason::CatchUp => !self.subscribing.is_catching_up(),
-            Reason::Survey => state.survey.as_ref().is_none_or(|it| it.is_complete()),
+            Reason::ClusterQuery => state.cluster_query.as_ref().is_none_or(|it| it.is_complete()),
             Reason::Naming => failover::is_naming_settled(front, state, now),
             // The blocked command decides in its next step whether it sleeps again.
             Reason::Data => true,

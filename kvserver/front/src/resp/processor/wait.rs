@@ -7,10 +7,10 @@
 //!
 //! # The waits of a write
 //!
-//! A gateway has no Sentinel interface, makes no surveys, and forwards `CLIENT PAUSE` to a node. So `MasterSwitch`,
-//! `Naming`, `Survey` and `ClientPause` occur only at a node, and so do the two pauses in the row of `Data`. During a
-//! `CLIENT PAUSE`, a gateway's write waits in the sender instead. After each wait, the command is checked again from
-//! the start.
+//! A gateway has no Sentinel interface, makes no cluster queries, and forwards `CLIENT PAUSE` to a node. So
+//! `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node, and so do the two pauses in the row
+//! of `Data`. During a `CLIENT PAUSE`, a gateway's write waits in the sender instead. After each wait, the command is
+//! checked again from the start.
 //!
 //! | reason | the write waits until | if the client disconnects |
 //! |---|---|---|
@@ -29,21 +29,21 @@
 //! have popped or left, or a write brings enough elements for it too. During `CLIENT PAUSE`, a command that has found
 //! data or has not made its first attempt does not time out.
 //!
-//! If clients have no other address to try, as at a gateway, a blocking command also waits through an outage. It repeats
-//! a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
+//! If clients have no other address to try, as at a gateway, a blocking command also waits through an outage. It
+//! repeats a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
 //!
 //! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of them: `Fence`
-//! before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1 s), `CatchUp`, `Survey`, `Naming`,
-//! `Kills` and `BackgroundReply`. The last also covers the commands that a gateway forwards to a node, such as
-//! `ACL LIST`. `Kills` also withholds earlier replies that have not been sent. A disconnection during `BackgroundReply`
-//! closes the connection, which drops the commands behind it. During `CatchUp`, that happens only if the current
-//! attempt fails or takes more than 2.5 s. If it succeeds, those commands continue.
+//! before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1 s), `CatchUp`, `ClusterQuery`,
+//! `Naming`, `Kills` and `BackgroundReply`. The last also covers the commands that a gateway forwards to a node, such
+//! as `ACL LIST`. `Kills` also withholds earlier replies that have not been sent. A disconnection during
+//! `BackgroundReply` closes the connection, which drops the commands behind it. During `CatchUp`, that happens only if
+//! the current attempt fails or takes more than 2.5 s. If it succeeds, those commands continue.
 //!
 //! # Disconnection
 //!
-//! In the table, "it continues" means that the disconnection alone does not cancel the write, because a script may close
-//! its side of the connection and still read the replies. `serving::late_writes` then refuses the write if it has waited
-//! for too long. That module also lists the waits of the socket itself.
+//! In the table, "it continues" means that the disconnection alone does not cancel the write, because a script may
+//! close its side of the connection and still read the replies. `serving::late_writes` then refuses the write if it has
+//! waited for too long. That module also lists the waits of the socket itself.
 //!
 //! `is_ending` means that no more input will come: the client has closed its side, or the node has stopped reading.
 //! `is_closing` means that the node closes the connection once the replies so far are sent.
@@ -109,7 +109,7 @@ pub(super) enum Reason {
     /// without limit, unless the client has disconnected or would be better served by another node.
     CatchUp,
     /// A command about all clients waits for the replies of the other nodes, and times out after 1 s.
-    Survey,
+    ClusterQuery,
     /// A Sentinel command waits for a new leader to name the master, and times out after 1 s.
     Naming,
     /// A blocking command sleeps between its attempts. It wakes when one of its keys is written, at `CLIENT UNBLOCK`,

@@ -214,7 +214,7 @@ impl Announcer {
     /// refuses this node's next announcement.
     pub(in crate::resp) fn on_first_announcement(&self, node: PeerId) {
         if let Some(heartbeat) = self.heartbeat.get() {
-            heartbeat.note_call_of(node);
+            heartbeat.note_call_from(node);
         }
         self.probe(node, |_| {});
     }

@@ -17,9 +17,9 @@ const RECENT_MAX: usize = 20;
 pub(in crate::resp) struct Audit(Mutex<VecDeque<(Instant, String)>>);
 
 impl Audit {
-    /// Logs that `user` at `address` has done this `deed`.
-    pub(in crate::resp) fn record(&self, user: &str, address: impl Display, deed: impl Display) {
-        let sentence = format!("user {} at {address} {deed}", user.escape_debug());
+    /// Logs that `user` at `address` has performed `action`.
+    pub(in crate::resp) fn record(&self, user: &str, address: impl Display, action: impl Display) {
+        let sentence = format!("user {} at {address} {action}", user.escape_debug());
         log::info!(target: AUDIT_TARGET, "{sentence}");
 
         let mut recent = self.0.lock();

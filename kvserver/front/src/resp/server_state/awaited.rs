@@ -33,7 +33,7 @@ const KEYS_MAX: usize = 64 << 10;
 
 /// A call to other nodes, queued for the exchange thread to send.
 pub(in crate::resp) enum PeerCall {
-    /// The [untold](AwaitedKeys::take_untold) keys, to all other nodes.
+    /// The [unannounced](AwaitedKeys::take_unannounced) keys, to all other nodes.
     Tell(Arc<Telling>),
     /// A barrier, to one node.
     Pass(PeerId, Arc<Barrier>),
@@ -107,7 +107,7 @@ impl AwaitedKeys {
         Weak::clone(last_telling)
     }
 
-    pub(in crate::resp) fn take_untold(&self) -> Vec<u64> {
+    pub(in crate::resp) fn take_unannounced(&self) -> Vec<u64> {
         self.own.lock().as_mut().map(|own| mem::take(&mut own.untold)).unwrap_or_default()
     }
 
@@ -138,8 +138,8 @@ impl AwaitedKeys {
     /// The other nodes at which clients wait for the key at `position`.
     pub(in crate::resp) fn nodes_awaiting(&self, position: u64) -> Vec<PeerId> {
         let of_others = self.of_others.read();
-        let of_key = of_others.range((position, PeerId(0))..=(position, PeerId(u64::MAX)));
-        of_key.map(|((_, node), _)| *node).collect()
+        let for_key = of_others.range((position, PeerId(0))..=(position, PeerId(u64::MAX)));
+        for_key.map(|((_, node), _)| *node).collect()
     }
 
     pub(in crate::resp) fn send(&self, call: PeerCall) {

@@ -18,7 +18,7 @@ use super::awaited::Telling;
 use super::tracker::{Mode, Tracking};
 use crate::listeners::invalidations::Invalidations;
 use crate::resp::event_queue::Hold;
-use crate::resp::event_queue::{ClientHandle, Entrance};
+use crate::resp::event_queue::{AddressKind, ClientHandle};
 use crate::resp::libraries::Need;
 
 /// Each node has a range of this many client ids.
@@ -44,7 +44,7 @@ pub(crate) struct Client {
     /// Set before the first command, if the connection uses TLS.
     pub(in crate::resp) tls: OnceLock<ClientTls>,
     /// Set before the first command, if the client has a handle.
-    pub(in crate::resp) entrance: OnceLock<Entrance>,
+    pub(in crate::resp) address_kind: OnceLock<AddressKind>,
     /// The invalidations that other clients have redirected to this one.
     pub(in crate::resp) redirected: Invalidations,
     details: Mutex<ClientDetails>,
@@ -126,7 +126,7 @@ impl Client {
 
     /// Whether the client has come to the Sentinel address.
     pub(in crate::resp) fn is_at_sentinel(&self) -> bool {
-        self.entrance.get().is_some_and(|entrance| entrance.is_sentinel())
+        self.address_kind.get().is_some_and(|address_kind| address_kind.is_sentinel())
     }
 
     pub(in crate::resp) fn is_subscriber(&self) -> bool {
@@ -360,7 +360,7 @@ impl Clients {
             connected: now,
             handle,
             tls: OnceLock::new(),
-            entrance: OnceLock::new(),
+            address_kind: OnceLock::new(),
             redirected: Invalidations::default(),
             details: Mutex::new(details),
             kills: Mutex::new(None),

@@ -33,7 +33,7 @@ pub(in crate::resp) struct Refusal {
 }
 
 impl Refusal {
-    pub(in crate::resp) fn of_login(user: &[u8]) -> Self {
+    pub(in crate::resp) fn failed_login(user: &[u8]) -> Self {
         Self {
             reason: LOGIN,
             is_in_transaction: false,
@@ -42,7 +42,7 @@ impl Refusal {
         }
     }
 
-    pub(in crate::resp) fn of_command(
+    pub(in crate::resp) fn denied_command(
         user: &str,
         denial: &Denial,
         is_in_transaction: bool,

@@ -216,7 +216,7 @@ impl Presence {
 
         for (subject, count) in counts {
             let (topic, name) = match subject {
-                Subject::Named { is_sharded, name } => (Topic::of_channel(is_sharded), name),
+                Subject::Named { is_sharded, name } => (Topic::for_channel(is_sharded), name),
                 Subject::Pattern(name) => (Topic::Pattern, name),
                 Subject::Channel(_) => continue,
             };
@@ -226,7 +226,7 @@ impl Presence {
             let fits = || {
                 key.1.len() <= PATTERN_BYTES_MAX
                     && self.subscribed_bytes.get() + bytes <= bytes_max
-                    && self.subscriptions.has_room_for_guests(topic)
+                    && self.subscriptions.has_room_for_gateway_subscription(topic)
             };
             let is_allowed = may_have(topic, &key.1);
             if !is_allowed && count > 0 {
@@ -251,7 +251,7 @@ impl Presence {
     fn change_count(&self, (topic, name): &(Topic, Bytes), before: u32, after: u32) {
         let bytes_of = |count| if count > 0 { subscription_bytes(*topic, name) } else { 0 };
         self.subscribed_bytes.replace(bytes_of(before), bytes_of(after));
-        self.subscriptions.change_guests(*topic, name, before, after);
+        self.subscriptions.change_gateway_subscribers(*topic, name, before, after);
     }
 }
 

@@ -8,44 +8,52 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::Bytes;
 
 use super::clients::Client;
+use super::cluster_query::{ClusterQueries, ClusterQuery};
 use super::question::Question;
-use super::survey::{Survey, Surveys};
-use crate::listeners::taps::Taps;
+use crate::listeners::monitor_buffers::MonitorBuffers;
 
 /// How often the other nodes are asked for their lines.
-const SURVEY_INTERVAL: Duration = Duration::from_millis(50);
+const QUERY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Dropping it closes its tap at this node.
+/// The state of one `MONITOR` client. Dropping it closes its buffer at this node.
 pub(in crate::resp) struct Monitor {
     id: u64,
     waker: Waker,
-    taps: Arc<Taps>,
-    survey: Option<Arc<Survey>>,
-    /// When the survey fails, or the next one begins.
+    monitor_buffers: Arc<MonitorBuffers>,
+    cluster_query: Option<Arc<ClusterQuery>>,
+    /// When the cluster query fails, or the next one begins.
     pub(in crate::resp) due_at: Instant,
 }
 
 impl Monitor {
-    pub(in crate::resp) fn new(client: &Arc<Client>, taps: Arc<Taps>, now: Instant) -> Self {
+    pub(in crate::resp) fn new(
+        client: &Arc<Client>,
+        monitor_buffers: Arc<MonitorBuffers>,
+        now: Instant,
+    ) -> Self {
         let waker = Waker::from(Arc::clone(client));
-        taps.read(client.id, Some(waker.clone()), now);
-        Self { id: client.id, waker, taps, survey: None, due_at: now }
+        monitor_buffers.read(client.id, Some(waker.clone()), now);
+        Self { id: client.id, waker, monitor_buffers, cluster_query: None, due_at: now }
     }
 
-    /// The new lines; `None` if a node has had no room for some. There are no `surveys` without other nodes.
+    /// The new lines; `None` if a node has had no room for some. There are no `cluster_queries` without other nodes.
     pub(in crate::resp) fn fetch(
         &mut self,
-        surveys: Option<&Surveys>,
+        cluster_queries: Option<&ClusterQueries>,
         now: Instant,
     ) -> Option<Vec<Bytes>> {
         let question = Question::Commands { monitor: self.id };
-        let mut lines = self.taps.read(self.id, None, now)?;
-        if let Some(survey) = self.survey.take_if(|it| it.is_complete() || it.deadline <= now) {
-            lines.extend(survey.findings(&question).filter(|it| it.count == 0)?.items);
-            self.due_at = now + SURVEY_INTERVAL;
+        let mut lines = self.monitor_buffers.read(self.id, None, now)?;
+        if let Some(cluster_query) =
+            self.cluster_query.take_if(|it| it.is_complete() || it.deadline <= now)
+        {
+            lines.extend(cluster_query.findings(&question).filter(|it| it.count == 0)?.items);
+            self.due_at = now + QUERY_INTERVAL;
         } else if self.due_at <= now {
-            self.survey = surveys.map(|it| it.begin([question].into(), self.waker.clone()));
-            self.due_at = self.survey.as_ref().map_or(now + SURVEY_INTERVAL, |it| it.deadline);
+            self.cluster_query =
+                cluster_queries.map(|it| it.begin([question].into(), self.waker.clone()));
+            self.due_at =
+                self.cluster_query.as_ref().map_or(now + QUERY_INTERVAL, |it| it.deadline);
         }
         Some(lines)
     }
@@ -53,6 +61,6 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        self.taps.close(self.id);
+        self.monitor_buffers.close(self.id);
     }
 }

@@ -15,7 +15,7 @@ use super::drops::{DropReason, Drops};
 use super::kills::Kills;
 use super::pause::Pause;
 use super::subscriptions::{Subscriptions, Topic};
-use crate::listeners::taps::Taps;
+use crate::listeners::monitor_buffers::MonitorBuffers;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Question {
@@ -135,7 +135,7 @@ impl Question {
         clients: &Clients,
         subscriptions: &Subscriptions,
         pause: &Pause,
-        taps: &Taps,
+        monitor_buffers: &MonitorBuffers,
         drops: &Drops,
         kills: &Arc<Kills>,
     ) -> Findings {
@@ -163,12 +163,14 @@ impl Question {
                 clients.all().into_iter().for_each(Wake::wake);
                 findings.count = 1;
             }
-            Self::Commands { monitor } => match taps.read(*monitor, None, Instant::now()) {
-                Some(lines) => findings.items = lines,
-                None => findings.count = 1,
-            },
+            Self::Commands { monitor } => {
+                match monitor_buffers.read(*monitor, None, Instant::now()) {
+                    Some(lines) => findings.items = lines,
+                    None => findings.count = 1,
+                }
+            }
             Self::Channels { is_sharded, pattern } => {
-                findings.items = subscriptions.names(Topic::of_channel(*is_sharded));
+                findings.items = subscriptions.names(Topic::for_channel(*is_sharded));
                 if let Some(pattern) = pattern.as_deref().map(Pattern::new) {
                     findings.items.retain(|name| pattern.matches(name));
                 }

@@ -82,16 +82,16 @@ impl Saving {
 
     /// Begins an RDB file, whose reply is that of `SYNC`.
     pub(in crate::resp) fn export(&self, waker: Waker) -> CommandResult<Receiver<Piece>> {
-        self.begin(waker, |saver, outlet| {
+        self.begin(waker, |saver, reply_sender| {
             let told_at = std::cell::Cell::new(Instant::now());
             let file = saver.export(&|| {
                 if told_at.get().elapsed() >= KEEPALIVE_INTERVAL {
                     told_at.set(Instant::now());
                     // A client that has left is noticed when the file is sent.
-                    _ = outlet.send(Piece::More(b"\n".into()));
+                    _ = reply_sender.send(Piece::More(b"\n".into()));
                 }
             })?;
-            let sent = outlet
+            let sent = reply_sender
                 .send_file(&file)
                 .inspect_err(|error| log::warn!(target: "CLNT", "cannot send an RDB file to its client: {error}"));
             Ok(sent.ok().map(|()| Reply::Encoded(Vec::new())))
@@ -102,7 +102,7 @@ impl Saving {
     fn begin(
         &self,
         waker: Waker,
-        work: fn(&dyn Saver, &Outlet) -> io::Result<Option<Reply>>,
+        work: fn(&dyn Saver, &ReplySender) -> io::Result<Option<Reply>>,
     ) -> CommandResult<Receiver<Piece>> {
         let Some(saver) = self.saver.get().cloned() else {
             return Err(CommandError::new(
@@ -111,10 +111,10 @@ impl Saving {
         };
         let mut running = Running::begin(&self.status)?;
         let (sender, receiver) = bounded(1);
-        let outlet = Outlet { sender, waker: WakeAtDrop(waker) };
+        let reply_sender = ReplySender { sender, waker: WakeAtDrop(waker) };
 
         let started = Thread::optional("resp-save").spawn_detached(move || {
-            let result = work(&*saver, &outlet);
+            let result = work(&*saver, &reply_sender);
             running.has_failed = result.is_err();
             drop(running);
             let reply = result.unwrap_or_else(|error| {
@@ -123,7 +123,7 @@ impl Saving {
             });
             if let Some(reply) = reply {
                 // No client waits for a save in the background.
-                _ = outlet.send(Piece::Last(reply.encode(Protocol::Resp2)));
+                _ = reply_sender.send(Piece::Last(reply.encode(Protocol::Resp2)));
             }
         });
         started.map_err(|error| CommandError::new(format!("cannot start a thread: {error}")))?;
@@ -159,7 +159,7 @@ impl Drop for Running {
 }
 
 /// The thread's end of a reply.
-struct Outlet {
+struct ReplySender {
     sender: Sender<Piece>,
     /// Declared after `sender`, so that the woken connection finds the channel closed.
     waker: WakeAtDrop,
@@ -173,7 +173,7 @@ impl Drop for WakeAtDrop {
     }
 }
 
-impl Outlet {
+impl ReplySender {
     fn send(&self, piece: Piece) -> io::Result<()> {
         self.sender
             .send_timeout(piece, STALL_MAX)

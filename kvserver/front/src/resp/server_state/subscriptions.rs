@@ -14,9 +14,9 @@ use super::announcer::{Announcer, Counting};
 use super::channel_pattern::{ChannelPattern, PATTERN_BYTE_BYTES, count_matches};
 use super::tallies::{Subject, Tallies};
 use crate::listeners::Listeners;
+use crate::listeners::change_feed::exempt_bytes_of;
 use crate::listeners::feeds::{Broadcast, FeedUser};
-use crate::listeners::interest::{InterestKeeper, Mark};
-use crate::listeners::journal::exempt_bytes_of;
+use crate::listeners::interest::{InterestRegistry, Mark};
 use crate::resp::event_queue::{ClientHandle, Published};
 
 /// A subscriber, or its event loop, is disconnected when it is this many bytes of messages behind.
@@ -42,7 +42,7 @@ pub(in crate::resp) const COUNTING_WORK_MAX: usize = 16 << 20;
 const LOOKUP_WORK: usize = 16;
 
 /// At most this many subscribers per name are counted for a gateway, whatever it reports.
-const GUESTS_MAX: u32 = 1 << 20;
+const GATEWAY_SUBSCRIBERS_MAX: u32 = 1 << 20;
 
 /// The three kinds of subscription. Each has its own namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,12 +75,12 @@ struct Audience {
     members: BTreeSet<(usize, u64)>,
     /// The number of subscribers at gateways. A gateway reports them to every node, so no count has
     /// to move when a node fails.
-    guests: usize,
+    gateway_subscribers: usize,
 }
 
 impl Audience {
     fn len(&self) -> usize {
-        self.members.len() + self.guests
+        self.members.len() + self.gateway_subscribers
     }
 
     /// Whether the pattern matches `channel`. Takes the comparisons from `work`.
@@ -96,7 +96,7 @@ impl Audience {
 
 impl Topic {
     /// The kind of subscription that names a channel.
-    pub(in crate::resp) fn of_channel(is_sharded: bool) -> Self {
+    pub(in crate::resp) fn for_channel(is_sharded: bool) -> Self {
         if is_sharded { Self::ShardChannel } else { Self::Channel }
     }
 
@@ -129,7 +129,7 @@ impl Subscriptions {
         if self.is_counted_by_nodes {
             return 0;
         }
-        let count = self.subscribers(Topic::of_channel(is_sharded), channel);
+        let count = self.subscribers(Topic::for_channel(is_sharded), channel);
         if is_sharded {
             return count;
         }
@@ -164,7 +164,7 @@ impl Subscriptions {
         };
 
         *work = work.saturating_sub(LOOKUP_WORK);
-        let channels = &by_name[Topic::of_channel(message.is_sharded) as usize];
+        let channels = &by_name[Topic::for_channel(message.is_sharded) as usize];
         if let Some(audience) = channels.get(&message.channel).filter(|_| after.is_none()) {
             send_to(audience, None, work);
         }
@@ -218,14 +218,14 @@ impl Subscriptions {
     }
 
     /// The number of subscribers of `name` at this node, including those at gateways if
-    /// `with_guests`.
+    /// `with_gateways`.
     pub(in crate::resp) fn own_subscribers(
         &self,
         topic: Topic,
         name: &[u8],
-        with_guests: bool,
+        with_gateways: bool,
     ) -> usize {
-        let count = |it: &Audience| if with_guests { it.len() } else { it.members.len() };
+        let count = |it: &Audience| if with_gateways { it.len() } else { it.members.len() };
         self.by_name.read()[topic as usize].get(name).map_or(0, count)
     }
 
@@ -241,17 +241,25 @@ impl Subscriptions {
 
     /// Whether another subscription from a gateway may be counted. Gateways leave half of the
     /// pattern limits to the node's own clients.
-    pub(super) fn has_room_for_guests(&self, topic: Topic) -> bool {
+    pub(super) fn has_room_for_gateway_subscription(&self, topic: Topic) -> bool {
         topic != Topic::Pattern
             || (self.name_count(topic) < PATTERNS_MAX / 2
                 && self.pattern_bytes.get() < PATTERNS_BYTES_MAX / 2)
     }
 
     /// Changes the number of one gateway's subscribers of `name`.
-    pub(super) fn change_guests(&self, topic: Topic, name: &Bytes, before: u32, after: u32) {
-        let [before, after] = [before, after].map(|count| count.min(GUESTS_MAX));
+    pub(super) fn change_gateway_subscribers(
+        &self,
+        topic: Topic,
+        name: &Bytes,
+        before: u32,
+        after: u32,
+    ) {
+        let [before, after] = [before, after].map(|count| count.min(GATEWAY_SUBSCRIBERS_MAX));
         if before != after {
-            self.change(topic, name, |it| it.guests = it.guests + after as usize - before as usize);
+            self.change(topic, name, |it| {
+                it.gateway_subscribers = it.gateway_subscribers + after as usize - before as usize
+            });
         }
     }
 
@@ -261,7 +269,7 @@ impl Subscriptions {
         let audience = audiences.entry(name.clone()).or_insert_with(|| {
             self.pattern_bytes.replace(0, pattern_bytes(topic, name));
             let pattern = (topic == Topic::Pattern).then(|| ChannelPattern::new(name));
-            Audience { pattern, members: BTreeSet::new(), guests: 0 }
+            Audience { pattern, members: BTreeSet::new(), gateway_subscribers: 0 }
         });
         change(audience);
         if audience.len() == 0 {
@@ -290,7 +298,7 @@ pub(in crate::resp) struct Subscriber {
     /// The length of all its patterns.
     pattern_bytes: usize,
     counting: Counting,
-    interest: Arc<InterestKeeper>,
+    interest: Arc<InterestRegistry>,
     _feed: FeedUser,
 }
 
@@ -354,7 +362,7 @@ impl Subscriber {
             _ = if is_added { members.insert(self.member) } else { members.remove(&self.member) };
         });
         let change = if is_added { 1 } else { -1 };
-        let mark_of = if topic == Topic::Pattern { Mark::of_pattern } else { Mark::of_channel };
+        let mark_of = if topic == Topic::Pattern { Mark::from_pattern } else { Mark::from_channel };
         self.interest.count(|| mark_of(name), change);
         self.all.announcer.count(self.all.subject(topic, name), self.counting, change);
     }

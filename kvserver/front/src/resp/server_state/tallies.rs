@@ -69,8 +69,13 @@ struct Tally {
 impl Tallies {
     /// Applies an announcement, keeping all tallies within `bytes_max`. Returns false if the sender
     /// must start over.
-    pub(in crate::resp) fn take(&self, news: Announcement, bytes_max: usize, now: Instant) -> bool {
-        let Announcement { node, serial, is_first, counts } = news;
+    pub(in crate::resp) fn take(
+        &self,
+        announcement: Announcement,
+        bytes_max: usize,
+        now: Instant,
+    ) -> bool {
+        let Announcement { node, serial, is_first, counts } = announcement;
         let mut tallies = self.0.write();
         if is_first {
             tallies.insert(node, Tally::new(serial, now));

@@ -10,7 +10,7 @@ use oarlock_raft::PeerId;
 use parking_lot::Mutex;
 
 use super::clients::Client;
-use crate::resp::event_queue::Entrance;
+use crate::resp::event_queue::AddressKind;
 use crate::status::NodeStatus;
 
 /// Each address is `host:port`, or `:port` for the host of the member's client address.
@@ -28,7 +28,7 @@ impl TlsAddrs {
 
     /// `status`, with the addresses at which `client` should reach the members.
     pub(in crate::resp) fn apply(&self, mut status: NodeStatus, client: &Client) -> NodeStatus {
-        let is_at_second = client.entrance.get() == Some(&Entrance::SecondForTls);
+        let is_at_second = client.address_kind.get() == Some(&AddressKind::SecondForTls);
         if client.tls.get().is_none() || !(is_at_second || client.is_at_sentinel()) {
             return status;
         }

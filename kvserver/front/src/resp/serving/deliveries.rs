@@ -3,8 +3,8 @@
 //! The store keeps a popped element under a lease, which the code calls a *delivery*. This module settles each lease:
 //!
 //! - It *confirms* the lease once the client's TCP stack has acknowledged the reply, and a short *hold* has passed.
-//! - It *hands the element back* if the connection fails or stalls before that acknowledgement, or is reset in the hold.
-//!   Such a reset suggests that the client was killed with the reply unread in its socket.
+//! - It *hands the element back* if the connection fails or stalls before that acknowledgement, or is reset in the
+//!   hold. Such a reset suggests that the client was killed with the reply unread in its socket.
 //! - It *prolongs* a lease that waits for the worker's next command (see below). No other lease is prolonged.
 //!
 //! The kernel has no event for a TCP acknowledgement. So a connection with an open lease is polled every 20 ms, and at
@@ -65,7 +65,7 @@ struct ClosedConnection {
 
 impl Deliveries {
     /// Settles what it can of a connection's deliveries. Returns false if the connection has stalled, or is reset.
-    pub(in crate::resp) fn look_at(
+    pub(in crate::resp) fn settle_connection(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,

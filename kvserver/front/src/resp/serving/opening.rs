@@ -123,7 +123,7 @@ impl Driver {
     }
 
     fn is_other_protocol(&self, socket: &ClientSocket, first: &[u8]) -> bool {
-        let other = self.port.other.as_ref().filter(|_| !socket.arrival.entrance.is_sentinel());
+        let other = self.port.other.as_ref().filter(|_| !socket.arrival.address_kind.is_sentinel());
         other.is_some_and(|other| first.first() == Some(&other.first_byte))
     }
 
@@ -213,7 +213,7 @@ impl Driver {
             socket.write(front, self.now)?;
             return socket.linger(self.now, LINGER_MAX);
         };
-        client.entrance.get_or_init(|| socket.arrival.entrance);
+        client.address_kind.get_or_init(|| socket.arrival.address_kind);
         if let Some(tls) = &socket.tls {
             client.tls.get_or_init(|| ClientTls { certificate_name: tls.certificate_name() });
         }

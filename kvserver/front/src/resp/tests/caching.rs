@@ -139,7 +139,7 @@ fn a_client_that_may_have_missed_changes_gets_its_keys_unless_it_tracks_prefixes
     for (options, expected) in [("", OF_KEY), ("BCAST", OF_ALL)] {
         let mut tracker = Stepped::new(options);
         tracker.run("GET k;");
-        tracker.other.store.listeners().unwrap().on_missed_news("the test says so");
+        tracker.other.store.listeners().unwrap().on_missed_events("the test says so");
         assert_eq!(tracker.run(""), expected, "{options}");
     }
 }

@@ -510,7 +510,7 @@ fn the_end_of_a_hold_confirms_nothing_after_a_reset_that_the_event_loop_has_not_
     wait_until(|| socket.stream.peer_addr().is_err());
 
     let mut deliveries = Deliveries::default();
-    let stays_open = deliveries.look_at(0, &mut socket, now + HOLD_MAX);
+    let stays_open = deliveries.settle_connection(0, &mut socket, now + HOLD_MAX);
     assert!(deliveries.are_settled(), "the job is not confirmed");
     assert!(!stays_open && socket.unconfirmed.is_reset() && socket.unconfirmed.is_held());
 }

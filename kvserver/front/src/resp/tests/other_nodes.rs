@@ -278,8 +278,9 @@ fn a_tally_that_has_left_something_out_asks_for_all_again_only_once_it_has_room(
         let tallies = Tallies::default();
         let take = |serial, channels, count| {
             let counts = (0..channels).map(|it| (Subject::Channel(it), count)).collect();
-            let news = Announcement { node: PeerId(1), serial, is_first: serial == 0, counts };
-            tallies.take(news, bytes_max, Instant::now())
+            let announcement =
+                Announcement { node: PeerId(1), serial, is_first: serial == 0, counts };
+            tallies.take(announcement, bytes_max, Instant::now())
         };
         assert_eq!([take(0, 1000, 1), take(1, 999, 0), take(2, 0, 0)], [true, true, !asks_again]);
     }

@@ -10,7 +10,7 @@ use crate::resp::connection::permit::{Permit, Purpose};
 use crate::resp::connection::{ClientSocket, Phase, unread_bytes};
 use crate::resp::event_queue::CatchUpResult;
 use crate::resp::event_queue::poller::{Poller, Ready};
-use crate::resp::event_queue::{ClientHandle, Entrance, EventQueue};
+use crate::resp::event_queue::{AddressKind, ClientHandle, EventQueue};
 use crate::resp::processor::{CommandProcessor, Next};
 use crate::resp::serving::memory::LoopHandle;
 use crate::resp::serving::{Driver, PortState};
@@ -20,7 +20,7 @@ pub(super) fn socket_pair() -> (TcpStream, ClientSocket) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (stream, _) = listener.accept().unwrap();
-    (client, ClientSocket::new(stream, false, Entrance::Open, Instant::now()).unwrap())
+    (client, ClientSocket::new(stream, false, AddressKind::Open, Instant::now()).unwrap())
 }
 
 /// Waits for the kernel to pass a packet from one end to the other.

@@ -8,7 +8,7 @@ use std::{fs, io, iter};
 use super::line_client::Client;
 use super::other_nodes::Pair;
 use super::*;
-use crate::listeners::taps::Taps;
+use crate::listeners::monitor_buffers::MonitorBuffers;
 use crate::resp::commands::table::COMMANDS;
 
 #[virtual_time::test]
@@ -92,14 +92,14 @@ fn a_monitor_that_loses_its_right_is_disconnected() {
 
 #[virtual_time::test]
 fn a_tap_reports_lost_lines_and_closes_when_it_is_not_read() {
-    let taps = Taps::default();
+    let monitor_buffers = MonitorBuffers::default();
     let now = Instant::now();
-    taps.read(1, None, now);
-    (0..2).for_each(|_| taps.show(&"line".into(), 1, now));
-    assert_eq!(taps.read(1, None, now), None);
+    monitor_buffers.read(1, None, now);
+    (0..2).for_each(|_| monitor_buffers.show(&"line".into(), 1, now));
+    assert_eq!(monitor_buffers.read(1, None, now), None);
 
-    taps.show(&"line".into(), 1, now + Duration::from_secs(5));
-    assert!(!taps.are_open());
+    monitor_buffers.show(&"line".into(), 1, now + Duration::from_secs(5));
+    assert!(!monitor_buffers.are_open());
 }
 
 #[virtual_time::test]

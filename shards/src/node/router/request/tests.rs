@@ -56,15 +56,14 @@ struct Routing {
 
 impl Routing {
     /// A request whose operations need not be atomic.
-    fn of_pipeline(ops: Vec<Op>, view: View) -> Self {
+    fn pipeline(ops: Vec<Op>, view: View) -> Self {
         Self::new(ops, Atomicity::Transactions(Vec::new()), view)
     }
 
     fn new(ops: Vec<Op>, atomicity: Atomicity, view: View) -> Self {
         let (sender, result) = mpsc::channel();
         let done = Box::new(move |result| sender.send(result).unwrap());
-        let request =
-            PendingRequest::new(ops, atomicity, Origin::of_program(done), view.is_moving());
+        let request = PendingRequest::new(ops, atomicity, Origin::local(done), view.is_moving());
         Self { request, view, result }
     }
 
@@ -96,7 +95,7 @@ impl Routing {
 
 #[test]
 fn only_a_refused_operation_is_sent_again_and_its_two_possible_owners_are_asked_in_turn() {
-    let mut routing = Routing::of_pipeline(vec![increment(STAYS), increment(MOVES)], view(true));
+    let mut routing = Routing::pipeline(vec![increment(STAYS), increment(MOVES)], view(true));
     assert!(routing.round([(FIRST, &[0, 1], Ok(answers(&[Answer::Integer(1), NOT_ROUTED])))]));
     assert!(routing.round([(SECOND, &[1], Ok(answers(&[NOT_ROUTED])))]));
     assert!(routing.round([(FIRST, &[1], Ok(answers(&[NOT_ROUTED])))]));
@@ -108,7 +107,7 @@ fn only_a_refused_operation_is_sent_again_and_its_two_possible_owners_are_asked_
 fn a_slot_without_an_owner_fails_the_request_which_is_unknown_only_after_a_write() {
     for (other, is_unknown) in [(Op::StrLen { key: STAYS.into() }, false), (increment(STAYS), true)]
     {
-        let mut routing = Routing::of_pipeline(vec![other, increment(MOVES)], view(true));
+        let mut routing = Routing::pipeline(vec![other, increment(MOVES)], view(true));
         assert!(routing.round([(FIRST, &[0, 1], Ok(answers(&[Answer::Integer(1), NOT_ROUTED])))]));
 
         *routing.request.misses.since.as_mut().expect("the round has missed") -= 2 * SLOT_TIMEOUT;
@@ -122,7 +121,7 @@ fn a_slot_without_an_owner_fails_the_request_which_is_unknown_only_after_a_write
 
 #[test]
 fn a_group_without_a_client_is_asked_again_and_any_other_error_ends_the_request() {
-    let mut routing = Routing::of_pipeline(vec![increment(MOVES)], view(false));
+    let mut routing = Routing::pipeline(vec![increment(MOVES)], view(false));
     assert!(routing.round([(SECOND, &[0], Err(ExecuteError::Stopped))]));
     assert!(!routing.round([(SECOND, &[0], Err(ExecuteError::Busy))]));
     assert_eq!(routing.finish(), Err(ExecuteError::Busy));
@@ -132,7 +131,7 @@ fn a_group_without_a_client_is_asked_again_and_any_other_error_ends_the_request(
 fn a_broadcast_has_its_own_round_which_is_repeated_until_each_slot_is_covered_once() {
     const HALF: u16 = SLOTS / 2;
     let ops = vec![increment(STAYS), Op::DbSize, increment(STAYS)];
-    let mut routing = Routing::of_pipeline(ops, view(true));
+    let mut routing = Routing::pipeline(ops, view(true));
     assert!(routing.round([(FIRST, &[0], Ok(answers(&[Answer::Integer(1)])))]));
 
     // First a slot is at neither group, and then at both.
@@ -213,7 +212,7 @@ fn the_users_are_read_from_another_group_while_the_first_has_no_leader_and_chang
         (op("ACL SINCE 0", false), vec![FIRST, SECOND], FIRST),
         (op("ACL DELUSER app", true), vec![FIRST], FIRST),
     ] {
-        let mut routing = Routing::of_pipeline(vec![op], View { leaderless, ..view(false) });
+        let mut routing = Routing::pipeline(vec![op], View { leaderless, ..view(false) });
         assert!(!routing.round([(asked, &[0], Err(ExecuteError::Busy))]));
     }
 }
@@ -228,12 +227,12 @@ fn the_users_are_not_taken_from_a_group_that_has_given_up_all_its_slots() {
         Ok(ShardOutput::Broadcast { owned: SlotSet::default(), answer: Answer::Integer(users) })
     };
 
-    let mut routing = Routing::of_pipeline(vec![read.clone()], stale_view.clone());
+    let mut routing = Routing::pipeline(vec![read.clone()], stale_view.clone());
     assert!(routing.round([(SECOND, &[0], without_slots(1))]));
     assert!(!routing.round([(FIRST, &[0], without_slots(2))]));
     assert_eq!(routing.finish(), Ok(vec![Answer::Integer(2)]));
 
-    let mut routing = Routing::of_pipeline(vec![read], stale_view);
+    let mut routing = Routing::pipeline(vec![read], stale_view);
     assert!(!routing.round([(SECOND, &[0], Ok(count_in(0..1, 1)))]));
 }
 
@@ -246,11 +245,11 @@ fn a_transaction_over_two_slots_and_a_flush_during_a_move_reach_no_group() {
 
     let words = vec!["FLUSHALL".into()];
     let flush = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
-    let at_rest = Routing::of_pipeline(vec![flush.clone()], view(false));
+    let at_rest = Routing::pipeline(vec![flush.clone()], view(false));
     assert_eq!(at_rest.request.first_unanswered(), Some(0));
     assert_eq!(at_rest.finish(), Err(ExecuteError::Stopped));
 
-    let during_move = Routing::of_pipeline(vec![flush], view(true));
+    let during_move = Routing::pipeline(vec![flush], view(true));
     assert_eq!(during_move.finish(), Ok(vec![Answer::Reply(FLUSH_REFUSED.into())]));
 }
 

@@ -13,21 +13,21 @@ use parking_lot::Mutex;
 
 use super::back_pressure::BACK_PRESSURE;
 use super::local_groups::{LocalGroups, Member, figures_of};
-use super::view::{Pace, View};
+use super::view::{PollInterval, View};
 use crate::config::GroupId;
 use crate::replicas::observed::{NodeReport, ObservedPlacement, ReplicaReport};
 
 /// Asks a node for its [`NodeReport`].
 const REPORT: Method = Method::urgent("Census.Report");
 
-pub(super) struct Census {
+pub(super) struct ReportCollector {
     groups: Arc<LocalGroups>,
-    pace: Mutex<Pace>,
+    poll_interval: Mutex<PollInterval>,
 }
 
-impl Census {
+impl ReportCollector {
     pub(super) fn new(groups: Arc<LocalGroups>) -> Self {
-        Self { groups, pace: Mutex::default() }
+        Self { groups, poll_interval: Mutex::default() }
     }
 
     /// Asks each other node for its report.
@@ -52,9 +52,9 @@ impl Census {
     }
 }
 
-impl Section for Census {
+impl Section for ReportCollector {
     fn on_beat(self: Arc<Self>, beat: &Beat<'_>) {
-        let interval = self.pace.lock().interval(&self.groups.view.get());
+        let interval = self.poll_interval.lock().interval(&self.groups.view.get());
         if !beat.is_every(interval) {
             return;
         }

@@ -1,7 +1,7 @@
 //! Sends a gateway's cluster-wide commands to one node, and retries them after a failure. All of these calls are safe
 //! to repeat.
 //!
-//! That node is the gateway's coordinator (*home*). It is the leader of group 1, or another node while that leader does
+//! That node is the gateway's coordinator. It is the leader of group 1, or another node while that leader does
 //! not serve the gateway. Each retry chooses the coordinator again.
 
 use std::sync::Arc;
@@ -16,28 +16,33 @@ use super::nodes::Nodes;
 /// The callback for the reply. It must not block.
 pub(super) type OnReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
-pub(super) struct HomeCalls {
+pub(super) struct CoordinatorCalls {
     nodes: Arc<Nodes>,
     /// A failed call is retried until this long after its first attempt.
     timeout: Duration,
     /// The calls that wait for their next attempt; `None` once the gateway has stopped.
-    failed: Mutex<Option<Vec<HomeCall>>>,
+    failed: Mutex<Option<Vec<CoordinatorCall>>>,
 }
 
-struct HomeCall {
+struct CoordinatorCall {
     method: Method,
     args: Vec<u8>,
     deadline: Instant,
     done: OnReply,
 }
 
-impl HomeCalls {
+impl CoordinatorCalls {
     pub(super) fn new(nodes: Arc<Nodes>, timeout: Duration) -> Arc<Self> {
         Arc::new(Self { nodes, timeout, failed: Mutex::new(Some(Vec::new())) })
     }
 
     pub(super) fn call(self: &Arc<Self>, method: Method, args: Vec<u8>, done: OnReply) {
-        self.attempt(HomeCall { method, args, deadline: Instant::now() + self.timeout, done });
+        self.attempt(CoordinatorCall {
+            method,
+            args,
+            deadline: Instant::now() + self.timeout,
+            done,
+        });
     }
 
     pub(super) fn has_failed_calls(&self) -> bool {
@@ -68,8 +73,8 @@ impl HomeCalls {
         }
     }
 
-    fn attempt(self: &Arc<Self>, call: HomeCall) {
-        let Some(home) = self.nodes.home() else { return self.on_failure(call) };
+    fn attempt(self: &Arc<Self>, call: CoordinatorCall) {
+        let Some(coordinator) = self.nodes.coordinator() else { return self.on_failure(call) };
         let method = call.method;
         let args = call.args.clone();
         let calls = Arc::downgrade(self);
@@ -78,10 +83,10 @@ impl HomeCalls {
             (None, Some(calls)) => calls.on_failure(call),
             (None, None) => (call.done)(Err(ExecuteError::Stopped)),
         });
-        home.start(method, args, done.patient());
+        coordinator.start(method, args, done.patient());
     }
 
-    fn on_failure(&self, call: HomeCall) {
+    fn on_failure(&self, call: CoordinatorCall) {
         let mut failed = self.failed.lock();
         if let Some(failed) = &mut *failed {
             return failed.push(call);

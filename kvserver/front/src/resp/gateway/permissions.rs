@@ -11,9 +11,9 @@ use oarlock_keyspace::shown::ShownCommand;
 use oarlock_keyspace::users::Denial;
 use oarlock_keyspace::{Answer, Bytes, Caller, Callers, Level, LoginCheck, Message, Op, keys_of};
 
-use crate::listeners::journal::{NewsBatch, Selection};
+use crate::listeners::change_feed::{FeedBatch, Selection};
+use crate::listeners::monitor_buffers::line_of;
 use crate::listeners::selection::FeedPermissions;
-use crate::listeners::taps::line_of;
 use crate::mistake::NodeMistake;
 use crate::resp::commands::pubsub;
 use crate::resp::commands::table::COMMANDS;
@@ -43,10 +43,10 @@ pub struct Checked {
     pub is_paused: bool,
     /// The position of each operation that publishes a message, and the number of its receivers.
     receivers: Vec<(usize, u32)>,
-    /// The lines for `MONITOR`, and in `deeds` those for the audit log. Both are emitted after the request has been
-    /// executed.
+    /// The lines for `MONITOR`, and in `audit_lines` those for the audit log. Both are emitted after the request has
+    /// been executed.
     lines: Vec<Bytes>,
-    deeds: Vec<String>,
+    audit_lines: Vec<String>,
 }
 
 impl GatewayUser {
@@ -57,7 +57,7 @@ impl GatewayUser {
 
     /// Whether the user may call a script by its hash. That also permits copying a script to another group.
     pub fn may_call_scripts(&self) -> bool {
-        ["evalsha", "evalsha_ro"].into_iter().any(|name| may_give(&self.login, name))
+        ["evalsha", "evalsha_ro"].into_iter().any(|name| may_run(&self.login, name))
     }
 
     /// Whether a `CLIENT PAUSE` is in effect.
@@ -101,8 +101,12 @@ impl GatewayUser {
             }
 
             checked.receivers.extend(self.receivers(op, &mut work).map(|count| (position, count)));
-            checked.lines.extend(self.front.taps.are_open().then(|| self.line(op)).flatten());
-            checked.deeds.extend(ShownCommand::of_admin(op).map(|it| format!("has sent `{it}`")));
+            checked
+                .lines
+                .extend(self.front.monitor_buffers.are_open().then(|| self.line(op)).flatten());
+            checked
+                .audit_lines
+                .extend(ShownCommand::of_admin(op).map(|it| format!("has sent `{it}`")));
         }
 
         // `CLIENT PAUSE` does not block the settlement of leases: a worker must be able to acknowledge a job that it
@@ -120,16 +124,20 @@ impl GatewayUser {
     /// log.
     pub fn on_executed(&self, checked: &Checked) {
         for line in &checked.lines {
-            self.front.taps.show(line, queue_bytes_max(&self.front.memory), Instant::now());
+            self.front.monitor_buffers.show(
+                line,
+                queue_bytes_max(&self.front.memory),
+                Instant::now(),
+            );
         }
-        for deed in &checked.deeds {
-            self.front.audit.record(self.login.user.name(), self.address.to_string(), deed);
+        for action in &checked.audit_lines {
+            self.front.audit.record(self.login.user.name(), self.address.to_string(), action);
         }
     }
 
     /// Filters `batch` by the gateway's `selection` and its user's permissions. `None` if the login has become invalid,
     /// or this node's ACL is older than the batch.
-    pub fn select(&self, batch: &NewsBatch, selection: &Selection) -> Option<NewsBatch> {
+    pub fn select(&self, batch: &FeedBatch, selection: &Selection) -> Option<FeedBatch> {
         // The user may have lost a permission while the long poll was waiting, so check the login again.
         let mut login = self.login.clone();
         if !self.front.users.is_still_valid(&mut login) || login.changes() < batch.settings_changes
@@ -158,7 +166,7 @@ impl GatewayUser {
     fn refuse(&self, op: &Op, denial: &Denial) -> Option<Caller> {
         let name = self.login.user.name();
         let client = format!("addr={} user={}", self.address, name.escape_debug());
-        self.front.denials.record(Refusal::of_command(name, denial, false), client);
+        self.front.denials.record(Refusal::denied_command(name, denial, false), client);
         if is_watch(op) {
             Some(Caller::without_login())
         } else {
@@ -212,7 +220,7 @@ impl Checked {
 }
 
 /// Whether the user may run the command `name` at all, regardless of keys and channels.
-fn may_give(login: &Login, name: &str) -> bool {
+fn may_run(login: &Login, name: &str) -> bool {
     COMMANDS.find(name.as_bytes()).is_some_and(|row| login.user.check(row, &[]).is_ok())
 }
 
@@ -246,7 +254,7 @@ impl FeedPermissions for Login {
     }
 
     fn may_track(&self) -> bool {
-        may_give(self, "client|tracking")
+        may_run(self, "client|tracking")
     }
 
     fn may_read(&self, key: &[u8]) -> bool {

@@ -20,8 +20,8 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
 use parking_lot::Mutex;
 
+use super::coordinator::CoordinatorCalls;
 use super::ends::GroupEnds;
-use super::home::HomeCalls;
 use super::messages::{self, ANNOUNCE, Beat, Report};
 use super::nodes::{Nodes, Outage, Round};
 use crate::config::{FIRST, GroupId};
@@ -31,7 +31,7 @@ use crate::node::view::View;
 
 const REST_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) struct Keeper {
+pub(super) struct NodePoller {
     pub(super) name: String,
     /// The password with which a client may log in under the name of the gateway's user. It is the password configured
     /// for clients, or else that user's own.
@@ -39,16 +39,16 @@ pub(super) struct Keeper {
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) nodes: Arc<Nodes>,
     pub(super) ends: Arc<GroupEnds>,
-    pub(super) home: Arc<HomeCalls>,
+    pub(super) coordinator: Arc<CoordinatorCalls>,
     pub(super) clients: Arc<GroupClients>,
     pub(super) front: OnceLock<Weak<FrontEnd>>,
-    pub(super) known: Known,
-    pub(super) waits: Waits,
+    pub(super) known: KnownState,
+    pub(super) pending_work: PendingWork,
 }
 
 /// The cluster state that the gateway has learned from the nodes' reports. The front end reads it.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct KnownState {
     /// `None` before the first report.
     settings: Mutex<Option<Settings>>,
     /// How often `settings` was replaced.
@@ -58,9 +58,9 @@ pub(super) struct Known {
     is_refused: AtomicBool,
 }
 
-/// The work in progress that the `Keeper` must complete, or that makes it poll more often.
+/// The work in progress that the `NodePoller` must complete, or that makes it poll more often.
 #[derive(Default)]
-pub(super) struct Waits {
+pub(super) struct PendingWork {
     /// The last request number that was assigned, and the start time of each outstanding request by its number.
     requests: Mutex<(u64, BTreeMap<u64, Instant>)>,
     /// Reports that `catch_up` has fetched, each with the callback to run after the heartbeat thread has applied it.
@@ -68,10 +68,10 @@ pub(super) struct Waits {
     /// The number of calls to `kill_clients` whose clients may still be able to write.
     kills: Arc<AtomicUsize>,
     /// Forces the next regular heartbeat round to poll all nodes.
-    is_worried: AtomicBool,
+    must_poll_all: AtomicBool,
 }
 
-impl Known {
+impl KnownState {
     pub(super) fn settings(&self) -> Settings {
         self.settings.lock().clone().unwrap_or_else(|| Settings::default().at_gateway(None))
     }
@@ -98,7 +98,7 @@ impl Known {
     }
 }
 
-impl Waits {
+impl PendingWork {
     /// Notes that a request begins, and returns its number.
     pub(super) fn begin_request(&self) -> u64 {
         let (last, open) = &mut *self.requests.lock();
@@ -116,22 +116,22 @@ impl Waits {
     }
 }
 
-impl Keeper {
+impl NodePoller {
     /// Calls `done` once the gateway knows every change of settings, users and groups that was acknowledged before this
     /// call.
     pub(super) fn catch_up(self: &Arc<Self>, done: CaughtUp) {
-        let keeper = Arc::downgrade(self);
+        let poller = Arc::downgrade(self);
         let on_reply = move |reply: Result<Vec<u8>, ExecuteError>| {
             let report = reply.and_then(|it| codec::decode(&it).map_err(|_| ExecuteError::Busy));
-            match (report, keeper.upgrade()) {
-                (Ok(report), Some(keeper)) => {
-                    keeper.waits.current_reports.lock().push((Arc::new(report), done));
-                    keeper.heartbeat.hurry();
+            match (report, poller.upgrade()) {
+                (Ok(report), Some(poller)) => {
+                    poller.pending_work.current_reports.lock().push((Arc::new(report), done));
+                    poller.heartbeat.hurry();
                 }
                 (report, _) => done(report.and(Err(ExecuteError::Stopped))),
             }
         };
-        self.home.call(messages::BEAT, self.beat(true).to_args(), Box::new(on_reply));
+        self.coordinator.call(messages::BEAT, self.beat(true).to_args(), Box::new(on_reply));
     }
 
     fn front(&self) -> Option<Arc<FrontEnd>> {
@@ -147,7 +147,7 @@ impl Keeper {
                 unreached: self.nodes.unreached(),
             },
             settings_changes: self.known.settings.lock().as_ref().map(Settings::changes),
-            is_killing: self.waits.kills.load(Ordering::Acquire) > 0,
+            is_killing: self.pending_work.kills.load(Ordering::Acquire) > 0,
             must_be_current,
         }
     }
@@ -207,7 +207,7 @@ impl Keeper {
         listeners.caches.invalidate_all();
         if listeners.feeds.are_open()
             && let Some(client) =
-                self.clients.get_or_start(view, group, || self.ends.of_group(group))
+                self.clients.get_or_start(view, group, || self.ends.for_group(group))
         {
             client.calls.count_subscribers();
             self.clients.others.write().insert(group, client);
@@ -216,7 +216,7 @@ impl Keeper {
 
     /// Starts a `GroupClient` for each group that lacks one, and tells every client where to send its calls. Also
     /// updates the router's view of slot owners and leaderless groups.
-    fn tend_groups(&self, reports: &[Arc<Report>]) {
+    fn update_groups(&self, reports: &[Arc<Report>]) {
         let now = Instant::now();
         let view = self.clients.view.get();
         self.clients.retire_outdated(&view);
@@ -225,7 +225,7 @@ impl Keeper {
             let client = if group == FIRST {
                 Arc::clone(&self.clients.first)
             } else if let Some(client) =
-                self.clients.get_or_start(&view, group, || self.ends.of_group(group))
+                self.clients.get_or_start(&view, group, || self.ends.for_group(group))
             {
                 self.clients.others.write().insert(group, client.clone());
                 client.calls
@@ -263,7 +263,7 @@ impl Keeper {
 
     /// Disconnects all clients when the nodes begin to refuse this gateway. Redis does the same with the connections of
     /// a deleted user.
-    fn mind_refusal(&self) {
+    fn handle_refusal(&self) {
         let refusal = self.nodes.outage().filter(|it| matches!(it, Outage::Refused(_)));
         let was_refused = self.known.is_refused.swap(refusal.is_some(), Ordering::AcqRel);
         if let Some(refusal) = refusal.filter(|_| !was_refused) {
@@ -276,32 +276,32 @@ impl Keeper {
 
     fn kill_clients(&self, why: &str) {
         let Some(front) = self.front() else { return };
-        let kills = Arc::clone(&self.waits.kills);
+        let kills = Arc::clone(&self.pending_work.kills);
         kills.fetch_add(1, Ordering::AcqRel);
-        self.waits.is_worried.store(true, Ordering::Release);
+        self.pending_work.must_poll_all.store(true, Ordering::Release);
         front.kill_all_clients(why, move || _ = kills.fetch_sub(1, Ordering::AcqRel));
     }
 }
 
-impl Section for Keeper {
+impl Section for NodePoller {
     fn on_beat(self: Arc<Self>, beat: &heartbeat::Beat<'_>) {
         let is_regular = beat.is_every(BEAT);
-        let is_worried = || {
-            self.waits.is_worried.swap(false, Ordering::AcqRel)
-                || self.waits.is_any_request_late()
-                || self.waits.kills.load(Ordering::Acquire) > 0
+        let must_poll_all = || {
+            self.pending_work.must_poll_all.swap(false, Ordering::AcqRel)
+                || self.pending_work.is_any_request_late()
+                || self.pending_work.kills.load(Ordering::Acquire) > 0
         };
-        let asks_all = beat.is_every(REST_INTERVAL) || (is_regular && is_worried());
+        let asks_all = beat.is_every(REST_INTERVAL) || (is_regular && must_poll_all());
         let args = self.beat(false).to_args();
         let findings =
             self.nodes.tend(Round { heartbeat: beat.heartbeat, args: &args, is_regular, asks_all });
-        self.waits.is_worried.fetch_or(findings.is_any_late, Ordering::AcqRel);
+        self.pending_work.must_poll_all.fetch_or(findings.is_any_late, Ordering::AcqRel);
         if findings.is_killed {
             self.kill_clients("a client of a node sent CLIENT KILL for this gateway");
         }
-        self.mind_refusal();
+        self.handle_refusal();
 
-        let current = std::mem::take(&mut *self.waits.current_reports.lock());
+        let current = std::mem::take(&mut *self.pending_work.current_reports.lock());
         findings
             .reports
             .iter()
@@ -310,7 +310,7 @@ impl Section for Keeper {
         if let Some(furthest) = findings.reports.iter().max_by_key(|it| it.status.commit_index) {
             *self.known.report.lock() = Some(Arc::clone(furthest));
         }
-        self.tend_groups(&findings.reports);
+        self.update_groups(&findings.reports);
         for (_, done) in current {
             done(Ok(()));
         }
@@ -321,11 +321,11 @@ impl Section for Keeper {
             self.clients.context().listeners().renew_interest();
         }
         self.ends.renew_questions();
-        if is_regular && self.home.has_failed_calls() {
+        if is_regular && self.coordinator.has_failed_calls() {
             // A call may have failed because the coordinator lacks this gateway's subscriber counts. A gateway without
             // subscribers does not announce them periodically, so trigger an announcement.
             self.front().iter().for_each(|front| front.probe_nodes());
-            self.home.repeat();
+            self.coordinator.repeat();
         }
         self.front().iter().for_each(|front| front.announce_at_nodes(beat, ANNOUNCE));
     }

@@ -13,8 +13,8 @@ use oarlock_rpc::{Call, codec};
 
 use super::local_groups::LocalGroups;
 
-/// What a roll call has found out about one node.
-pub(super) enum Presence {
+/// The result of a liveness check for one node.
+pub(super) enum Liveness {
     Answers(Box<NodeStatus>),
     Silent,
     /// This node has no RPC endpoint for it, for example just after learning of a new member.
@@ -22,24 +22,24 @@ pub(super) enum Presence {
 }
 
 /// Requests the status of all `nodes` in parallel, and waits for at most `timeout`.
-pub(super) fn roll_call(
+pub(super) fn check_liveness(
     groups: &LocalGroups,
     nodes: &BTreeSet<PeerId>,
     timeout: Duration,
-) -> BTreeMap<PeerId, Presence> {
+) -> BTreeMap<PeerId, Liveness> {
     let deadline = Instant::now() + timeout;
     let ends = groups.first.replicated().raft().ends();
     let ask = |node: &PeerId| (*node, ends.get(node).map(|end| end.inquire(KV_STATUS, Vec::new())));
     let calls: Vec<(PeerId, Option<Call>)> = nodes.iter().map(ask).collect();
 
-    let presence = |node, call: Option<Call>| match call {
-        _ if node == groups.me => Presence::Answers(Box::new(groups.first.status())),
-        None => Presence::NotAsked,
+    let liveness = |node, call: Option<Call>| match call {
+        _ if node == groups.me => Liveness::Answers(Box::new(groups.first.status())),
+        None => Liveness::NotAsked,
         Some(call) => {
             let reply = call.wait_until(deadline).ok().flatten();
             let status = reply.and_then(|bytes| codec::decode(&bytes).ok());
-            status.map_or(Presence::Silent, |status| Presence::Answers(Box::new(status)))
+            status.map_or(Liveness::Silent, |status| Liveness::Answers(Box::new(status)))
         }
     };
-    calls.into_iter().map(|(node, call)| (node, presence(node, call))).collect()
+    calls.into_iter().map(|(node, call)| (node, liveness(node, call))).collect()
 }

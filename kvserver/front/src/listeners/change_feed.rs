@@ -1,4 +1,4 @@
-//! A group's change feed (*journal*): what its recent entries mean for blocked clients, subscribers and client-side
+//! A group's change feed: what its recent entries mean for blocked clients, subscribers and client-side
 //! caches, in whichever process those are.
 //!
 //! Each replica keeps the feed of the last minute, up to 16 MiB. All replicas produce the same feed, so a reader can
@@ -35,12 +35,12 @@ const READERS_RETURN_WITHIN: Duration = Duration::from_secs(10);
 /// A batch ends with the entry that takes it past this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The approximate memory overhead of one `News` or one message.
+/// The approximate memory overhead of one `EntryEvents` or one message.
 const OVERHEAD_BYTES: usize = 192;
 
 /// The events of one log entry.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct News {
+pub struct EntryEvents {
     pub index: Index,
     /// The pub/sub messages that the entry published, in order.
     pub messages: Vec<Arc<[Message]>>,
@@ -49,27 +49,27 @@ pub struct News {
     pub(crate) positions: Vec<u64>,
     pub has_flushed: bool,
     /// The changes that concern client-side caches, or `None` if the replica did not record them. They are encoded
-    /// separately, with the [`NewsBatch`].
+    /// separately, with the [`FeedBatch`].
     #[serde(skip)]
     pub(crate) changes: Option<Vec<Change>>,
     /// The version (change count) of the group's settings after this entry. It is encoded separately, with the
-    /// [`NewsBatch`].
+    /// [`FeedBatch`].
     #[serde(skip)]
     pub settings_changes: u64,
     #[serde(skip)]
-    pub(crate) outline: OnceLock<Outline>,
+    pub(crate) filter_summary: OnceLock<FilterSummary>,
 }
 
 /// A summary of one entry's events, for matching them against the gateways' filters. It is computed once and shared by
 /// all polls.
 #[derive(Debug)]
-pub(crate) struct Outline {
+pub(crate) struct FilterSummary {
     /// The filter marks of the entry's keys and channels, without duplicates.
     marks: Box<[Mark]>,
     bytes: usize,
 }
 
-impl News {
+impl EntryEvents {
     /// Creates the signal that tells a gateway that messages up to the entry `index` were withheld from it.
     ///
     /// The signal is an empty message list, which no real entry has. It also works for a gateway of release 0.4.0,
@@ -81,16 +81,16 @@ impl News {
     fn has_any_for(&self, Selection { interest, wants_changes, .. }: &Selection) -> bool {
         self.has_flushed
             || (*wants_changes && !self.changes().is_empty())
-            || self.outline().marks.iter().any(|mark| interest.has(*mark))
+            || self.filter_summary().marks.iter().any(|mark| interest.has(*mark))
             || (interest.has_patterns() && self.all_messages().any(|it| interest.has_message(it)))
     }
 
-    fn outline(&self) -> &Outline {
-        self.outline.get_or_init(|| {
-            let channels = self.all_messages().map(|it| Mark::of_channel(&it.channel));
+    fn filter_summary(&self) -> &FilterSummary {
+        self.filter_summary.get_or_init(|| {
+            let channels = self.all_messages().map(|it| Mark::from_channel(&it.channel));
             let marks: BTreeSet<_> =
-                self.positions.iter().copied().map(Mark::of_key).chain(channels).collect();
-            Outline { marks: marks.into_iter().collect(), bytes: self.bytes() }
+                self.positions.iter().copied().map(Mark::from_key).chain(channels).collect();
+            FilterSummary { marks: marks.into_iter().collect(), bytes: self.bytes() }
         })
     }
 
@@ -132,42 +132,42 @@ pub(crate) fn exempt_bytes_of(messages: &[Message]) -> usize {
 
 /// The events of all entries after the index `after`, up to and including `through`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct NewsBatch {
+pub struct FeedBatch {
     /// The index after which the batch begins. It is above the requested index if the feed does not reach back that
     /// far.
     pub after: Index,
     pub through: Index,
-    pub news: Vec<Arc<News>>,
+    pub events: Vec<Arc<EntryEvents>>,
     /// Whether the batch was truncated: the replica has applied entries after `through`.
     pub is_cut_short: bool,
     /// The changed keys are complete only for the entries after this index. A reader whose cursor is lower must
     /// invalidate all caches.
     #[serde(skip)]
     pub changes_after: Index,
-    /// The version of the group's settings at the last entry in `news`, or 0 if the sender does not report it.
+    /// The version of the group's settings at the last entry in `events`, or 0 if the sender does not report it.
     ///
     /// In a reply to a gateway, it is the ACL version by which messages were withheld, or 0 if none were.
     #[serde(skip)]
     pub settings_changes: u64,
 }
 
-impl Wire for NewsBatch {
+impl Wire for FeedBatch {
     const IS_LONG: bool = true;
 }
 
 /// The encoding of a batch from feature level 3 on. It appends the settings version, `changes_after`, and the changed
 /// keys of each entry.
 #[derive(Serialize, Deserialize)]
-struct WithChanges<B = NewsBatch, C = Vec<Change>>(B, u64, Index, Vec<C>);
+struct WithChanges<B = FeedBatch, C = Vec<Change>>(B, u64, Index, Vec<C>);
 
 impl Wire for WithChanges {
     const IS_LONG: bool = true;
 }
 
-impl NewsBatch {
+impl FeedBatch {
     /// Whether the node has withheld messages that the gateway's user may not receive.
     pub fn withholds_messages(&self) -> bool {
-        self.news.last().is_some_and(|news| news.messages.iter().any(|it| it.is_empty()))
+        self.events.last().is_some_and(|events| events.messages.iter().any(|it| it.is_empty()))
     }
 
     /// Encodes the reply of a replica at feature level `level`.
@@ -178,7 +178,7 @@ impl NewsBatch {
         if level < Level::THREE {
             return codec::encode(self);
         }
-        let changes: Vec<_> = self.news.iter().map(|news| news.changes()).collect();
+        let changes: Vec<_> = self.events.iter().map(|events| events.changes()).collect();
         codec::encode_as::<WithChanges>(&WithChanges(
             self,
             self.settings_changes,
@@ -194,19 +194,19 @@ impl NewsBatch {
             return codec::decode(bytes).map(|it: Self| Self { changes_after: it.through, ..it });
         };
 
-        for (news, changes) in batch.news.iter_mut().zip(changes) {
-            Arc::get_mut(news).expect("decoded news is not shared").changes = Some(changes);
+        for (events, changes) in batch.events.iter_mut().zip(changes) {
+            Arc::get_mut(events).expect("decoded events are not shared").changes = Some(changes);
         }
         Ok(Self { changes_after, settings_changes, ..batch })
     }
 }
 
 /// The callback that receives a poll's batch. It runs on the applier, and must not block.
-pub(crate) type Reader = Box<dyn FnOnce(NewsBatch) + Send>;
+pub(crate) type Reader = Box<dyn FnOnce(FeedBatch) + Send>;
 
 /// The change feed of one replica.
 #[derive(Default)]
-pub struct Journal {
+pub struct ChangeFeed {
     /// No other lock is taken under this one, and no reader is called.
     state: Mutex<State>,
     /// Whether `changes_wanted_at` is set. It lets the applier skip the lock.
@@ -216,25 +216,25 @@ pub struct Journal {
     pub is_of_leader: AtomicBool,
 }
 
-impl std::fmt::Debug for Journal {
+impl std::fmt::Debug for ChangeFeed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Journal").finish_non_exhaustive()
+        f.debug_struct("ChangeFeed").finish_non_exhaustive()
     }
 }
 
 #[derive(Default)]
 struct State {
-    /// `news` is complete for the entries after this one, up to `applied`.
+    /// `events` is complete for the entries after this one, up to `applied`.
     after: Index,
     applied: Index,
     /// The index of the last entry without a command. A poll from a lower index gets its reply at once; see `pass`.
     passed: Index,
-    news: VecDeque<(Instant, Arc<News>)>,
+    events: VecDeque<(Instant, Arc<EntryEvents>)>,
     bytes: usize,
     /// See [`exempt_bytes_of`].
     exempt_bytes: usize,
-    held: Vec<Question>,
-    /// See [`NewsBatch::changes_after`].
+    held: Vec<Poll>,
+    /// See [`FeedBatch::changes_after`].
     changes_after: Index,
     /// When a reader last asked for the changed keys, which only client-side caches need.
     changes_wanted_at: Option<Instant>,
@@ -242,7 +242,7 @@ struct State {
     kept_until: Option<Instant>,
 }
 
-struct Question {
+struct Poll {
     after: Index,
     /// The entries up to this index have no events in the `selection`, so the feed need not retain them for this poll.
     skips_to: Index,
@@ -255,30 +255,31 @@ struct Question {
     reader: Reader,
 }
 
-impl Question {
-    /// Whether the poll should get its reply because of `news`. An entry outside the selection is recorded as skipped.
-    fn is_answered_by(&mut self, news: &News) -> bool {
-        if news.index <= self.skips_to {
+impl Poll {
+    /// Whether the poll should get its reply because of `events`. An entry outside the selection is recorded as
+    /// skipped.
+    fn is_answered_by(&mut self, events: &EntryEvents) -> bool {
+        if events.index <= self.skips_to {
             return false;
         }
-        if self.selection.as_ref().is_none_or(|it| news.has_any_for(it)) {
+        if self.selection.as_ref().is_none_or(|it| events.has_any_for(it)) {
             return true;
         }
-        self.skips_to = news.index;
-        self.skipped_bytes += news.outline().bytes;
+        self.skips_to = events.index;
+        self.skipped_bytes += events.filter_summary().bytes;
         self.skipped_bytes > BATCH_BYTES
     }
 }
 
-impl Journal {
+impl ChangeFeed {
     /// Appends the events of an applied entry, and replies to the polls that were waiting for them.
-    pub(crate) fn append(&self, news: News) {
+    pub(crate) fn append(&self, events: EntryEvents) {
         let mut state = self.state.lock();
-        state.applied = news.index;
-        if news.changes.is_none() {
-            state.changes_after = news.index;
+        state.applied = events.index;
+        if events.changes.is_none() {
+            state.changes_after = events.index;
         }
-        if news.is_empty() {
+        if events.is_empty() {
             return;
         }
 
@@ -287,13 +288,13 @@ impl Journal {
         }
         if state.bytes <= BYTES_MAX {
             state.exempt_bytes =
-                news.messages.iter().map(|it| exempt_bytes_of(it)).max().unwrap_or(0);
+                events.messages.iter().map(|it| exempt_bytes_of(it)).max().unwrap_or(0);
         }
-        state.bytes += news.bytes();
-        let news = Arc::new(news);
-        state.news.push_back((Instant::now(), Arc::clone(&news)));
+        state.bytes += events.bytes();
+        let events = Arc::new(events);
+        state.events.push_back((Instant::now(), Arc::clone(&events)));
         drop(state);
-        self.answer(|question| question.is_answered_by(&news));
+        self.answer(|poll| poll.is_answered_by(&events));
     }
 
     /// Records that the replica has applied an entry without a command, and replies to all polls so that their cursors
@@ -307,7 +308,7 @@ impl Journal {
         state.applied = state.applied.max(index);
         state.passed = index;
         drop(state);
-        self.answer(|question| question.after < index);
+        self.answer(|poll| poll.after < index);
     }
 
     /// Makes the replica record changed keys for the next 10 s. Returns whether it has already recorded them for all
@@ -335,11 +336,11 @@ impl Journal {
             ..State::default()
         };
         drop(state);
-        self.answer(|question| question.skips_to < index);
+        self.answer(|poll| poll.skips_to < index);
     }
 
     /// Returns the events after the index `after`. Without an index, the batch only tells where the feed ends.
-    pub fn read(&self, after: Option<Index>) -> NewsBatch {
+    pub fn read(&self, after: Option<Index>) -> FeedBatch {
         self.state.lock().batch(after)
     }
 
@@ -359,17 +360,16 @@ impl Journal {
         let earlier = state.held.iter().position(|it| id.is_some() && id_of(&it.selection) == id);
         let replaced = earlier.map(|at| state.held.swap_remove(at));
         let since = replaced.as_ref().map_or_else(Instant::now, |it| it.since);
-        let mut question =
-            Question { after, skips_to: after, skipped_bytes: 0, selection, since, reader };
+        let mut poll = Poll { after, skips_to: after, skipped_bytes: 0, selection, since, reader };
 
         let begin = state.position_after(after);
-        let has_news = state.news.range(begin..).any(|(_, news)| question.is_answered_by(news));
-        if has_news || after < state.passed {
-            let batch = state.batch_for(&question);
+        let has_events = state.events.range(begin..).any(|(_, events)| poll.is_answered_by(events));
+        if has_events || after < state.passed {
+            let batch = state.batch_for(&poll);
             drop(state);
-            (question.reader)(batch);
+            (poll.reader)(batch);
         } else {
-            state.held.push(question);
+            state.held.push(poll);
             drop(state);
         }
         drop(replaced);
@@ -388,12 +388,13 @@ impl Journal {
             self.wants_changes.store(false, Ordering::SeqCst);
         }
         let awaits_readers = state.kept_until.is_some_and(|until| now < until);
-        while !awaits_readers && state.news.front().is_some_and(|(time, _)| *time + AGE_MAX <= now)
+        while !awaits_readers
+            && state.events.front().is_some_and(|(time, _)| *time + AGE_MAX <= now)
         {
             state.forget_oldest();
         }
         drop(state);
-        self.answer(|question| question.since + HOLD <= now);
+        self.answer(|poll| poll.since + HOLD <= now);
     }
 
     /// Drops the waiting polls, because the replica has stopped.
@@ -402,10 +403,10 @@ impl Journal {
         drop(held);
     }
 
-    fn answer(&self, is_due: impl Fn(&mut Question) -> bool) {
+    fn answer(&self, is_due: impl Fn(&mut Poll) -> bool) {
         let mut state = self.state.lock();
-        let due: Vec<Question> = state.held.extract_if(.., is_due).collect();
-        let answer = |question: Question| (state.batch_for(&question), question.reader);
+        let due: Vec<Poll> = state.held.extract_if(.., is_due).collect();
+        let answer = |poll: Poll| (state.batch_for(&poll), poll.reader);
         let answers: Vec<_> = due.into_iter().map(answer).collect();
         drop(state);
 
@@ -416,37 +417,40 @@ impl Journal {
 }
 
 impl State {
-    /// The position in `news` of the first entry after the index `after`.
+    /// The position in `events` of the first entry after the index `after`.
     ///
     /// Most readers lack only the newest entries, so those are checked first. A binary search of the whole feed would
     /// miss the CPU cache at each step.
     fn position_after(&self, after: Index) -> usize {
         const NEWEST: usize = 4;
 
-        let is_known = |(_, news): &(Instant, Arc<News>)| news.index <= after;
-        let lacking = self.news.iter().rev().take(NEWEST).position(is_known);
-        lacking.map_or_else(|| self.news.partition_point(is_known), |count| self.news.len() - count)
+        let is_known = |(_, events): &(Instant, Arc<EntryEvents>)| events.index <= after;
+        let lacking = self.events.iter().rev().take(NEWEST).position(is_known);
+        lacking.map_or_else(
+            || self.events.partition_point(is_known),
+            |count| self.events.len() - count,
+        )
     }
 
     fn forget_oldest(&mut self) {
-        if let Some((_, news)) = self.news.pop_front() {
-            self.bytes -= news.bytes();
-            self.after = news.index;
+        if let Some((_, events)) = self.events.pop_front() {
+            self.bytes -= events.bytes();
+            self.after = events.index;
         }
     }
 
-    fn batch_for(&self, question: &Question) -> NewsBatch {
-        let batch = self.batch(Some(question.skips_to));
-        let is_complete = batch.after == question.skips_to;
-        NewsBatch { after: if is_complete { question.after } else { batch.after }, ..batch }
+    fn batch_for(&self, poll: &Poll) -> FeedBatch {
+        let batch = self.batch(Some(poll.skips_to));
+        let is_complete = batch.after == poll.skips_to;
+        FeedBatch { after: if is_complete { poll.after } else { batch.after }, ..batch }
     }
 
-    fn batch(&self, after: Option<Index>) -> NewsBatch {
+    fn batch(&self, after: Option<Index>) -> FeedBatch {
         let after = after.filter(|after| *after >= self.after).unwrap_or(self.applied);
-        let mut batch = NewsBatch {
+        let mut batch = FeedBatch {
             after,
             through: self.applied,
-            news: Vec::new(),
+            events: Vec::new(),
             is_cut_short: false,
             changes_after: self.changes_after,
             settings_changes: 0,
@@ -454,15 +458,15 @@ impl State {
 
         let begin = self.position_after(after);
         let mut bytes = 0;
-        for (_, news) in self.news.range(begin..) {
+        for (_, events) in self.events.range(begin..) {
             if bytes > BATCH_BYTES {
-                batch.through = news.index - 1;
+                batch.through = events.index - 1;
                 batch.is_cut_short = true;
                 break;
             }
-            bytes += news.bytes();
-            batch.news.push(Arc::clone(news));
-            batch.settings_changes = news.settings_changes;
+            bytes += events.bytes();
+            batch.events.push(Arc::clone(events));
+            batch.settings_changes = events.settings_changes;
         }
         batch
     }
@@ -475,59 +479,60 @@ mod tests {
     use super::*;
     use crate::listeners::interest::Interest;
 
-    fn written(index: Index, positions: usize) -> News {
-        News { index, positions: vec![7; positions], ..News::default() }
+    fn written(index: Index, positions: usize) -> EntryEvents {
+        EntryEvents { index, positions: vec![7; positions], ..EntryEvents::default() }
     }
 
-    fn follow(journal: &Journal, after: Index) -> Receiver<NewsBatch> {
+    fn follow(change_feed: &ChangeFeed, after: Index) -> Receiver<FeedBatch> {
         let (sender, receiver) = channel();
-        journal.follow(Some(after), None, Box::new(move |batch| _ = sender.send(batch)));
+        change_feed.follow(Some(after), None, Box::new(move |batch| _ = sender.send(batch)));
         receiver
     }
 
-    fn span(batch: &NewsBatch) -> (Index, Vec<Index>, Index) {
-        (batch.after, batch.news.iter().map(|news| news.index).collect(), batch.through)
+    fn span(batch: &FeedBatch) -> (Index, Vec<Index>, Index) {
+        (batch.after, batch.events.iter().map(|events| events.index).collect(), batch.through)
     }
 
     #[virtual_time::test]
     fn a_question_is_held_until_there_is_news_for_it_or_its_time_is_over() {
-        let journal = Journal::default();
-        let level_reader = follow(&journal, 0);
-        let reader_ahead = follow(&journal, 5);
-        journal.append(written(1, 0));
+        let change_feed = ChangeFeed::default();
+        let level_reader = follow(&change_feed, 0);
+        let reader_ahead = follow(&change_feed, 5);
+        change_feed.append(written(1, 0));
         assert!(level_reader.try_recv().is_err());
 
-        journal.append(written(2, 1));
+        change_feed.append(written(2, 1));
         assert_eq!(span(&level_reader.try_recv().unwrap()), (0, vec![2], 2));
         assert!(reader_ahead.try_recv().is_err());
 
-        journal.expire(Instant::now() + HOLD);
+        change_feed.expire(Instant::now() + HOLD);
         assert_eq!(span(&reader_ahead.try_recv().unwrap()), (5, vec![], 2));
     }
 
     #[virtual_time::test]
     fn each_reader_is_taken_past_an_entry_without_a_command_at_once() {
-        let journal = Journal::default();
-        let early = follow(&journal, 0);
-        journal.pass(1);
+        let change_feed = ChangeFeed::default();
+        let early = follow(&change_feed, 0);
+        change_feed.pass(1);
         assert_eq!(span(&early.try_recv().unwrap()), (0, vec![], 1));
 
-        journal.append(written(3, 0));
-        journal.pass(2);
-        assert_eq!(span(&follow(&journal, 1).try_recv().unwrap()), (1, vec![], 3));
-        assert!(follow(&journal, 2).try_recv().is_err());
+        change_feed.append(written(3, 0));
+        change_feed.pass(2);
+        assert_eq!(span(&follow(&change_feed, 1).try_recv().unwrap()), (1, vec![], 3));
+        assert!(follow(&change_feed, 2).try_recv().is_err());
     }
 
     #[virtual_time::test]
     fn the_question_of_a_gateway_waits_for_its_own_keys_and_misses_nothing_by_that() {
-        let keeper = crate::listeners::interest::InterestKeeper::default();
-        keeper.start(|| {});
-        keeper.add_keys([8].into_iter());
-        let journal = Journal::default();
+        let registry = crate::listeners::interest::InterestRegistry::default();
+        registry.start(|| {});
+        registry.add_keys([8].into_iter());
+        let change_feed = ChangeFeed::default();
         let ask = || {
-            let selection = Selection { reader: 1, interest: keeper.get().0, wants_changes: false };
+            let selection =
+                Selection { reader: 1, interest: registry.get().0, wants_changes: false };
             let (sender, receiver) = channel();
-            journal.follow(
+            change_feed.follow(
                 Some(0),
                 Some(selection.into()),
                 Box::new(move |it| _ = sender.send(it)),
@@ -535,13 +540,13 @@ mod tests {
             receiver
         };
 
-        journal.append(written(1, 1));
+        change_feed.append(written(1, 1));
         let [replaced, held] = [ask(), ask()];
         assert!(replaced.recv().is_err());
-        (2..=40).for_each(|index| journal.append(written(index, 1)));
+        (2..=40).for_each(|index| change_feed.append(written(index, 1)));
         assert!(held.try_recv().is_err());
 
-        journal.append(News { positions: vec![8], ..written(41, 0) });
+        change_feed.append(EntryEvents { positions: vec![8], ..written(41, 0) });
         assert_eq!(span(&held.try_recv().unwrap()), (0, vec![41], 41));
     }
 
@@ -551,41 +556,41 @@ mod tests {
 
     #[virtual_time::test]
     fn the_cursor_of_a_gateway_follows_the_news_of_others_before_they_are_forgotten() {
-        let journal = Journal::default();
+        let change_feed = ChangeFeed::default();
         let (sender, held) = channel();
-        journal.follow(
+        change_feed.follow(
             Some(0),
             Some(selection_of_nothing()),
             Box::new(move |it| _ = sender.send(it)),
         );
-        journal.append(written(1, BATCH_BYTES / 8));
+        change_feed.append(written(1, BATCH_BYTES / 8));
         assert_eq!(span(&held.try_recv().unwrap()), (0, vec![], 1));
     }
 
     #[virtual_time::test]
     fn old_news_outlasts_an_outage() {
-        let journal = Journal::default();
-        journal.append(written(1, 1));
+        let change_feed = ChangeFeed::default();
+        change_feed.append(written(1, 1));
         let end = Instant::now() + 2 * AGE_MAX;
-        journal.await_readers(end);
-        journal.expire(end);
-        assert_eq!(span(&journal.read(Some(0))), (0, vec![1], 1));
+        change_feed.await_readers(end);
+        change_feed.expire(end);
+        assert_eq!(span(&change_feed.read(Some(0))), (0, vec![1], 1));
 
-        journal.expire(end + READERS_RETURN_WITHIN);
-        assert_eq!(span(&journal.read(Some(0))), (1, vec![], 1));
+        change_feed.expire(end + READERS_RETURN_WITHIN);
+        assert_eq!(span(&change_feed.read(Some(0))), (1, vec![], 1));
     }
 
     #[virtual_time::test]
     fn a_reader_learns_that_news_was_forgotten_or_skipped() {
-        let journal = Journal::default();
-        journal.append(written(3, 1));
-        journal.expire(Instant::now() + AGE_MAX);
-        journal.append(written(4, 1));
-        assert_eq!(span(&journal.read(Some(3))), (3, vec![4], 4));
-        assert_eq!(span(&journal.read(Some(2))), (4, vec![], 4));
+        let change_feed = ChangeFeed::default();
+        change_feed.append(written(3, 1));
+        change_feed.expire(Instant::now() + AGE_MAX);
+        change_feed.append(written(4, 1));
+        assert_eq!(span(&change_feed.read(Some(3))), (3, vec![4], 4));
+        assert_eq!(span(&change_feed.read(Some(2))), (4, vec![], 4));
 
-        let reader = follow(&journal, 4);
-        journal.skip_to(9);
+        let reader = follow(&change_feed, 4);
+        change_feed.skip_to(9);
         assert_eq!(span(&reader.try_recv().unwrap()), (9, vec![], 9));
     }
 
@@ -593,27 +598,28 @@ mod tests {
     fn one_message_that_is_longer_than_the_journal_makes_no_gap() {
         let payload = vec![0; BYTES_MAX + 1].into();
         let long: Arc<[_]> = [Message::new("c".into(), payload)].into();
-        let journal = Journal::default();
+        let change_feed = ChangeFeed::default();
         for index in [1, 3] {
-            journal.append(News { messages: vec![Arc::clone(&long)], ..written(index, 0) });
-            journal.append(written(index + 1, 1));
-            assert_eq!(journal.read(Some(0)).after == 0, index == 1);
+            change_feed
+                .append(EntryEvents { messages: vec![Arc::clone(&long)], ..written(index, 0) });
+            change_feed.append(written(index + 1, 1));
+            assert_eq!(change_feed.read(Some(0)).after == 0, index == 1);
         }
     }
 
     #[virtual_time::test]
     fn a_batch_names_the_changes_of_the_settings_only_from_level_three_on() {
-        type NewsOfLevelTwo = (Index, Vec<Vec<Message>>, Vec<u64>, bool);
+        type EventsAtLevelTwo = (Index, Vec<Vec<Message>>, Vec<u64>, bool);
 
-        let journal = Journal::default();
-        journal.append(News { settings_changes: 5, ..written(1, 0) });
-        journal.append(News { settings_changes: 6, ..written(2, 1) });
+        let change_feed = ChangeFeed::default();
+        change_feed.append(EntryEvents { settings_changes: 5, ..written(1, 0) });
+        change_feed.append(EntryEvents { settings_changes: 6, ..written(2, 1) });
         let [old, new] =
-            [Level::TWO, Level::THREE].map(|it| journal.read(Some(0)).encode(it).unwrap());
+            [Level::TWO, Level::THREE].map(|it| change_feed.read(Some(0)).encode(it).unwrap());
 
-        codec::decode_as::<NewsBatch, (Index, Index, Vec<NewsOfLevelTwo>, bool)>(&old).unwrap();
+        codec::decode_as::<FeedBatch, (Index, Index, Vec<EventsAtLevelTwo>, bool)>(&old).unwrap();
         for (bytes, settings_changes) in [(old, 0), (new, 6)] {
-            let batch = NewsBatch::decode(&bytes).unwrap();
+            let batch = FeedBatch::decode(&bytes).unwrap();
             assert_eq!(span(&batch), (0, vec![2], 2));
             assert_eq!(batch.settings_changes, settings_changes);
         }
@@ -621,29 +627,31 @@ mod tests {
 
     #[virtual_time::test]
     fn changes_are_noted_on_demand_and_a_reader_learns_which_entries_lack_them() {
-        let journal = Journal::default();
+        let change_feed = ChangeFeed::default();
         let now = Instant::now();
-        journal.append(written(1, 0));
-        assert!(!journal.ask_for_changes(Some(0), now) && journal.wants_changes());
-        journal.append(News { changes: Some(vec![Change::Everything]), ..written(2, 0) });
+        change_feed.append(written(1, 0));
+        assert!(!change_feed.ask_for_changes(Some(0), now) && change_feed.wants_changes());
+        change_feed
+            .append(EntryEvents { changes: Some(vec![Change::Everything]), ..written(2, 0) });
 
         for (level, changes_after, count) in [(Level::TWO, 2, 0), (Level::THREE, 1, 1)] {
-            let batch = NewsBatch::decode(&journal.read(Some(0)).encode(level).unwrap()).unwrap();
+            let batch =
+                FeedBatch::decode(&change_feed.read(Some(0)).encode(level).unwrap()).unwrap();
             assert_eq!(batch.changes_after, changes_after);
-            assert_eq!(batch.news[0].changes().len(), count);
+            assert_eq!(batch.events[0].changes().len(), count);
         }
-        journal.expire(now + READERS_RETURN_WITHIN);
-        assert!(!journal.wants_changes());
+        change_feed.expire(now + READERS_RETURN_WITHIN);
+        assert!(!change_feed.wants_changes());
     }
 
     #[virtual_time::test]
     fn much_news_comes_in_several_batches_and_takes_bounded_memory() {
-        let journal = Journal::default();
-        (1..=40).for_each(|index| journal.append(written(index, BATCH_BYTES / 8)));
-        assert_ne!(journal.read(Some(20)).after, 20);
+        let change_feed = ChangeFeed::default();
+        (1..=40).for_each(|index| change_feed.append(written(index, BATCH_BYTES / 8)));
+        assert_ne!(change_feed.read(Some(20)).after, 20);
 
-        let batch = journal.read(Some(30));
+        let batch = change_feed.read(Some(30));
         assert_eq!(span(&batch), (30, vec![31], 31));
-        assert!(batch.is_cut_short && !journal.read(Some(39)).is_cut_short);
+        assert!(batch.is_cut_short && !change_feed.read(Some(39)).is_cut_short);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The size of a result is known only when it arrives, and many requests may complete at the same
 //! moment. So each request in flight reserves its largest possible result (its *charge*), and new
-//! commands wait while the charges exceed the budget (the *room*).
+//! commands wait while the charges exceed the budget.
 //!
 //! The reply of a script or of a command on a collection is bounded only by the limit for a whole
 //! request, but is nearly always short. So a few such requests are *trusted*: instead of the worst
@@ -29,7 +29,7 @@ pub(super) enum AnswerSize {
     OpenEnded(usize),
     /// A slow command. The leader executes only one at a time, and those that wait for the
     /// slow-command slot must not block short commands.
-    OfTurn,
+    SlowCommand,
 }
 
 /// The memory that is reserved for one request.
@@ -41,7 +41,7 @@ pub(in crate::resp) struct Charge {
 
 /// The memory budget for the results of one kind of request.
 #[derive(Debug)]
-pub(super) struct AnswerRoom {
+pub(super) struct ResultBudget {
     pub(super) bytes_max: usize,
     /// The sum of the charges of the requests in flight.
     charged_bytes: usize,
@@ -52,7 +52,7 @@ pub(super) struct AnswerRoom {
     trusted_count: usize,
 }
 
-impl Default for AnswerRoom {
+impl Default for ResultBudget {
     fn default() -> Self {
         Self {
             bytes_max: usize::MAX,
@@ -64,7 +64,7 @@ impl Default for AnswerRoom {
     }
 }
 
-impl AnswerRoom {
+impl ResultBudget {
     /// Whether no further request may be sent. One request may always be in flight.
     pub(super) fn is_full(&self) -> bool {
         self.charged_bytes > self.bytes_max
@@ -78,7 +78,7 @@ impl AnswerRoom {
             AnswerSize::AtMost(bytes) => bytes,
             AnswerSize::OpenEnded(bytes) if is_trusted => bytes.max(self.recent_bytes),
             AnswerSize::OpenEnded(_) => usize::MAX,
-            AnswerSize::OfTurn => self.recent_bytes,
+            AnswerSize::SlowCommand => self.recent_bytes,
         };
 
         let bytes = COMMAND_COPIES * command_bytes + answer_bytes.min(self.expected_bytes);
@@ -105,21 +105,23 @@ mod tests {
 
     const ELEMENTS: AnswerSize = AnswerSize::OpenEnded(16 << 10);
 
-    /// Sends requests until the room is full.
-    fn fill(room: &mut AnswerRoom, size: AnswerSize) -> Vec<Charge> {
-        std::iter::from_fn(|| (!room.is_full()).then(|| room.charge(0, size))).take(100).collect()
+    /// Sends requests until the budget is used up.
+    fn fill(budget: &mut ResultBudget, size: AnswerSize) -> Vec<Charge> {
+        std::iter::from_fn(|| (!budget.is_full()).then(|| budget.charge(0, size)))
+            .take(100)
+            .collect()
     }
 
     #[test]
     fn few_open_ended_requests_are_in_flight_and_fewer_after_a_long_answer() {
-        let mut room = AnswerRoom { bytes_max: 20 << 20, ..AnswerRoom::default() };
-        assert_eq!(fill(&mut room, AnswerSize::OfTurn).len(), 100);
+        let mut budget = ResultBudget { bytes_max: 20 << 20, ..ResultBudget::default() };
+        assert_eq!(fill(&mut budget, AnswerSize::SlowCommand).len(), 100);
 
         for (expected, answer_bytes) in [(TRUSTED_MAX + 2, 40 << 20), (1, 100), (2, 100)] {
-            let charges = fill(&mut room, ELEMENTS);
+            let charges = fill(&mut budget, ELEMENTS);
             assert_eq!(charges.len(), expected);
             for charge in charges {
-                room.release(charge, Some(answer_bytes));
+                budget.release(charge, Some(answer_bytes));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A *survey* is a fan-out query: it sends the questions of one command, or of one transaction, to
+//! A *cluster query* sends the questions of one command, or of one transaction, to
 //! all other nodes.
 
 use std::collections::BTreeSet;
@@ -14,23 +14,23 @@ use super::account::SharedBytes;
 use super::announcer::PATIENCE;
 use super::question::{Findings, Question};
 
-/// The surveys of all clients.
-pub(in crate::resp) struct Surveys {
-    queue: Sender<Arc<Survey>>,
-    pub(in crate::resp) unsent: Receiver<Arc<Survey>>,
+/// The cluster queries of all clients.
+pub(in crate::resp) struct ClusterQueries {
+    queue: Sender<Arc<ClusterQuery>>,
+    pub(in crate::resp) unsent: Receiver<Arc<ClusterQuery>>,
     held_bytes: Arc<SharedBytes>,
     is_served: AtomicBool,
 }
 
-impl Default for Surveys {
+impl Default for ClusterQueries {
     fn default() -> Self {
         let (queue, unsent) = unbounded();
         Self { queue, unsent, held_bytes: Arc::default(), is_served: false.into() }
     }
 }
 
-impl Surveys {
-    /// Records that an `Exchange` sends the surveys. Without one, this front end queries no other
+impl ClusterQueries {
+    /// Records that an `Exchange` sends the cluster queries. Without one, this front end queries no other
     /// node.
     pub(in crate::resp) fn serve(&self) {
         self.is_served.store(true, Ordering::Release);
@@ -40,26 +40,26 @@ impl Surveys {
         self.is_served.load(Ordering::Acquire)
     }
 
-    /// Begins a survey, which wakes `waker` when all nodes have replied or failed.
+    /// Begins a cluster query, which wakes `waker` when all nodes have replied or failed.
     pub(in crate::resp) fn begin(
         &self,
         questions: BTreeSet<Question>,
         waker: Waker,
-    ) -> Arc<Survey> {
+    ) -> Arc<ClusterQuery> {
         let findings = vec![Findings::default(); questions.len()];
-        let survey = Arc::new(Survey {
+        let query = Arc::new(ClusterQuery {
             questions: questions.into_iter().collect(),
             deadline: Instant::now() + PATIENCE,
             waker,
             held_by_all: Arc::clone(&self.held_bytes),
             progress: Mutex::new(Progress { awaited: None, findings, bytes: 0 }),
         });
-        self.queue.send(Arc::clone(&survey)).expect("the surveys have a receiver");
-        survey
+        self.queue.send(Arc::clone(&query)).expect("the cluster queries have a receiver");
+        query
     }
 }
 
-pub(in crate::resp) struct Survey {
+pub(in crate::resp) struct ClusterQuery {
     /// In ascending order.
     pub(in crate::resp) questions: Vec<Question>,
     /// A node that has not replied by then is left out.
@@ -77,14 +77,14 @@ struct Progress {
     bytes: usize,
 }
 
-impl Survey {
-    /// Records that the survey is about to be sent to this many `nodes`.
+impl ClusterQuery {
+    /// Records that the cluster query is about to be sent to this many `nodes`.
     pub(in crate::resp) fn on_sent(&self, nodes: usize) {
         self.progress.lock().awaited = Some(nodes);
         self.wake_if_complete();
     }
 
-    /// Adds one node's results, unless the results of all surveys would then exceed `bytes_max`.
+    /// Adds one node's results, unless the results of all cluster queries would then exceed `bytes_max`.
     /// Returns whether they were added.
     pub(in crate::resp) fn on_reply(&self, found: Vec<Findings>, bytes_max: usize) -> bool {
         let bytes: usize = found.iter().map(Findings::bytes).sum();
@@ -124,7 +124,7 @@ impl Survey {
     }
 }
 
-impl Drop for Survey {
+impl Drop for ClusterQuery {
     fn drop(&mut self) {
         self.held_by_all.replace(self.progress.get_mut().bytes, 0);
     }

@@ -1,8 +1,8 @@
 //! Collects the output for `MONITOR`: the commands of this node's clients, and the commands that scripts call in the
 //! groups that it leads.
 //!
-//! Each `MONITOR` client has a buffer (*tap*) at every node, which collects lines until they are fetched. The client's
-//! own node fetches them from the others by fan-out queries. So the other nodes need to know nothing about the client,
+//! Each `MONITOR` client has a buffer at every node, which collects lines until they are fetched. The client's
+//! own node fetches them from the others by cluster queries. So the other nodes need to know nothing about the client,
 //! and simply discard a buffer that is no longer read.
 
 use std::collections::BTreeMap;
@@ -14,22 +14,22 @@ use std::time::{Duration, Instant, SystemTime};
 use oarlock_keyspace::Bytes;
 use parking_lot::Mutex;
 
-/// The tap of another node's monitor is removed when it has not been read for this long.
+/// The buffer of another node's monitor is removed when it has not been read for this long.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// The size limit of one tap.
-const TAP_BYTES_MAX: usize = 4 << 20;
+/// The size limit of one buffer.
+const BUFFER_BYTES_MAX: usize = 4 << 20;
 /// A command is truncated when its line reaches about this length.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// The taps of one node, by the ids of their monitors.
+/// The buffers of one node, by the ids of their monitors.
 #[derive(Default)]
-pub(crate) struct Taps {
-    by_monitor: Mutex<BTreeMap<u64, Tap>>,
-    /// Lets each command skip the lock while there is no tap.
+pub(crate) struct MonitorBuffers {
+    by_monitor: Mutex<BTreeMap<u64, MonitorBuffer>>,
+    /// Lets each command skip the lock while there is no buffer.
     are_open: AtomicBool,
 }
 
-struct Tap {
+struct MonitorBuffer {
     lines: Vec<Bytes>,
     bytes: usize,
     has_overflowed: bool,
@@ -38,26 +38,32 @@ struct Tap {
     waker: Option<Waker>,
 }
 
-impl Taps {
+impl MonitorBuffers {
     pub(crate) fn are_open(&self) -> bool {
         self.are_open.load(Ordering::Acquire)
     }
 
-    /// Removes and returns the lines for `monitor`, and creates its tap if necessary. Returns `None` if the tap has
-    /// overflowed.
+    /// Removes and returns the lines for `monitor`, and creates its buffer if necessary. Returns `None` if the buffer
+    /// has overflowed.
     pub(crate) fn read(
         &self,
         monitor: u64,
         waker: Option<Waker>,
         now: Instant,
     ) -> Option<Vec<Bytes>> {
-        let mut taps = self.by_monitor.lock();
+        let mut buffers = self.by_monitor.lock();
         self.are_open.store(true, Ordering::Release);
-        let new = Tap { lines: Vec::new(), bytes: 0, has_overflowed: false, read_at: now, waker };
-        let tap = taps.entry(monitor).or_insert(new);
-        tap.read_at = now;
-        tap.bytes = 0;
-        (!tap.has_overflowed).then(|| mem::take(&mut tap.lines))
+        let new = MonitorBuffer {
+            lines: Vec::new(),
+            bytes: 0,
+            has_overflowed: false,
+            read_at: now,
+            waker,
+        };
+        let buffer = buffers.entry(monitor).or_insert(new);
+        buffer.read_at = now;
+        buffer.bytes = 0;
+        (!buffer.has_overflowed).then(|| mem::take(&mut buffer.lines))
     }
 
     pub(crate) fn close(&self, monitor: u64) {
@@ -65,26 +71,26 @@ impl Taps {
     }
 
     /// Adds the line for a command that a script has called. No shared limit applies, because the calls of one entry
-    /// are too few to fill a tap.
+    /// are too few to fill a buffer.
     pub(crate) fn show_call(&self, db: u8, words: &[Bytes]) {
         self.show(&line_of("", words, db, "lua"), usize::MAX, Instant::now());
     }
 
-    /// Adds `line` to every tap. The taps share the limit `bytes_max` equally.
+    /// Adds `line` to every buffer. The buffers share the limit `bytes_max` equally.
     pub(crate) fn show(&self, line: &Bytes, bytes_max: usize, now: Instant) {
-        let mut taps = self.by_monitor.lock();
-        taps.retain(|_, tap| tap.waker.is_some() || now < tap.read_at + LIFETIME);
-        self.are_open.store(!taps.is_empty(), Ordering::Release);
+        let mut buffers = self.by_monitor.lock();
+        buffers.retain(|_, buffer| buffer.waker.is_some() || now < buffer.read_at + LIFETIME);
+        self.are_open.store(!buffers.is_empty(), Ordering::Release);
 
-        let bytes_max = TAP_BYTES_MAX.min(bytes_max / taps.len().max(1));
-        for tap in taps.values_mut() {
-            if let Some(waker) = tap.waker.as_ref().filter(|_| tap.lines.is_empty()) {
+        let bytes_max = BUFFER_BYTES_MAX.min(bytes_max / buffers.len().max(1));
+        for buffer in buffers.values_mut() {
+            if let Some(waker) = buffer.waker.as_ref().filter(|_| buffer.lines.is_empty()) {
                 waker.wake_by_ref();
             }
-            tap.has_overflowed |= tap.bytes > bytes_max;
-            if !tap.has_overflowed {
-                tap.bytes += size_of::<Bytes>() + line.len();
-                tap.lines.push(line.clone());
+            buffer.has_overflowed |= buffer.bytes > bytes_max;
+            if !buffer.has_overflowed {
+                buffer.bytes += size_of::<Bytes>() + line.len();
+                buffer.lines.push(line.clone());
             }
         }
     }
