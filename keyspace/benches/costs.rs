@@ -17,7 +17,7 @@ use oarlock_storage::{Snapshot, SnapshotMeta};
 /// The steps of each script.
 const STEPS: u32 = 3_000_000;
 
-/// So many keys `k:1`, `k:2` and so on have short values, and a deadline.
+/// The number of keys `k:1`, `k:2` and so on, which have short values and an expiry.
 const SHORT_KEYS: u32 = 200_000;
 
 /// Fills the other keys and databases.

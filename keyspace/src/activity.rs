@@ -75,7 +75,7 @@ impl Activity {
         self.has_news = false;
     }
 
-    /// Notes that `key` gets `value`, or is deleted.
+    /// Records that `key` gets `value`, or is deleted.
     pub(crate) fn note_write(&mut self, key: &Key, value: Option<&Value>) {
         self.changes.note_write(key);
         if self.is_on {
@@ -87,7 +87,7 @@ impl Activity {
         }
     }
 
-    /// Notes that clients may wait for the written `key`.
+    /// Records that clients may wait for the written `key`.
     pub(crate) fn note_awaitable(&mut self, key: &Key) {
         if self.is_on && self.awaitable.last() != Some(&key.position()) {
             self.awaitable.push(key.position());

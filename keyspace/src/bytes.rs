@@ -25,7 +25,7 @@ const INLINE_BYTES_MAX: usize = 22;
 /// The memory of an allocation besides its bytes.
 const ALLOCATION_OVERHEAD_BYTES: u64 = 16;
 
-/// The memory of a growable byte string besides its bytes: the `Arc`, and the heads of two allocations.
+/// The memory of a growable byte string besides its bytes: the `Arc`, and the headers of two allocations.
 const GROWABLE_OVERHEAD_BYTES: u64 = 64;
 
 /// From this length on, clones share the bytes instead of copying them.

@@ -16,6 +16,6 @@ pub struct Charges {
     pub steps_max: u64,
     /// The sum of the limits of `bytes`, with the credit.
     pub bytes_max: u64,
-    /// The room that the answers have not taken.
+    /// The reply space that was left unused.
     pub answer_bytes_left: u64,
 }

@@ -184,7 +184,7 @@ impl Clock {
     }
 }
 
-/// The time of a state, and when its next key expires.
+/// The clock of a replicated state, and the time at which its next key expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     /// The state's clock.

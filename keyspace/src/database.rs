@@ -29,7 +29,7 @@ pub(crate) const SPARE_ROOM_DIVISOR: usize = 8;
 /// Looking up a key earns credit for at most this many bytes of its value. Only copying the value earns more.
 const PEEK_BYTES: usize = 4096;
 
-/// The access of one request to the keys and values.
+/// The handle through which one request reads and writes keys.
 pub struct Database<'a> {
     access: Access<'a>,
     /// The entry of the log that holds the request. Long keys and values are not copied out of it.
@@ -129,7 +129,7 @@ impl<'a> Database<'a> {
         self.access.keyspace()
     }
 
-    /// The level by which the request is executed.
+    /// The feature level at which the request is executed.
     pub(crate) fn level(&self) -> Level {
         self.keyspace().level()
     }
@@ -151,7 +151,7 @@ impl<'a> Database<'a> {
         }
     }
 
-    /// Calls `action` with database `db` selected, and then selects the present database again.
+    /// Calls `action` with database `db` selected, and then selects the previous database again.
     pub(crate) fn in_database<T>(&mut self, db: u8, action: impl FnOnce(&mut Self) -> T) -> T {
         let selected = mem::replace(&mut self.db, db);
         let result = action(self);

@@ -11,7 +11,7 @@ pub(crate) fn put_varint(out: &mut impl Extend<u8>, mut number: u64) {
     out.extend([number as u8]);
 }
 
-/// Room for three numbers that [`put_varint`] writes.
+/// A buffer for up to three numbers that [`put_varint`] writes.
 #[derive(Default)]
 pub(crate) struct Varints {
     bytes: [u8; 30],

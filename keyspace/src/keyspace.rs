@@ -72,7 +72,7 @@ pub struct Keyspace {
     pub(crate) group: u64,
     /// The slots that the group has released, and has not begun to delete.
     released_slots: Vec<Range<u16>>,
-    /// Which keys were written lately.
+    /// Which keys were written recently.
     pub activity: Activity,
     /// Tells other threads which slow command is being executed.
     #[doc(hidden)]
@@ -124,7 +124,7 @@ impl Keyspace {
         Self { tree: LsmTree::new(Vec::new(), Totals::of(records)), ..Self::default() }
     }
 
-    /// The level by which entries are executed.
+    /// The feature level at which log entries are executed.
     pub fn level(&self) -> Level {
         self.level
     }
@@ -258,7 +258,7 @@ impl Keyspace {
         self.tree.counted()
     }
 
-    /// Deletes all keys of a database. That takes the same short time however many they are.
+    /// Deletes all keys of a database. That takes constant time, however many keys there are.
     pub(crate) fn clear(&mut self, db: u8) {
         self.activity.note_flush(db);
         self.tree.clear(db);
@@ -356,7 +356,7 @@ impl Keyspace {
 
 /// Settings.
 impl Keyspace {
-    /// The present settings.
+    /// The current settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }

@@ -39,7 +39,7 @@ struct Mark {
 }
 
 impl Watches {
-    /// Notes a watch of the key at `position`.
+    /// Records a watch of the key at `position`.
     pub(crate) fn add(&mut self, position: u64) {
         self.count += 1;
         let new_mark = Mark { first: self.count, last: self.count };
@@ -55,7 +55,7 @@ impl Watches {
         self.marks.get(&position).map(|mark| mark.first)
     }
 
-    /// Notes a write to the key at `position`.
+    /// Removes the mark of the key at `position`, because that key is written.
     pub(crate) fn remove(&mut self, position: u64) {
         if let Some(mark) = self.marks.remove(&position)
             && let Some(removed) = &mut self.removed

@@ -17,10 +17,10 @@ use crate::key::Key;
 /// Beyond this size, the changes of one entry become a [`Change::Everything`].
 const BYTES_MAX: usize = 4 << 20;
 
-/// Names a *tracker*, a client with `CLIENT TRACKING`, in the whole cluster.
+/// The cluster-wide id of a *tracker*: a client that has enabled `CLIENT TRACKING`.
 pub type TrackerId = NonZeroU64;
 
-/// One thing that an entry has done. As in Redis, a key stands for that name in all databases.
+/// One effect of a log entry. As in Redis, a key stands for that name in all databases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Change {
@@ -44,10 +44,10 @@ impl Change {
     }
 }
 
-/// The changes of the present entry, in their order.
+/// The changes of the current log entry, in order.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Whether changes are noted. The owner of the keyspace must then [take](Self::take) them after each entry.
+    /// Whether changes are recorded. The owner of the keyspace must then [take](Self::take) them after each entry.
     pub is_on: bool,
     /// For each operation of the entry's batch, the tracker that has sent it.
     pub trackers: Vec<Option<TrackerId>>,
@@ -58,7 +58,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Ends the entry, and returns its changes; `None` if they were not noted.
+    /// Ends the entry, and returns its changes; `None` if they were not recorded.
     pub fn take(&mut self) -> Option<Vec<Change>> {
         if !self.is_on {
             return None;
@@ -67,7 +67,8 @@ impl Changes {
         Some(if bytes > BYTES_MAX { vec![Change::Everything] } else { noted })
     }
 
-    /// Notes that the command or transaction at this `position` of the batch begins.
+    /// Starts the command or transaction at this `position` of the batch, so that its changes are attributed to its
+    /// tracker.
     pub(crate) fn begin_unit(&mut self, position: usize) {
         self.tracker = self.trackers.get(position).copied().flatten();
     }
@@ -78,7 +79,7 @@ impl Changes {
         }
     }
 
-    /// Notes that a script reads `keys`.
+    /// Records that a script reads `keys`.
     #[cfg(feature = "scripts")]
     pub(crate) fn note_reads<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
         if let Some(tracker) = self.tracker {

@@ -4,7 +4,7 @@ use std::mem;
 
 use crate::bytes::Bytes;
 
-/// The calls of one entry are noted up to about this size.
+/// The calls of one entry are recorded up to about this size.
 #[cfg(feature = "scripts")]
 const BYTES_MAX: usize = 256 << 10;
 
@@ -18,10 +18,10 @@ pub struct ScriptCall {
     pub words: Vec<Bytes>,
 }
 
-/// The calls of the present entry, in their order. Those that were rolled back are not among them.
+/// The calls of the current log entry, in order. Those that were rolled back are not among them.
 #[derive(Debug, Default)]
 pub struct ScriptCalls {
-    /// Whether calls are noted. The owner of the keyspace must then [take](Self::take) them after each entry.
+    /// Whether calls are recorded. The owner of the keyspace must then [take](Self::take) them after each entry.
     pub is_on: bool,
     noted: Vec<ScriptCall>,
     bytes: usize,
@@ -33,7 +33,7 @@ impl ScriptCalls {
         mem::take(self).noted
     }
 
-    /// How many calls and bytes are noted.
+    /// The number of calls and bytes recorded so far, for [`roll_back`](Self::roll_back).
     pub(crate) fn savepoint(&self) -> (usize, usize) {
         (self.noted.len(), self.bytes)
     }

@@ -1,4 +1,4 @@
-//! What a script earns from old data, and that a script which spins earns nothing.
+//! Tests that a script earns extra budget (credit) by reading existing data, and that an endless loop earns none.
 
 use crate::collection::tests::TestStore;
 
@@ -17,7 +17,7 @@ fn store_with_history() -> TestStore {
     store
 }
 
-/// Whether a script that runs `first`, and then repeats `body`, gets as far as so many `millions` of steps.
+/// Whether a script that runs `first` and then repeats `body` can take `millions` million steps without being aborted.
 fn reaches(store: &mut TestStore, first: &str, body: &str, millions: f64) -> bool {
     let seconds = millions / 25.0;
     let script = format!(

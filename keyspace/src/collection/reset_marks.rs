@@ -65,7 +65,7 @@ impl ResetMarks {
         self.0.clear();
     }
 
-    /// Notes that a command other than a pop has removed or changed `element`.
+    /// Records that a command other than a pop has removed or changed `element`.
     pub(crate) fn on_removal(&mut self, element: &[u8]) {
         if !self.is_empty() {
             let removed = ResetMark::of(std::iter::once(element));
@@ -73,7 +73,7 @@ impl ResetMarks {
         }
     }
 
-    /// Notes that `count` elements are about to be removed. Returns whether each must be given to
+    /// Records that `count` elements are about to be removed. Returns whether each must be given to
     /// [`on_removal`](Self::on_removal).
     pub(crate) fn begin_removal(&mut self, count: usize) -> bool {
         if count > MARKS_MAX {

@@ -133,7 +133,7 @@ fn without_secrets(words: &mut [Bytes]) -> CommandResult<Option<Op>> {
 /// `CONFIG SET name value [name value …]`
 fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let pairs = args.pairs().map_err(|_| CommandError::Syntax)?;
-    // Test suites switch off Redis's periodic dumps, of which this store has none.
+    // Test suites turn off Redis's periodic RDB dumps. This store makes none, so that change is accepted and ignored.
     let pairs = pairs
         .iter()
         .filter(|[name, text]| !(name.eq_ignore_ascii_case(b"save") && text.is_empty()));

@@ -100,7 +100,7 @@ fn flushall(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::ok())
 }
 
-/// Accepts `SYNC`, `ASYNC` or no argument. The mode has no effect, since a flush takes no time.
+/// Accepts `SYNC`, `ASYNC` or no argument. The mode has no effect, because a flush takes constant time.
 pub(super) fn check_flush_mode(mut args: Args<'_>) -> CommandResult<()> {
     match args.take_keyword().as_deref() {
         None | Some(b"SYNC" | b"ASYNC") => args.finish(),
@@ -136,7 +136,7 @@ fn swapdb(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let from_first = data.in_database(first, |data| copy_all(data))?;
     let from_second = data.in_database(second, |data| copy_all(data))?;
 
-    // As in Redis, the keys do not count as new.
+    // As in Redis, swapped keys cause no `new` notification.
     let message_count = data.keyspace().messages.len();
     data.in_database(second, |data| replace_all(data, from_first))?;
     data.in_database(first, |data| replace_all(data, from_second))?;

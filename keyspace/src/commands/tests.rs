@@ -1,5 +1,4 @@
-//! Rules that hold for every row of the command table. They check a new command without a test of
-//! its own.
+//! Checks invariants of every row of the command table, so a new command is covered even before it has its own tests.
 
 use super::*;
 use crate::bytes::Bytes;

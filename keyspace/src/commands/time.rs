@@ -17,7 +17,8 @@ pub(crate) enum TimeForm {
 }
 
 impl TimeForm {
-    /// The form that an option of `SET` or `GETEX` announces. The option is in upper case.
+    /// The form of the time that follows an `option` of `SET` or `GETEX`, such as `EX`. The option must be in upper
+    /// case.
     pub(crate) fn from_option(option: &[u8]) -> Option<Self> {
         match option {
             b"EX" => Some(Self::Seconds),
@@ -28,7 +29,8 @@ impl TimeForm {
         }
     }
 
-    /// The expiry that `time` stands for. A time of 0 or less has come already. An error names `command`.
+    /// Converts `time` to an expiry. A time of 0 or less is already in the past. `command` is the name for the error
+    /// message.
     pub(crate) fn expiry(self, time: i64, command: &str) -> Result<Expiry, CommandError> {
         let millis = match self {
             Self::Millis | Self::UnixMillis => Some(time),

@@ -21,21 +21,21 @@ use crate::encoding::{put_varint, take_varint};
 use crate::key::{DELIVERIES, Key, slot_begin};
 use crate::operation::Receipt;
 
-/// A record takes further elements as long as they have at most this many bytes together.
+/// Elements are added to a record as long as their total size stays within this many bytes.
 const ELEMENTS_BYTES_MAX: usize = 4096;
 
-/// The bits of a number that a position has.
+/// The bits of a record's number that are part of its position.
 const NUMBER_MASK: u64 = (1 << 44) - 1;
 
 /// Begins a value that has a mark. No origin has this number.
 const MARK_TAG: u8 = 3;
 
-/// Whether the command that is being executed notes a delivery.
+/// Whether the current command must record a lease (*delivery*), or has recorded one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DeliveryRecording {
     #[default]
     Off,
-    /// It does if it pops.
+    /// The command must record a lease if it pops.
     Wanted,
     Done(Receipt),
 }

@@ -1,4 +1,5 @@
-//! Deliveries, from the pop to their confirmation or return. A number in a dialogue is time that passes.
+//! Tests of leases (*deliveries*), from the pop until they are acknowledged or their elements are requeued. A number in
+//! a dialogue advances the clock by that many milliseconds.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ impl TestStore {
         Op::Command { db: self.db, protocol: self.protocol, writes: true, words }
     }
 
-    /// Executes a batch of the front end, in which each operation is one client's.
+    /// Executes a batch as the front end sends it, with each operation from a different client.
     fn batch(&mut self, mut ops: Vec<Op>, is_transaction: bool) -> Vec<Answer> {
         let mut batch = Batch::default();
         batch.notes_deliveries = true;
@@ -39,7 +40,7 @@ impl TestStore {
     fn pop(&mut self, line: &str) -> Receipt {
         match self.try_pop(line) {
             Answer::Delivered(delivered) => delivered.receipt,
-            other => panic!("{line} has noted no delivery: {other:?}"),
+            other => panic!("{line} has recorded no delivery: {other:?}"),
         }
     }
 

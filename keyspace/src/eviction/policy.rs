@@ -1,6 +1,6 @@
 //! The values of the setting `maxmemory-policy`.
 
-/// The setting keeps a position in this list.
+/// The names of the policies. The setting stores an index into this list.
 pub(crate) const NAMES: [&str; 8] = [
     "noeviction",
     "allkeys-lru",
@@ -15,12 +15,12 @@ pub(crate) const NAMES: [&str; 8] = [
 /// A policy that evicts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
-    /// Whether only keys with an expiry may go.
+    /// Whether only keys with an expiry may be evicted.
     pub(crate) is_volatile: bool,
     pub(crate) order: Order,
 }
 
-/// Which keys go first.
+/// Which keys are evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     LeastRecent,

@@ -1,4 +1,5 @@
-//! Which keys a choice takes, and what its entry does once the state has moved on.
+//! Tests of which keys the leader chooses to evict, and of the effect of its log entry if the state has changed since
+//! that choice.
 
 use std::ops::Range;
 
@@ -51,7 +52,7 @@ fn each_policy_evicts_keys_in_its_own_order() {
         for keys in [0..2000, 1000..2000, 0..1000] {
             each(&mut store, keys, "GET ?");
         }
-        // The table of uses doubles here.
+        // The key usage table doubles in size here.
         each(&mut store, 2000..3000, "SET ? value EX ?");
 
         limit_to(&mut store, 2700);

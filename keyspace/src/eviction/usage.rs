@@ -18,7 +18,8 @@ use crate::key::{Key, space_of};
 const CELLS_PER_BUCKET: usize = 8;
 const KEYS_PER_BUCKET: u64 = 2;
 
-/// The lowest bits of a position choose the bucket. A cell has the bits from this one on, so the table can double.
+/// The lowest bits of a position select the bucket. A cell stores the position's bits from this one upwards, so that it
+/// can be moved to its new bucket when the table doubles.
 const TAG_FIRST_BIT: u32 = 9;
 const BUCKETS_MIN: u64 = 1 << TAG_FIRST_BIT;
 
@@ -29,10 +30,10 @@ const TIME_BITS: u32 = 38;
 const TAG_SHIFT: u32 = 44;
 const FREQUENCY_MAX: u64 = (1 << (TAG_SHIFT - TIME_BITS)) - 1;
 
-/// The frequency rises by this much each time that the uses of a key double.
+/// The frequency is logarithmic: it rises by this much each time the number of uses of a key doubles.
 const STEPS_PER_DOUBLING: u64 = 4;
 
-/// It falls by 1 while a key is idle for this many uses for each bucket.
+/// The frequency of an idle key falls by 1 each time other keys have been used this many times the number of buckets.
 const DECAY_USES_PER_BUCKET: u64 = 32;
 
 type Bucket = [AtomicU64; CELLS_PER_BUCKET];
@@ -48,7 +49,7 @@ pub(crate) struct Usage {
 /// What the table knows of a key. The lesser of two keys is evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Use {
-    /// 0 unless the policy goes by it.
+    /// 0 unless the policy is LFU.
     pub(crate) frequency: u64,
     idle_uses: Reverse<u64>,
 }
@@ -83,7 +84,7 @@ impl Usage {
         }
     }
 
-    /// Notes a use of `key`.
+    /// Records a use of `key`.
     #[inline]
     pub(crate) fn note(&self, key: &Key) {
         if !self.buckets.is_empty() {
@@ -106,7 +107,7 @@ impl Usage {
         }
     }
 
-    /// Gives the `new` name of a key, whose write was just noted, the frequency of its `old` one.
+    /// Gives the `new` name of a key, whose write was just recorded, the frequency of its `old` one.
     pub(crate) fn transfer_frequency(&self, old: &Key, new: &Key) {
         let hash = hash_of(new.position());
         if let Some(cell) = self.cell_of(hash) {

@@ -72,7 +72,7 @@ pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
     }
 }
 
-/// The rule by which the answers of all groups to `op` become one.
+/// The rule for merging the results of `op` from all groups into one.
 pub fn merge_rule_of(op: &Op) -> Merge {
     let Op::Command { words, .. } = op else { return Merge::First };
     match DATA_COMMANDS.resolve(words).map(|command| command.routing) {

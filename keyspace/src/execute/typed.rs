@@ -51,7 +51,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
             let page = scan::read_page(data, *cursor, *count, pattern, kind)?;
             Answer::Page { cursor: page.cursor, keys: page.keys }
         }
-        // Only the machine of one of several groups executes this, and it does not pass it on.
+        // In a sharded store, the group's state machine handles this operation itself, so it does not get here.
         Op::Sharded { .. } => Answer::Nil,
         Op::Denied(error) => return Err(*error),
         _ => execute_without_command(data, op)?,
@@ -83,7 +83,8 @@ fn execute_without_command<B: AsRef<[u8]>>(
             };
             if watched.iter().all(is_unchanged) { Answer::Ok } else { Answer::Nil }
         }
-        // The state machine acts on these only in their proper places, and takes them out there.
+        // The state machine handles and removes these operations if they are at their expected position in a request.
+        // Anywhere else they have no effect.
         Op::Stamp(_) | Op::RaiseLevel { .. } | Op::Batch(_) | Op::Callers(_) => Answer::Nil,
         _ => unreachable!("the caller executes all other operations"),
     })

@@ -79,7 +79,8 @@ fn base_of(limit: u64, bytes: u64) -> u64 {
 pub(crate) struct Sizes {
     state_bytes: u64,
     content_bytes: u64,
-    /// The cached scripts count for the disk limit, but have a bound of their own.
+    /// The size of the script cache. It counts towards the disk limit, but its growth is never refused, because the
+    /// cache has its own limit.
     scripts_bytes: u64,
 }
 

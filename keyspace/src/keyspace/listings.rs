@@ -14,7 +14,7 @@ use crate::key::{
 };
 use crate::listing::Listing;
 
-/// The spaces of the lists, in ascending order.
+/// The spaces of the two indexes (*lists*), in ascending order.
 const LISTS: [u8; 2] = [FIELD_DEADLINES, ABSOLUTE_DEADLINES];
 
 /// After a flush, each sweep checks about this many records of a list.
@@ -32,7 +32,7 @@ impl Keyspace {
         self.tree.counted()[ABSOLUTE_DEADLINES].records > 0
     }
 
-    /// Moves `key` from its `old` places in the lists to the `new` ones.
+    /// Replaces the index records of `key` for the `old` deadlines with those for the `new` ones.
     #[inline]
     pub(crate) fn relist(&mut self, key: &Key, old: Listing, new: Listing) {
         if old != new {
@@ -53,7 +53,8 @@ impl Keyspace {
         }
     }
 
-    /// Empties the lists if a flush has left no key in any database. Otherwise the next sweeps go through them.
+    /// Clears both indexes if a flush has left no key in any database. Otherwise the next sweeps scan them for the
+    /// records of flushed keys.
     pub(super) fn unlist_flushed_keys(&mut self) {
         let lists: Vec<u8> = self.used_lists().collect();
         let Some(&first) = lists.first() else { return };
@@ -66,7 +67,7 @@ impl Keyspace {
         }
     }
 
-    /// Goes on through the lists after a flush, and removes the records that no key needs.
+    /// Continues the scan of the indexes after a flush, and removes the records that no key needs.
     pub(crate) fn drop_flushed_listings(&mut self) {
         let Some(from) = self.number_in(FLUSHED_LISTINGS) else { return };
         let mut records = Vec::new();

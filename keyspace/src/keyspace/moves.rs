@@ -143,12 +143,12 @@ impl Keyspace {
                     && !self.is_alive(&value)
                     && !self.is_expiry_deferred(key.slot(), kind)
             }
-            // The list may still have collections from before there were several groups.
+            // The garbage list may still have collections of other databases, from before the store was sharded.
             GARBAGE => Garbage::database_of(key) != 0,
             _ => false,
         };
 
-        // A delivery that was handed back has the deadline 0.
+        // A lease that was nacked has the deadline 0.
         let has_grace = key.space() == DELIVERIES && deadline != Some(0);
         let deadline =
             if has_grace { deadline.max(self.number_in(DELIVERY_GRACE)) } else { deadline };

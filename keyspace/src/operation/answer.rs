@@ -35,10 +35,10 @@ pub enum Answer {
     Error(OpError),
     /// The reply to a command, in the Redis protocol.
     Reply(Bytes),
-    /// The reply to a pop in a batch that [notes deliveries](crate::Batch::notes_deliveries).
+    /// The reply to a pop in a batch that [records leases](crate::Batch::notes_deliveries).
     Delivered(Box<Delivered>),
-    /// [`Reply`](Self::Reply), from a command or transaction that has taken elements out of a store with a limit. Only
-    /// a client gets it whose [flags](crate::ClientFlags) ask for it.
+    /// [`Reply`](Self::Reply), from a command or transaction that has taken elements out of a store with a limit. A
+    /// client gets this variant only if its [flags](crate::ClientFlags) ask for it.
     #[doc(hidden)]
     Taken(Bytes),
 }
@@ -88,7 +88,7 @@ pub struct Answers(pub Arc<[Answer]>);
 impl Wire for Answers {
     const MAX_BYTES: usize = 64 << 20;
 
-    /// A buffer that grows by itself could take twice the memory of long answers.
+    /// Without this hint, the encoding buffer would grow by doubling, and could take twice the memory of long answers.
     fn len_hint(&self) -> usize {
         self.iter().map(Answer::cost_bytes).sum()
     }

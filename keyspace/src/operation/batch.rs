@@ -43,7 +43,7 @@ const FLAGS_SHIFT: u32 = 29;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientFlags {
-    /// Whether it gets [`Answer::Taken`].
+    /// Whether the client gets [`Answer::Taken`].
     pub wants_taken_answers: bool,
     /// Whether it has recently removed, moved or claimed elements, and so may use the reserve of a full store.
     pub is_consumer: bool,
@@ -66,11 +66,11 @@ impl ClientFlags {
     }
 }
 
-/// A part with its place in its request.
+/// A part, with the positions of its operations in the request.
 pub(crate) struct LinkedPart {
     pub(crate) positions: Range<usize>,
     pub(crate) is_transaction: bool,
-    /// Whether it is of the same client as the part before it.
+    /// Whether it belongs to the same client as the part before it.
     pub(crate) follows: bool,
     pub(crate) flags: ClientFlags,
 }
@@ -99,7 +99,7 @@ impl Batch {
         *self == Self::trial() && answers.first().is_some_and(Answer::is_postponed)
     }
 
-    /// Notes that the next `ops` operations are one client's: a transaction, or a pipeline of commands.
+    /// Records that the next `ops` operations belong to one client, and are a transaction or a pipeline of commands.
     pub fn push(&mut self, ops: usize, is_transaction: bool) {
         self.push_flagged(ops, is_transaction, ClientFlags::default());
     }

@@ -58,17 +58,17 @@ pub enum LoginCheck {
 }
 
 impl Callers {
-    /// The first level whose log can hold this note.
+    /// The first feature level whose log can hold this metadata.
     pub const LEVEL: Level = Level::THREE;
 
-    /// The note for `ops` operations of one caller.
+    /// The metadata for `ops` operations of one caller.
     pub fn of(ops: usize, caller: Option<Caller>) -> Self {
         let mut callers = Self::default();
         callers.push(ops, caller);
         callers
     }
 
-    /// Notes that the next `ops` operations are those of `caller`.
+    /// Records that the next `ops` operations come from `caller`.
     pub fn push(&mut self, ops: usize, caller: Option<Caller>) {
         let ops = u32::try_from(ops).expect("a request has far fewer operations");
         match self.runs.last_mut() {
@@ -77,12 +77,12 @@ impl Callers {
         }
     }
 
-    /// Whether no operation has a caller, so that the note says nothing.
+    /// Whether no operation has a caller, so that this metadata can be omitted.
     pub fn is_empty(&self) -> bool {
         self.runs.iter().all(|run| run.caller.is_none())
     }
 
-    /// The note for the operations at `positions`, which ascend.
+    /// The metadata for the operations at `positions`, which ascend.
     #[must_use]
     pub fn select(&self, mut positions: &[usize]) -> Self {
         let mut selected = Self::default();

@@ -25,13 +25,13 @@ pub(crate) const UNIT_WORK_BYTES_MAX: usize = 128 << 20;
 /// The most time that one command or transaction may take, in steps of about 20 ns.
 pub(crate) const UNIT_WORK_STEPS_MAX: usize = 100_000_000;
 
-/// While a group has this many records of deliveries, it notes no more.
+/// A group records no new lease (*delivery*) while it has this many lease records.
 pub(crate) const DELIVERIES_MAX: u64 = 1 << 16;
 
-/// While the deliveries of a group have this many bytes, it notes no more.
+/// A group records no new lease while its lease records have this many bytes.
 pub(crate) const DELIVERY_BYTES_MAX: u64 = 80 << 20;
 
-/// The last of these bytes are kept for pops that take at most [`SMALL_POP_BYTES_MAX`].
+/// This many bytes of `DELIVERY_BYTES_MAX` are reserved for pops that take at most [`SMALL_POP_BYTES_MAX`].
 pub(crate) const DELIVERY_BYTES_RESERVED: u64 = 16 << 20;
 pub(crate) const SMALL_POP_BYTES_MAX: usize = 64 << 10;
 

@@ -48,7 +48,7 @@ pub struct Terms {
     pub follows_reset: bool,
 }
 
-/// What makes a node confirm a delivery.
+/// The event after which a node acknowledges a lease.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Confirmation {
@@ -87,7 +87,7 @@ impl Receipt {
         Self { slot: self.slot | HAS_TERMS | follows_reset, records, ..self }
     }
 
-    /// The terms of the delivery; `None` if a store of level 2 has noted it.
+    /// The terms of the delivery; `None` if it was recorded at feature level 2.
     #[doc(hidden)]
     pub fn terms(self) -> Option<Terms> {
         let confirmation = Confirmation::from_bits(self.records >> RECORDS_BITS);

@@ -28,7 +28,7 @@ fn compressed(mut reader: Reader<'_, '_>) -> Result<Vec<u8>, DecodeError> {
     let _compressed_len = take_length()?;
     let len = take_length()?;
 
-    // A value that is too long is cut short here. The store then refuses it for its length.
+    // A value that is too long is truncated here. The store then refuses it for its length.
     let value = lzf::decompress(reader.rest, VALUE_BYTES_MAX).ok_or(DecodeError::Damaged)?;
     require(value.len() as u64 == len || value.len() > VALUE_BYTES_MAX).map(|()| value)
 }

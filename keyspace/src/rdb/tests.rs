@@ -1,4 +1,4 @@
-//! Payloads that Redis and Valkey have made, payloads of our own, and damaged ones.
+//! Tests of `DUMP` and `RESTORE` with payloads from Redis and Valkey, with Oarlock's own, and with corrupt ones.
 
 use std::io::Cursor;
 
@@ -130,7 +130,7 @@ fn large_collections_are_restored_with_the_given_expiry() {
 fn a_value_that_redis_could_not_hold_is_refused_and_replaces_nothing() {
     let values: [&[u8]; 9] = [
         b"",
-        // An empty list, and one that promises 2^64 - 1 elements.
+        // An empty list, and one that claims to have 2^64 - 1 elements.
         b"\x01\x00",
         b"\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a",
         // The same member or field twice.
@@ -139,7 +139,7 @@ fn a_value_that_redis_could_not_hold_is_refused_and_replaces_nothing() {
         b"\x04\x02\x01a\x011\x01a\x012",
         // A score that is NaN.
         b"\x03\x01\x01a\xfd",
-        // Two compressed bytes that promise 4 GiB.
+        // Two compressed bytes that claim to expand to 4 GiB.
         b"\x00\xc3\x02\x80\xff\xff\xff\xff\x00a",
         // A byte after the value.
         b"\x02\x01\x01ab",

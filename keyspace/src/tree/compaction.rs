@@ -73,7 +73,7 @@ pub struct DiskRoom {
 }
 
 impl DiskRoom {
-    /// The room of a disk that sets no bound.
+    /// A disk whose free space does not limit compaction.
     pub const UNLIMITED: Self = Self { free_bytes: u64::MAX, part_bytes_max: u64::MAX };
 
     /// The space available to a group whose snapshot has `snapshot_bytes`. All groups on the disk share `free_bytes`,
@@ -97,7 +97,7 @@ impl DiskRoom {
         self.free_bytes / 4 * 3
     }
 
-    /// How many times as fast as usual merges go.
+    /// The factor by which merges are sped up when disk space is short.
     pub(crate) fn speed_of_merges(self) -> u64 {
         let is_tight =
             self.free_bytes / TIGHT_PARTS < self.part_bytes_max && self.free_bytes < u64::MAX;

@@ -11,7 +11,7 @@ use crate::tree::section::Section;
 /// The number of records that are sampled to estimate how much of a section is still needed.
 const SAMPLES: u64 = 64;
 
-/// The sections on either side of those that are merged.
+/// Decides which records a merge keeps, from the sections before and after those that it merges.
 #[derive(Default)]
 pub(super) struct CompactionFilter {
     /// Includes all sections before the merged ones. `None` if they are unknown, in which case every tombstone is kept.

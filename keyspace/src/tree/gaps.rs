@@ -13,15 +13,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::key::Record;
 
-/// Passing this many tombstones takes about as long as a jump.
+/// Iterating over this many tombstones takes about as long as a seek, so shorter runs are not recorded as gaps.
 const RUN_MIN: usize = 32;
 
-/// Beyond this many gaps all are forgotten, and those that matter are found again.
+/// With more gaps than this, all are discarded. Later iterations record again those that are still needed.
 const GAPS_MAX: usize = 32 << 10;
 
 /// The known gaps: for the first position of each, its last. No two overlap.
 ///
-/// Reads note gaps too, and they have only a shared reference to the tree.
+/// There is a mutex because reads also record gaps, and they have only a shared reference to the tree.
 #[derive(Debug, Default)]
 pub(super) struct Gaps(Mutex<BTreeMap<u64, u64>>);
 
@@ -45,7 +45,7 @@ impl Gaps {
         }
     }
 
-    /// Notes a gap, and joins it with those that it overlaps.
+    /// Records a gap, and merges it with those that it overlaps.
     fn add(&self, gap: RangeInclusive<u64>) {
         if gap.is_empty() {
             return;

@@ -26,7 +26,7 @@ pub(crate) struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    /// Notes the next record, which has this position and `len` bytes.
+    /// Adds the next record, which has this position and `len` bytes.
     pub(crate) fn push(&mut self, position: u64, len: usize) {
         if self.next_offset - self.last_indexed >= STEP_BYTES {
             self.entries.extend(position.to_le_bytes());

@@ -1,4 +1,4 @@
-//! Rules, their text, and what they allow.
+//! Tests of ACL rules: how they are parsed and shown, and what they allow.
 
 use super::*;
 use crate::bytes::Bytes;
@@ -222,7 +222,7 @@ fn the_size_of_a_user_and_of_all_users_is_limited() {
     assert_eq!(setuser(&mut store, &format!("u32 {}", pattern(16_000))), "+OK");
 }
 
-/// A user that a snapshot could not give back would keep every node from starting.
+/// If a stored user could not be parsed again from a snapshot, no node could start.
 #[test]
 fn users_with_any_rules_survive_a_snapshot_and_restore() {
     const RULES: &str = "on off >a >b <a nopass resetpass reset clearselectors ~ ~a ~a) ~(a ~* %R~* %W~* %R~a \

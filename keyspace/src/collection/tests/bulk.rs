@@ -1,4 +1,4 @@
-//! Long ranges that are cut off, and results that are built in runs.
+//! Tests of bulk operations: removing long ranges as whole leaves, and building large results a piece at a time.
 
 use fastrand::Rng;
 

@@ -1,4 +1,5 @@
-//! Large collections under the commands on keys, and what they take of memory and of work.
+//! Tests of generic key commands such as `DEL` and `COPY` on large collections, and of the memory and work that these
+//! need.
 
 use super::TestStore;
 use crate::snapshot::tests::encode;

@@ -14,7 +14,7 @@ use crate::operation::{Answer, Op, Protocol};
 use crate::reply::Writer;
 use crate::snapshot::tests::{decode, encode, snapshot_of};
 
-/// A keyspace of the highest level, to which each command is one entry.
+/// A keyspace at the highest feature level, which executes each command as a separate log entry.
 pub(crate) struct TestStore {
     pub(crate) keyspace: Keyspace,
     pub(crate) db: u8,
@@ -55,9 +55,9 @@ impl TestStore {
         self.call(line.split_whitespace())
     }
 
-    /// Runs a dialogue. Each line has commands, separated by `;`. After `=>` follow all their replies.
-    /// A line without `=>` prepares data, and none of its commands may fail. A number in place of a
-    /// command lets so many milliseconds pass.
+    /// Runs a *dialogue*: lines of commands that are separated by `;`, followed by `=>` and the expected replies to all
+    /// of them. A line without `=>` prepares data, and none of its commands may fail. A number in place of a command
+    /// advances the clock by that many milliseconds.
     #[track_caller]
     pub(crate) fn check(&mut self, dialogue: &str) {
         for line in dialogue.lines() {

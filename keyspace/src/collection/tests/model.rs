@@ -1,4 +1,4 @@
-//! Trees and dictionaries against plain models, with roll-backs and snapshots in between.
+//! Compares trees and dictionaries with simple in-memory models, across rollbacks and snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,10 +45,10 @@ struct Model {
     dict: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// Makes changes. Its elements are long, so that few of them make a tree of three levels.
+/// Makes random changes. Its elements are long, so that few of them make a tree of three levels.
 struct Changer {
     random: Rng,
-    /// Of ten changes, so many add an element.
+    /// How many out of ten changes add an element.
     growth: u8,
 }
 

@@ -64,7 +64,8 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         match option.as_slice() {
             b"REPLACE" => replaces = true,
             b"ABSTTL" => time_form = TimeForm::UnixMillis,
-            // These two steer eviction in Redis. Here a restored key counts as just used.
+            // In Redis these options set the key's eviction metadata. Here they are ignored, and a restored key counts
+            // as just used.
             b"IDLETIME" | b"FREQ" => _ = args.take_integer()?,
             _ => return Err(CommandError::Syntax),
         }

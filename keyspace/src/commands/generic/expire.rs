@@ -203,7 +203,7 @@ impl Conditions {
     pub(crate) fn allow(&self, clock: Clock, old: Option<u64>, new: Option<u64>) -> bool {
         let [old, new] = [old, new].map(|deadline| deadline.map(|it| clock.resolve(it)));
         if old.is_none() {
-            // A key without an expiry lives for ever, so every deadline is earlier and none is later.
+            // A key without an expiry lives forever, so every deadline is earlier and none is later.
             return !self.has_one && !self.is_later;
         }
         !self.has_none && (!self.is_later || new > old) && (!self.is_earlier || new < old)

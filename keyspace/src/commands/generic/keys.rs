@@ -245,7 +245,7 @@ impl Destination<'_> {
     }
 }
 
-/// What becomes of a destination that has a value already.
+/// What to do if the destination key already exists.
 #[derive(Clone, Copy, PartialEq)]
 enum IfExists {
     Keep,

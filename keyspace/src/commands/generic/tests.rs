@@ -1,4 +1,4 @@
-//! The commands that tell about keys of any type.
+//! Tests of the commands that inspect keys of any type.
 
 use crate::collection::tests::TestStore;
 use crate::keyspace::Keyspace;

@@ -4,7 +4,7 @@ use oarlock_lua::Reply as LuaReply;
 
 use crate::reply::{Reply, Shape};
 
-/// Hands the reply of a command to the script that called it. A list goes item by item, so that a
+/// Passes the reply of a command to the script that called it. A list is streamed one item at a time, so that a
 /// long one is never unpacked as a whole.
 #[derive(Default)]
 pub(super) struct ReplyStream {

@@ -1,4 +1,4 @@
-//! Scripts in two keyspaces, of which one is restored from its snapshot before each entry.
+//! Runs scripts on two keyspaces, one of which is restored from its snapshot before each log entry.
 
 use oarlock_lua::sha1_hex;
 

@@ -41,7 +41,7 @@ const AUTOCLAIM_COUNT_MAX: usize = (1 << 59) - 1;
 /// `XAUTOCLAIM` examines at most this many pending entries for each one that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
-/// Which entries a command claims, and what becomes of them.
+/// Which entries a command claims, and how it updates them.
 #[derive(Default)]
 struct ClaimParameters {
     idle_millis_min: u64,

@@ -22,7 +22,7 @@ impl StreamSummary {
         Ok(Self { history: stream.body.history, len: stream.len() as u64, first_id })
     }
 
-    /// Notes that `group` has read its next entry, which has this `id`.
+    /// Records that `group` has read its next entry, which has this `id`.
     pub(super) fn advance(&self, group: &mut ConsumerGroup<'_>, id: StreamId) {
         let is_overtaken = self.first_id.is_some_and(|first_id| group.last_id < first_id);
         let skips_none = !is_overtaken && !self.has_gap_from(group.last_id);

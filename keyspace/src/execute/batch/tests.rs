@@ -170,7 +170,7 @@ fn selecting_operations_keeps_them_with_their_clients() {
 mod scripts {
     use super::*;
 
-    /// Takes longer than a trial, and increments `n`.
+    /// Takes longer than a fast attempt allows, and increments `n`.
     const LONG: &[&str] =
         &["eval", "redis.call('incr', 'n') for i = 1, 400000 do end return 7", "0"];
     const SHORT: &[&str] = &["eval", "return 1", "0"];

@@ -1,4 +1,4 @@
-//! Tests of what a full store takes and refuses.
+//! Tests of which writes a full store accepts and which it refuses.
 
 use crate::collection::tests::TestStore;
 use crate::{Answer, Batch, ClientFlags, Op, OpError, Protocol, execute_in_batch};
@@ -61,7 +61,7 @@ fn is_refused(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> b
     answers.iter().all(is_refusal)
 }
 
-/// Returns the size of the data afterwards, in percent of the limit. Each `#n` is another number each time.
+/// Returns the size of the data afterwards, in percent of the limit. `#n` is replaced by the number of the repetition.
 fn repeat_until_refused(store: &mut TestStore, flags: ClientFlags, transaction: &str) -> u64 {
     let mut texts = (0..1000).map(|nth| transaction.replace("#n", &nth.to_string()));
     assert!(texts.any(|text| is_refused(store, flags, &text)), "{transaction} is never refused");
@@ -257,7 +257,7 @@ fn a_write_that_starts_below_maxmemory_cannot_exceed_its_share_of_the_reserve() 
         assert!(store.keyspace.content_bytes() < 3_001_000, "{jump}");
     }
 
-    // A consumer that crosses the limit has no further reserve above that.
+    // The reserve still begins at the limit after a consumer has crossed it.
     assert!(!is_refused(&mut store, CONSUMER, "SETRANGE a 800000 x; SETRANGE b 790000 x"));
     assert!(is_refused(&mut store, CONSUMER, "SETRANGE c 20000 x"));
 }

@@ -15,7 +15,7 @@ fn store_at(level: Level) -> TestStore {
     store
 }
 
-/// Lets Unix time jump, while the state's clock stands.
+/// Simulates an outage: restarts the store, and advances Unix time but not the replicated clock.
 fn pass_outage(store: &mut TestStore, millis: i64) {
     store.restart();
     store.keyspace.clock.unix_offset += 1000 * millis;

@@ -1,4 +1,5 @@
-//! Holds the charges of commands against what they do, by counts. `benches/costs.rs` measures time.
+//! Checks that commands are charged for the memory and the replies that they really use. `benches/costs.rs` measures
+//! time.
 
 use super::Cost;
 use crate::commands::{CommandResult, Context, DATA_COMMANDS, Group};
@@ -9,7 +10,7 @@ use crate::{Bytes, Database, Keyspace, Level, Protocol};
 /// The length of the value of `k`.
 const LARGE_BYTES: usize = 50_000;
 
-/// Arguments with which some command works on the whole value of `k`, or makes one as long.
+/// Arguments that make some command process the whole value of `k`, or create a value of the same length.
 const TAILS: &[&str] = &[
     "",
     "k",
@@ -79,7 +80,7 @@ fn every_command_is_charged_for_its_memory_and_reply_whichever_table_holds_the_v
             let (result, cost) = run(&mut keyspace, &[&line]);
             assert_eq!(run(&mut in_memtable(), &[&line]), (result.clone(), cost), "{line}");
 
-            // A value that has grown also holds spare room, which is not charged.
+            // A value that has grown also has spare capacity, which is not charged.
             let taken = keyspace.tree.unsaved_bytes() as usize;
             let spare = cost.bytes / SPARE_ROOM_DIVISOR;
             let is_small = taken < LARGE_BYTES / 10;

@@ -1,4 +1,4 @@
-//! Tests of what a full store takes and refuses.
+//! Tests of which writes a full store at feature level 3 accepts and which it refuses.
 
 use crate::collection::tests::TestStore;
 use crate::{Answer, Level, Op, OpError, Protocol, execute};

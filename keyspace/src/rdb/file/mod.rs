@@ -10,7 +10,7 @@
 //! ```
 //!
 //! From the bottom up:
-//! - `opcode`: the numbers that begin a record which is no key.
+//! - `opcode`: the numbers that begin a record other than a key.
 //! - `window`: the bytes of a file, a piece at a time.
 //! - `part`: the parts of a value, and the reasons why a store cannot hold one.
 //! - `zipmap`: an encoding of hashes that only old files have.

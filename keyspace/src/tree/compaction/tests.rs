@@ -109,7 +109,8 @@ fn merges_in_the_background_keep_up_so_that_a_snapshot_writes_only_its_changes()
 }
 
 /// Overwrites random keys of a state of `live` MiB on a disk of 1000, 20 MiB for each snapshot. A merge ends with the
-/// snapshot that begins it. Returns the most that the disk has held, with the result of a merge beside its parts.
+/// snapshot that begins it. Returns the most that the disk has held, counting both the output of a merge and its
+/// inputs.
 fn peak_mib_on_a_small_disk(live: u64) -> u64 {
     const DISK_BYTES: u64 = 1000 * MIB;
     const NEW_BYTES: u64 = 20 * MIB;

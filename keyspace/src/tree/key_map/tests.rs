@@ -1,4 +1,4 @@
-//! The map beside a plain B-tree, with many keys that share a position.
+//! Compares the map with a plain B-tree, with many keys that share a position.
 
 use super::*;
 

@@ -57,7 +57,7 @@ pub(super) struct Bounds {
 pub(super) struct Mapping {
     start: *mut u8,
     len: Cell<usize>,
-    /// The size up to which the present run may grow.
+    /// The size up to which the current run may grow.
     pub(super) len_max: Cell<usize>,
     permit: Cell<Option<Scope>>,
 }

@@ -1,4 +1,4 @@
-//! Expiring fields against a model, and through sweeps, scripts, moves and dumps.
+//! Tests of hash field expiry: against a model, and together with sweeps, scripts, slot migrations and dumps.
 
 use std::collections::{BTreeMap, BTreeSet};
 

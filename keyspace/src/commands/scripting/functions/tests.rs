@@ -1,4 +1,5 @@
-//! Libraries in the state: what they outlast, their limits, and that no cache changes a result.
+//! Tests that function libraries survive flushes and restarts, stay within their limits, and give the same results
+//! whether or not they are cached.
 
 use super::add_and_store;
 use crate::collection::tests::TestStore;
