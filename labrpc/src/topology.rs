@@ -61,7 +61,7 @@ impl Topology {
     pub(crate) fn make_end(&mut self, name: String) -> EndId {
         let id = EndId(self.next_number());
         let namesake = self.end_ids.get(&name);
-        assert!(namesake.is_none(), "a second client end is named {name:?}");
+        assert!(namesake.is_none(), "a client end named {name:?} already exists");
         self.end_ids.insert(name, id);
         self.ends.insert(id, EndState::default());
         id

@@ -12,7 +12,9 @@ use crate::types::PeerId;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The durable state holds a snapshot this build cannot read.
-    #[error("the snapshot's configuration cannot be read: {0}; start a build that knows it")]
+    #[error(
+        "the snapshot's configuration cannot be read: {0}; start a build that supports its format"
+    )]
     Snapshot(CodecError),
     /// The log holds an entry this build does not know.
     #[error("log entry {id} is of kind {tag}, unknown to this build; start a newer one")]
@@ -31,7 +33,7 @@ pub enum OpenError {
         source: CodecError,
     },
     /// The state machine refused the snapshot, or cannot decode the first command after it.
-    #[error("the state machine cannot take over what the disk holds at {last_included}: {source}")]
+    #[error("the state machine cannot restore the data on disk at entry {last_included}: {source}")]
     Restore {
         /// The snapshot's last entry, or that command.
         last_included: EntryId,

@@ -53,8 +53,8 @@ pub enum StorageError {
     },
     /// The directory belongs to another node or cluster, or to a newer format.
     #[error(
-        "{path}: {what}; use the directory that was made for this node, and a program no older than the last that ran \
-             there; an empty directory is only for a node with a new number"
+        "{path}: {what}; use the directory that was made for this node, and a version of the program at least as \
+         new as the last one that used it; only a node with a new ID may start with an empty directory"
     )]
     Foreign {
         /// The directory or file.

@@ -220,8 +220,8 @@ fn new_memory(
         let [least, present] = [least >> 20, present >> 20];
         log::warn!(
             target: "CLNT",
-            "a member has only {least} MiB of memory, not {present}, so the largest value and reply may be \
-             smaller now: see CONFIG GET proto-max-bulk-len reply-max-bytes"
+            "a member has only {least} MiB of memory, down from {present} MiB, so the size limits for values and \
+             replies may be lower now: see CONFIG GET proto-max-bulk-len reply-max-bytes"
         );
     }
 

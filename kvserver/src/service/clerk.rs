@@ -49,7 +49,7 @@ pub struct Clerk {
 impl Clerk {
     /// A clerk of the servers behind `ends`, in any order.
     pub fn new(ends: Vec<Arc<dyn End>>) -> Self {
-        assert!(!ends.is_empty(), "a clerk needs a server");
+        assert!(!ends.is_empty(), "a clerk needs at least one server");
         Self {
             ends,
             leader: 0,
@@ -80,7 +80,7 @@ impl Clerk {
     /// Replaces the servers, for example after a membership change. The clerk keeps its session, and stays with the
     /// server that answered last if that is among `ends`.
     pub fn set_servers(&mut self, ends: Vec<Arc<dyn End>>) {
-        assert!(!ends.is_empty(), "a clerk needs a server");
+        assert!(!ends.is_empty(), "a clerk needs at least one server");
         let last = &self.ends[self.leader];
         self.leader = ends.iter().position(|end| Arc::ptr_eq(end, last)).unwrap_or(0);
         self.ends = ends;

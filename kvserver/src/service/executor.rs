@@ -97,7 +97,7 @@ impl Executor {
             && !request.is_read()
             && let Err(error) = (self.check_shard_command)(command, level)
         {
-            log::warn!(target: "CLNT", "refused a command for this group: {error}");
+            log::warn!(target: "CLNT", "refused a shard command that this group cannot decode: {error}");
             return Err(KvReply::Answers(vec![Answer::Nil].into()));
         }
         Ok(())

@@ -53,7 +53,9 @@ impl Question {
         let level = Arc::clone(&node.level_keeper.level);
         self.ask_if_sound(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
             Some(Ok(bytes)) => reply.reply(bytes),
-            Some(Err(error)) => log::error!(target: "CLNT", "news cannot be encoded: {error}"),
+            Some(Err(error)) => {
+                log::error!(target: "CLNT", "cannot encode a batch of change feed events: {error}");
+            }
             None => {}
         });
     }
@@ -67,7 +69,7 @@ impl Question {
                 let decode = |bytes: Vec<u8>| {
                     let batch = NewsBatch::decode(&bytes);
                     batch
-                        .map_err(|error| log::warn!(target: "CLNT", "news cannot be read: {error}"))
+                        .map_err(|error| log::warn!(target: "CLNT", "cannot decode a batch of change feed events from another node: {error}"))
                         .ok()
                 };
                 let on_reply = Completion::new(move |it| done(it.and_then(decode)));

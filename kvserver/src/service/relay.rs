@@ -290,8 +290,9 @@ impl Relay {
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         if !mem::replace(&mut state.is_closed, true) && state.is_draining {
-            self.listeners
-                .on_missed_news("this node has not got the last news of a group that has left");
+            self.listeners.on_missed_news(
+                "this node did not receive the final events of a group that was removed",
+            );
         }
     }
 
@@ -492,7 +493,8 @@ impl Relay {
         if short_journal_end > reading.cursor {
             reading.cursor = short_journal_end;
             self.listeners
-                .on_missed_news("this node has fallen behind the journals of one of the groups");
+                .on_missed_news("this node has fallen behind the change feed of one of the groups, and no replica still has \
+                     the missed events");
         }
     }
 
@@ -542,7 +544,7 @@ impl Relay {
                     return Ok(Taken::Nothing);
                 } else {
                     self.listeners
-                        .on_gap("this node lacks a change of users or settings that a group has");
+                        .on_gap("this node has not yet applied a change of users or settings that one of the groups has applied");
                 }
 
                 for news in news() {

@@ -198,7 +198,7 @@ fn misuse_of_names_panics() {
     let network = &fixture.network;
     let _end = fixture.client("end");
     let message = panic_message(|| drop(network.make_end("end")));
-    assert_eq!(message, "a second client end is named \"end\"");
+    assert_eq!(message, "a client end named \"end\" already exists");
     let message = panic_message(|| network.connect("end", "other"));
     assert_eq!(message, "client end \"end\" is connected to \"server\" already");
     let message = panic_message(|| network.enable(7, true));

@@ -86,7 +86,7 @@ fn describe(configuration: &Configuration) -> String {
         _ => format!("the voters are {voters}"),
     };
     if !configuration.learners().is_empty() {
-        sentence += "; the log also goes to ";
+        sentence += "; the log is also replicated to ";
         sentence += &nodes(configuration.learners());
         sentence += ", without a vote";
     }

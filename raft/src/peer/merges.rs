@@ -144,5 +144,5 @@ fn len_of(parts: &[Part]) -> u64 {
 }
 
 fn warn_of_failure(error: &dyn std::error::Error) {
-    log::warn!(target: "SNAP", "cannot merge the parts of the snapshot; the next one tries again: {error}");
+    log::warn!(target: "SNAP", "cannot compact the snapshot files; will retry after the next snapshot: {error}");
 }

@@ -83,7 +83,8 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState, merges
             drop(garbage);
         }
         Ok(None) if has_yielded => {
-            log::info!(target: "SNAP", "leaves the space of deleted data to merges, so that writers need not wait");
+            log::info!(target: "SNAP", "cancelled a full snapshot so that writes need not wait; compaction will reclaim the space of \
+                 deleted data");
             drop(shared.step(|rules, _| rules.snapshot_yielded()));
         }
         Ok(None) => shared.snapshot_failed(),

@@ -107,7 +107,7 @@ impl Verifier<'_> {
                 }
                 Verdict::Disputed => log::error!(
                     target: "SNAP",
-                    "the state of node {node} differs from another at entry {index}, and no majority agrees"
+                    "the state of node {node} differs from another replica's at entry {index}, and no majority agrees"
                 ),
                 Verdict::Agrees | Verdict::Unknown => {}
             }
@@ -124,7 +124,8 @@ impl Verifier<'_> {
             log::info!(target: "SNAP", "this node's state agrees with the others' again");
         }
         if let Some(Err(error)) = self.scrubber.as_ref().map(|it| it.set_diverged(is_diverged)) {
-            log::error!(target: "PERS", "a restart will forget that until the next comparison: {error}");
+            log::error!(target: "PERS", "cannot save whether this node's state has diverged, so a restart loses that result until the \
+                 next comparison: {error}");
         }
     }
 

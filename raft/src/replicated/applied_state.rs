@@ -256,8 +256,9 @@ impl<M: StateMachine> AppliedState<M> {
 fn kept_index<M: StateMachine>(machine: &M, last: Index) -> Result<Index, RestoreError> {
     match machine.applied_index() {
         Some(_) if M::is_once() => Err(RestoreError(
-            "`Once` cannot wrap a machine that states an applied index, because its answers would not be in that \
-             machine's transactions; give each command an id, and store the ids with the state".to_owned(),
+            "`Once` cannot wrap a machine that reports an applied index, because the results that `Once` stores \
+             would not be part of that machine's transactions; give each command an id, and store the ids with \
+             the state".to_owned(),
         )),
         Some(kept) if kept > last => Err(RestoreError(format!(
             "it has applied entry {kept}, but not from this log; start with the directory that belongs to its \
@@ -270,8 +271,8 @@ fn kept_index<M: StateMachine>(machine: &M, last: Index) -> Result<Index, Restor
 /// The error for a log whose first command the state machine cannot decode.
 fn unreadable(id: EntryId, error: &CodecError) -> RestoreError {
     RestoreError(format!(
-        "log entry {id} holds another type of command: {error}; start the state machine that this log was written by, \
-         with `Once` around it if it had that, and without if not"
+        "log entry {id} holds another type of command: {error}; start the state machine that wrote this log, and \
+         wrap it in `Once` only if it was wrapped then"
     ))
 }
 

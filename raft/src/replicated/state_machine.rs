@@ -14,8 +14,8 @@ use crate::types::{Entry, EntryId, Index, Part, Snapshot};
 
 /// The advice in the error for a command that serde can encode but not decode.
 #[doc(hidden)]
-pub const COMMAND_ADVICE: &str = "commands must not have `skip_serializing_if`, `tag`, `untagged` or `flatten` of \
-     serde's, nor values of any type, as `serde_json` has";
+pub const COMMAND_ADVICE: &str = "commands must not use serde's `skip_serializing_if`, `tag`, `untagged` or `flatten`, nor dynamically typed \
+     values such as `serde_json::Value`";
 
 /// The first bytes of every snapshot written by `Once`, in the crate `oarlock`.
 #[doc(hidden)]

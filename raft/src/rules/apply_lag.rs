@@ -73,7 +73,7 @@ impl Rules {
         });
         if let Some(voter) = successor {
             let behind = target - self.applied.index;
-            log::info!(target: "LEAD", "passes the leadership to node {voter}, which has applied {behind} more entries");
+            log::info!(target: "LEAD", "transferring the leadership to node {voter}, which has applied {behind} more entries");
             self.begin_leadership_transfer(successor, now + self.election_timeout_max(), now);
         }
     }

@@ -78,7 +78,7 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, NotAnAddress> {
         let text = text.trim();
-        let wrong = |why: &str| NotAnAddress(format!("{text:?} is no address: {why}"));
+        let wrong = |why: &str| NotAnAddress(format!("{text:?} is not a valid address: {why}"));
         if let Some((scheme, rest)) = text.split_once("://") {
             let rest = rest.trim_end_matches('/');
             return Err(wrong(&format!("leave out {scheme}://, and write {rest}")));
@@ -126,7 +126,8 @@ fn parse_host(host: &str) -> Result<String, String> {
     if let Some(inner) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         // A link-local address has its network interface after a `%`.
         let (ip, zone) = inner.split_once('%').map_or((inner, None), |(ip, zone)| (ip, Some(zone)));
-        let ip: Ipv6Addr = ip.parse().map_err(|_| format!("{inner:?} is no IPv6 address"))?;
+        let ip: Ipv6Addr =
+            ip.parse().map_err(|_| format!("{inner:?} is not a valid IPv6 address"))?;
         return Ok(zone.map_or_else(|| ip.to_string(), |zone| format!("{ip}%{zone}")));
     }
 
@@ -136,7 +137,7 @@ fn parse_host(host: &str) -> Result<String, String> {
 
     let is_usual = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
     if let Some(strange) = host.chars().find(|&c| !is_usual(c)) {
-        return Err(format!("no host has a {strange:?} in its name; expected HOST:PORT"));
+        return Err(format!("a host name cannot contain {strange:?}; expected HOST:PORT"));
     }
 
     let last = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
@@ -150,7 +151,7 @@ fn parse_host(host: &str) -> Result<String, String> {
         let ip = host.parse::<Ipv4Addr>();
         let ip = ip.map_err(|_| {
             format!(
-                "{host} is no IPv4 address; it has four numbers up to 255, without leading zeros"
+                "{host} is not a valid IPv4 address; expected four numbers up to 255, without leading zeros"
             )
         })?;
         return Ok(ip.to_string());
@@ -161,7 +162,7 @@ fn parse_host(host: &str) -> Result<String, String> {
 /// Reads a host without a port: `0.0.0.0`, `::`, `[::]` or a name. The result has no brackets.
 pub fn parse_lone_host(text: &str) -> Result<String, NotAnAddress> {
     let host = text.trim();
-    let wrong = |why: &str| NotAnAddress(format!("{host:?} is no host: {why}"));
+    let wrong = |why: &str| NotAnAddress(format!("{host:?} is not a valid host: {why}"));
     if let Ok(ip) = host.parse::<Ipv6Addr>() {
         return Ok(ip.to_string());
     }
@@ -213,7 +214,7 @@ mod tests {
             ("[::1]", "such as [::1]:7001"),
             ("fe80::1%eth0:7001", "needs brackets, as in [fe80::1%eth0]:PORT"),
             ("2001:db8::10.0.0.1:70010", "needs brackets"),
-            ("[localhost]:7001", "no IPv6 address"),
+            ("[localhost]:7001", "not a valid IPv6 address"),
             ("redis://10.0.0.1:7001/", "write 10.0.0.1:7001"),
             ("10.0.0.1:7001,10.0.0.2:7001", "not a list"),
             ("10.0.0.1 7001", "not a list"),
@@ -223,7 +224,7 @@ mod tests {
             ("host:65536", "a number up to 65535"),
             ("host:+7001", "a number up to 65535"),
             ("host:http", "a number up to 65535"),
-            ("10.0.0.256:7001", "no IPv4 address"),
+            ("10.0.0.256:7001", "not a valid IPv4 address"),
             ("10.0.0.010:7001", "without leading zeros"),
             ("127.1:7001", "four numbers"),
             ("0:7001", "four numbers"),

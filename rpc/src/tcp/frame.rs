@@ -117,7 +117,9 @@ pub(crate) fn frame_len(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     let body_len = len as usize;
     if !(BODY_LEN_MIN..=BODY_LEN_MAX).contains(&body_len) {
         let range = format!("{BODY_LEN_MIN} to {BODY_LEN_MAX}");
-        return Err(FrameError(format!("a frame of {len} bytes, but one has {range}")));
+        return Err(FrameError(format!(
+            "a frame of {len} bytes, but the valid lengths are {range}"
+        )));
     }
     Ok(Some(PREFIX_LEN + body_len))
 }

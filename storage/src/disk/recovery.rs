@@ -125,7 +125,7 @@ fn snapshot_files(files: &Files, state: &LogState, opened: Option<&Snapshot>) ->
         Some(opened) => Some(opened.parts().iter().map(Part::id).collect()),
         // This snapshot is only a fallback, so an unreadable one does not prevent the start.
         None => snapshot::snapshot_files(files, id).unwrap_or_else(|error| {
-            log::warn!("{error}; older snapshots stay for now");
+            log::warn!("{error}; keeping the older snapshots for now");
             None
         }),
     };
@@ -154,7 +154,9 @@ pub(crate) fn read_and_verify(
     let (snapshot, current_is_damaged) = match current_snapshot(files, identity, &log, map)? {
         Ok(current) => (current, false),
         Err(damage) => {
-            log::warn!("{damage}; the previous snapshot and the log are to stand in for it");
+            log::warn!(
+                "{damage}; trying to recover from the previous snapshot and the log instead"
+            );
             // Read the log again, this time from the end of the previous snapshot.
             drop(log);
             log = read(ReadScope::All)?;

@@ -31,12 +31,14 @@ impl Remover {
         let files = Arc::clone(&self.files);
         let remove = move || {
             for error in names.iter().filter_map(|name| files.unlink(name).err()) {
-                log::warn!("an old file stays until the next opening: {error}");
+                log::warn!("cannot delete an old file, so it stays until the next start: {error}");
             }
         };
         match Thread::optional("oarlock-remove").spawn(remove) {
             Ok(thread) => self.threads.push(thread),
-            Err(error) => log::warn!("old files stay until the next opening: no thread: {error}"),
+            Err(error) => log::warn!(
+                "cannot start the thread that deletes old files, so they stay until the next start: {error}"
+            ),
         }
     }
 

@@ -133,7 +133,7 @@ impl SegmentPool {
         match Thread::needed("oarlock-spare").spawn(move || shared.run()) {
             Ok(thread) => self.thread = Some(thread),
             Err(error) => {
-                log::warn!("no thread to prepare segments: {error}");
+                log::warn!("cannot start the thread that preallocates log segments: {error}");
                 self.shared.state.lock().stop_making();
             }
         }
@@ -239,7 +239,7 @@ impl Shared {
                     if state.missing() == 0 {
                         state.retry_at = None;
                         if mem::take(&mut has_warned) {
-                            log::info!("there is room for the next segments again");
+                            log::info!("there is disk space for new log segments again");
                         }
                     }
                 }
@@ -247,13 +247,16 @@ impl Shared {
                 Ok(None) => {}
                 Err(error) if is_full => {
                     if !mem::replace(&mut has_warned, true) {
-                        log::warn!("no room for the next segments: {}", error.into_retryable());
+                        log::warn!(
+                            "no disk space for new log segments: {}",
+                            error.into_retryable()
+                        );
                     }
                     state.retry_at = Some(now() + RETRY_AFTER);
                     state.is_filling = filling.is_some();
                 }
                 Err(error) => {
-                    log::warn!("a segment cannot be prepared: {error}");
+                    log::warn!("cannot preallocate a log segment: {error}");
                     state.stop_making();
                 }
             }
@@ -361,7 +364,9 @@ impl Shared {
             // The system frees the space once the file is closed.
             drop(file);
             if let Err(error) = self.files.unlink(&name) {
-                log::warn!("a prepared segment stays until the next opening: {error}");
+                log::warn!(
+                    "cannot delete a preallocated log segment, so it stays until the next start: {error}"
+                );
             }
         }
     }

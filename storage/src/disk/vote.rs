@@ -38,7 +38,10 @@ pub(crate) fn read(files: &Files) -> Result<Option<VoteSlot>, StorageError> {
             }
             Err(BlockError::Damaged) if is_zero(slot) => {}
             Err(BlockError::Damaged) => {
-                log::warn!("{}: slot {i} is damaged; the log decides", files.path(VOTE).display());
+                log::warn!(
+                    "{}: slot {i} is damaged; using the term and vote that the log records",
+                    files.path(VOTE).display()
+                );
             }
         }
     }

@@ -244,7 +244,7 @@ impl Wal {
             if error.is_out_of_space()
                 && let Err(error) = self.files.unlink(&temp_name)
             {
-                log::warn!("an unfinished segment stays until the next opening: {error}");
+                log::warn!("cannot delete an unfinished log segment, so it stays until the next start: {error}");
             }
             error.into_retryable()
         })

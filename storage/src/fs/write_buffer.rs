@@ -39,7 +39,7 @@ impl WriteBuffer {
             let memory = MmapMut::map_anon(size + HUGE_BYTES)?;
             #[cfg(target_os = "linux")]
             if let Err(error) = memory.advise(memmap2::Advice::HugePage) {
-                log::debug!("no huge page to write logs from: {error}");
+                log::debug!("cannot use a huge page for the log's write buffer: {error}");
             }
             let begin = memory.as_ptr().align_offset(HUGE_BYTES);
             *self = Self { memory: Some(memory), begin, size, next: 0 };

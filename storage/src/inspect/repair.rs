@@ -32,11 +32,15 @@ pub(crate) fn repair_on(
 ) -> Result<Repaired, StorageError> {
     let salvage = Salvage::read_on(fs, dir)?;
     if salvage.given_up.is_empty() {
-        return Err(salvage.refused("a node starts from it as it is: there is nothing to repair"));
+        return Err(
+            salvage.refused("a node can start from it as it is: there is nothing to repair")
+        );
     }
     let node_id = options.node_id;
     if salvage.identity.node_id == node_id {
-        let what = format!("node {node_id} may have promised what is lost: it needs a new id");
+        let what = format!(
+            "node {node_id} may have acknowledged entries or cast votes that are now lost: it needs a new id"
+        );
         return Err(salvage.refused(what));
     }
     let identity = Identity { node_id, ..salvage.identity };

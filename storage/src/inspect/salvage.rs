@@ -183,7 +183,8 @@ pub(super) fn resolve_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     };
     let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).ok();
     if place.parent().is_none_or(|parent| device(parent) != device(&place)) {
-        let what = "a file system is mounted there: move what it holds into a directory within, and name that";
+        let what = "a file system is mounted there: move its contents into a subdirectory, and give the path of that \
+             subdirectory";
         return Err(io_error("replace", &place, io::Error::new(io::ErrorKind::ResourceBusy, what)));
     }
     Ok(place)

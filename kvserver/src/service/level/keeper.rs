@@ -289,10 +289,10 @@ impl LevelKeeper {
             let deadline = Instant::now() + WAIT_MAX;
             match replicated.submit_until(&Request::raise_level(level), deadline) {
                 Ok(_) => {
-                    log::info!(target: "CONF", "raised the level of the data and its commands to {level}");
+                    log::info!(target: "CONF", "raised the feature level to {level}");
                 }
                 Err(error) => {
-                    log::debug!(target: "CLNT", "S{} raises to level {level}: {error}", self.me);
+                    log::debug!(target: "CLNT", "S{} could not raise the feature level to {level}: {error}", self.me);
                 }
             }
         }

@@ -71,7 +71,9 @@ impl Waits {
         if let State::Unused = *state {
             match start(node) {
                 Ok(running) => *state = running,
-                Err(error) => log::warn!(target: "CLNT", "clerks cannot wait here: {error}"),
+                Err(error) => {
+                    log::warn!(target: "CLNT", "cannot start the thread for the blocking commands of clerks: {error}");
+                }
             }
         }
         let State::Running(events, _) = &*state else { return None };

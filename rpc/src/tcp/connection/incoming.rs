@@ -55,13 +55,15 @@ pub(crate) enum ReadError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("a frame of the wrong direction")]
+    #[error("a frame of the wrong direction: a request from a server, or a reply from a client")]
     Direction,
-    #[error("a record that was changed on its way, or never sealed")]
+    #[error(
+        "an encrypted record failed its integrity check: it was changed in transit, or never encrypted"
+    )]
     Changed,
     #[error("it has not authenticated, and has been silent for too long or has sent too much")]
     GuestLimit,
-    #[error("a frame that is longer than that of a client may be")]
+    #[error("a frame exceeds the size limit for clients")]
     ClientLimit,
 }
 

@@ -233,7 +233,7 @@ impl Outgoing {
         };
         let builder = Thread::optional(&self.writer_name).stack_bytes(WRITER_STACK_BYTES);
         let writer = log_scope::within(None, || builder.spawn(body)).inspect_err(|error| {
-            log::warn!(target: "NETW", "a connection is closed, since its thread cannot start: {error}");
+            log::warn!(target: "NETW", "closed a connection because its writer thread cannot be started: {error}");
         })?;
         state.has_writer = true;
         // Replacing the handle joins the previous writer thread. That cannot deadlock, because that thread no longer

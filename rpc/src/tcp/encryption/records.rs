@@ -104,7 +104,10 @@ impl Opener {
 }
 
 fn tampered() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, "a record that was changed on its way, or never sealed")
+    io::Error::new(
+        ErrorKind::InvalidData,
+        "an encrypted record failed its integrity check: it was changed in transit, or never encrypted",
+    )
 }
 
 #[cfg(test)]

@@ -204,7 +204,8 @@ fn serve_requests(
 fn log_silence(dialer: &Dialer<'_>, silence_max: Duration) {
     log::info!(
         target: "NETW",
-        "read nothing from {dialer} for {silence_max:?} or more; its calls of that time are dropped"
+        "read nothing from {dialer} for {silence_max:?} or more; dropping the calls that it sent meanwhile, \
+         because they may be stale"
     );
 }
 

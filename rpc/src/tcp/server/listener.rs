@@ -166,7 +166,7 @@ fn accept_all(
             Err(e) => {
                 failures += 1;
                 if failures == ACCEPT_FAILURES_MAX {
-                    log::error!(target: "NETW", "no connection can be accepted: {e}");
+                    log::error!(target: "NETW", "cannot accept connections: {e}");
                 }
                 if failures >= ACCEPT_FAILURES_MAX
                     && ended.recv_timeout(ACCEPT_PAUSE) == Err(RecvTimeoutError::Disconnected)

@@ -148,7 +148,7 @@ impl PemFile {
         let ends = certificates.iter().map(|der| fields(der).not_after);
         let last = ends.max_by_key(|end| end.time()).expect("there is a certificate");
         if last.time() < SystemTime::now() {
-            return Err(self.error(format_args!("expired on {last}; renew the authority")));
+            return Err(self.error(format_args!("expired on {last}; renew the CA certificate")));
         }
 
         let mut roots = RootCertStore::empty();
@@ -196,8 +196,8 @@ impl Contents {
             Ok(()) => Ok(Some(identity)),
             Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => Err(key_file
                 .error(format_args!(
-                    "is not the key of the first certificate in {}; name the key that the \
-                     certificate was made for, and put that certificate before its authorities",
+                    "is not the key of the first certificate in {}; name the key that the certificate was made \
+                     for, and put that certificate before the CA certificates",
                     file.path.display()
                 ))),
             Err(error) => Err(file.error(format_args!("cannot be used ({error}); make a new one"))),

@@ -120,13 +120,13 @@ fn explain_to_server(error: &Error) -> Option<String> {
                 .to_owned()
         }
         Error::AlertReceived(Alert::CertificateExpired) => {
-            "it finds that this node's certificate has expired, or that of its authority; renew that \
-             one, or check the client's clock"
+            "it reports that this node's certificate has expired, or that of its CA; renew the expired \
+             certificate, or check the client's clock"
                 .to_owned()
         }
         Error::AlertReceived(alert) if is_about_certificate(*alert) => format!(
-            "it does not accept this node's certificate ({alert:?}); it needs the authority's \
-             certificate, and must dial a name that this node's certificate has"
+            "it does not accept this node's certificate ({alert:?}); it needs the CA certificate, and must \
+             connect to a host name that this node's certificate lists"
         ),
         Error::PeerIncompatible(why) => {
             format!(

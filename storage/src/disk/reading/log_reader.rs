@@ -360,7 +360,11 @@ impl<'a> Reader<'a> {
         let is_torn = match found {
             Ok(End::Seal) => {
                 let missing = segment::name(head.number + 1);
-                return Err(self.files.damaged(&missing, 0, "it is missing, but a seal names it"));
+                return Err(self.files.damaged(
+                    &missing,
+                    0,
+                    "it is missing, but the previous segment's seal refers to it",
+                ));
             }
             Err(defect) if defect.last_batch != Some(number) || lost.is_none() => {
                 let may_be_unfinished = defect.last_batch == Some(number) && !attested;

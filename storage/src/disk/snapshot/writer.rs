@@ -51,7 +51,9 @@ impl Drop for TempFile {
         if !*self.is_published.get_mut()
             && let Err(error) = self.files.unlink(&self.name)
         {
-            log::warn!("an unused snapshot stays until the next opening: {error}");
+            log::warn!(
+                "cannot delete an unused snapshot, so it stays until the next start: {error}"
+            );
         }
     }
 }
