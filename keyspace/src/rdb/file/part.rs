@@ -80,7 +80,7 @@ pub enum Obstacle {
     #[error("its value, or an element of it, is longer than {} MiB", .0 >> 20)]
     ValueTooLong(usize),
     /// The value has a module type with this name.
-    #[error("it has the type {0} of a module")]
+    #[error("it has the type {0}, which belongs to a Redis module")]
     Module(String),
     /// The value is an array.
     #[error("it is an array, a type that Oarlock does not have")]
@@ -96,7 +96,7 @@ pub enum Obstacle {
     ReleasedEntries,
     /// A running server returned a value with this unknown type number.
     #[error(
-        "it has the RDB type {0}, which this version of Oarlock does not know; copy it by commands"
+        "it has the RDB type {0}, which this version of Oarlock does not know; copy it with ordinary read and write commands"
     )]
     UnknownType(u8),
 }

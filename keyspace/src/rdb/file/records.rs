@@ -37,7 +37,7 @@ pub enum FileError {
     NoRdbFile,
     /// The file ends too early.
     #[error(
-        "it ends at offset {len}, within the record at offset {record}: it is cut off, or a length in that record is damaged"
+        "it ends at offset {len}, within the record at offset {record}: the file is truncated, or a length in that record is corrupt"
     )]
     Cut {
         /// The file's length.
@@ -65,15 +65,15 @@ pub enum FileError {
     },
     /// Slots were being migrated to the server, so the file has only some of their keys.
     #[error(
-        "the record at offset {0} says that slots were being moved to the server; save it again when the move has ended"
+        "the record at offset {0} shows that slots were being migrated to the server; save the file again after the migration has finished"
     )]
     SlotsMoving(u64),
     /// The checksum at this offset is not that of the bytes before it.
-    #[error("it is damaged: the checksum at offset {0} is not that of the bytes before it")]
+    #[error("it is damaged: the checksum at offset {0} does not match the contents of the file")]
     Checksum(u64),
     /// Bytes follow the file's end, which is at this offset.
     #[error(
-        "it goes on after its end at offset {0}; if it is an append-only file, load it with Redis and SAVE"
+        "it has trailing data after the end of the RDB data at offset {0}; if it is an append-only file, load it with Redis and SAVE"
     )]
     Trailing(u64),
     /// Reading has failed.
