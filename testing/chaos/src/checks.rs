@@ -32,7 +32,9 @@ pub(crate) fn check_history(
     let verdict = check(&record.history, CHECK_BUDGET);
     match &verdict {
         Verdict::Linearizable => return Ok(HistoryFindings { failures, is_undecided: false }),
-        Verdict::Unknown(keys) => failures.push(format!("undecided: {} keys", keys.len())),
+        Verdict::Unknown(keys) => {
+            failures.push(format!("undecided: the check timed out on {} keys", keys.len()))
+        }
         Verdict::Illegal(violations) => failures.push(format!(
             "NOT LINEARIZABLE: {} keys; {:?}",
             violations.len(),
@@ -42,7 +44,7 @@ pub(crate) fn check_history(
 
     let file = dir.join("history.html");
     fs::write(&file, picture(&record.history, &verdict, title))?;
-    failures.push(format!("picture: {}", file.display()));
+    failures.push(format!("diagram of the history: {}", file.display()));
     Ok(HistoryFindings { failures, is_undecided: matches!(verdict, Verdict::Unknown(_)) })
 }
 

@@ -24,7 +24,7 @@ impl SmallDisk {
             .stdin(Stdio::null())
             .stderr(Stdio::null())
             .status()
-            .context("there is no `mount`")?;
+            .context("cannot run `mount`")?;
         ensure!(mount.success(), "cannot mount a file system at {}", dir.display());
         Ok(Self(dir.to_owned()))
     }
@@ -52,7 +52,7 @@ impl Drop for SmallDisk {
         // Lazily: a process may still have a file open there.
         let umount = Command::new("umount").arg("-l").arg(&self.0).status();
         if !umount.is_ok_and(|status| status.success()) {
-            eprintln!("{} stays mounted", self.0.display());
+            eprintln!("cannot unmount {}", self.0.display());
         }
     }
 }

@@ -23,42 +23,43 @@ const STOPS_WITHIN: Duration = Duration::from_secs(10);
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum FaultKind {
-    /// `kill -9`: one node, a majority, or all.
+    /// Kill one node, a majority, or all nodes with SIGKILL, and restart them.
     Kill,
-    /// SIGTERM, and a restart: one node, a majority, or all.
+    /// Stop one node, a majority, or all nodes with SIGTERM, and restart them.
     Stop,
-    /// SIGSTOP, and SIGCONT some time later: to the node, its clock jumps.
+    /// Pause nodes with SIGSTOP, and resume them later. A paused node sees its clock jump.
     Pause,
-    /// The nodes are split into two sides that cannot reach each other.
+    /// Split the nodes into two sides that cannot reach each other.
     Partition,
-    /// Two nodes that do not hear each other, though both hear the rest.
+    /// Cut the link between two nodes. Both can still reach all other nodes.
     Pair,
-    /// A node that others hear, but that does not hear them, or the other way round.
+    /// Drop either all incoming or all outgoing peer traffic of one node.
     OneWay,
-    /// Links of one node take longer.
+    /// Slow down the links of one node.
     Slow,
-    /// Connections break.
+    /// Reset the connections between two nodes.
     Reset,
-    /// A sync fails: the node must stop, and says so.
+    /// Make a node's disk syncs fail. The node must exit with an error.
     Sync,
-    /// Disks are full for a while. Needs the right to mount; then one round in three has small
-    /// disks in memory for it.
+    /// Fill disks for a while. Needs permission to mount. One round in three then uses small
+    /// in-memory file systems for this fault.
     Full,
-    /// A new node takes the place of another, or joins before another leaves. Needs namespaces.
+    /// Replace a node with a new one, or add a new node and then remove another. Needs namespaces.
     Members,
-    /// Neither nodes nor clients reach one node. It may be killed meanwhile, so that its
-    /// connections never close. Needs namespaces.
+    /// Disconnect one node from all nodes and clients. The node may be killed meanwhile, so that
+    /// its connections never close. Needs namespaces.
     Unplug,
-    /// The directory of a node is removed while it is down; then a new node takes its place. Needs namespaces.
+    /// Delete a stopped node's data directory, and then replace the node. Needs namespaces.
     Lose,
-    /// A node starts from an older copy of its directory; then a new node takes its place. Needs namespaces.
+    /// Start a node from an older copy of its data directory, and then replace the node. Needs
+    /// namespaces.
     SetBack,
-    /// Two nodes are started with each other's directories: they must refuse.
+    /// Start two nodes with each other's data directories. Both must refuse to start.
     Swap,
-    /// A node starts without the folders of some groups. Needs --groups.
+    /// Restart a node without the directories of some groups. Needs --groups.
     LoseGroup,
-    /// A node stays away until others have its replicas; then it is removed or replaced, or returns.
-    /// Needs --replicas.
+    /// Keep a node down until its replicas have been rebuilt on other nodes. Then remove, replace
+    /// or restart it. Needs --replicas.
     Vanish,
 }
 
@@ -190,7 +191,8 @@ impl Faults<'_> {
 
             self.cluster.links.heal()?;
             for id in self.cluster.exited_nodes() {
-                self.failures.push(format!("node {id} ended by itself (after {})", kind.name()));
+                self.failures
+                    .push(format!("node {id} exited unexpectedly (after {})", kind.name()));
                 self.cluster.start_node(id)?;
             }
         }
@@ -352,7 +354,7 @@ impl Faults<'_> {
         drop(strace);
         match end {
             Some(status) if status.success() => {
-                self.failures.push(format!("node {id}: its syncs fail, and it ends with success"));
+                self.failures.push(format!("node {id} exited with 0 although its syncs failed"));
             }
             Some(_) => {}
             // A node that had nothing to write has not synced.

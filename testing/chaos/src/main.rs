@@ -14,47 +14,49 @@ use oarlock_chaos::{
 /// Run clusters of real processes under faults, and check what their clients saw.
 ///
 /// A round that fails prints its seed and keeps its directory: the nodes' logs and data, and a
-/// picture of the history if that is what is wrong. The exit code is 1 if any round failed.
+/// diagram of the history if the linearizability check failed. The exit code is 1 if any round
+/// failed.
 #[derive(clap::Parser)]
 #[command(after_help = "\
 Examples:
-  oarlock-chaos --minutes 2                  a short slice
-  oarlock-chaos --minutes 60 --nodes 5       an hour of five nodes
-  oarlock-chaos --seed 7 --minutes 0         the one round of seed 7 again
+  oarlock-chaos --minutes 2                  a short campaign
+  oarlock-chaos --minutes 60 --nodes 5       an hour with five nodes
+  oarlock-chaos --seed 7 --minutes 0         repeat the round with seed 7
   oarlock-chaos --faults kill,one-way        these faults only
-  oarlock-chaos --groups --replicas 3        groups on three of five or six nodes
+  oarlock-chaos --groups --replicas 3        three replicas of each group
   oarlock-chaos upgrade ./oarlock-0.1.0      a rolling upgrade from that program
-  oarlock-chaos lifecycle --runs 20          nodes that look after themselves
+  oarlock-chaos lifecycle --runs 20          automatic bootstrap and membership changes
   oarlock-chaos overload fill                more data than the nodes' memory holds")]
 struct Args {
-    /// How long to go on; at least one round is run.
+    /// How long to run, in minutes. At least one round is always run.
     #[arg(long, default_value = "2", value_name = "M")]
     minutes: f64,
-    /// The seed of the first round; the next rounds count on from it [default: a fresh one].
+    /// The seed of the first round. Each later round adds 1 to it [default: random].
     #[arg(long, global = true, value_name = "S")]
     seed: Option<u64>,
-    /// How many nodes; by default each round's seed chooses three or five.
+    /// The number of nodes. By default, each round's seed chooses three or five.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: Option<u8>,
-    /// How long faults go on in each round.
+    /// How long faults are injected in each round, in seconds.
     #[arg(long, default_value = "40", value_name = "S")]
     round_seconds: u64,
     /// The faults to choose from [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<FaultKind>,
-    /// Add and remove groups, move slots, and cancel some of that, all the time.
+    /// Continuously add and remove groups and move slots, and cancel some of these changes.
     #[arg(long)]
     groups: bool,
-    /// With --groups: keep each group on this many nodes, of five or six.
+    /// With --groups: the number of replicas of each group. The cluster then has five or six nodes
+    /// by default.
     #[arg(long, requires = "groups", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     replicas: Option<u8>,
     /// The kind of network between the nodes.
     #[arg(long, value_enum, default_value = "auto")]
     network: NetworkChoice,
-    /// The `oarlock` program [default: the one beside this program].
+    /// The `oarlock` program [default: the one in the same directory as this program].
     #[arg(long, global = true, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Where clusters are kept while they run, and those of failed rounds afterwards.
+    /// The directory for the clusters' files. The files of failed rounds are kept there.
     #[arg(long, global = true, default_value = "chaos-data", value_name = "DIR")]
     dir: PathBuf,
     #[command(subcommand)]
@@ -63,7 +65,8 @@ struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Upgrade three nodes one by one under load, with a step back: first one group, then two.
+    /// Do a rolling upgrade of three nodes under load, including a downgrade. Runs first with one
+    /// group, and then with two.
     Upgrade {
         /// The `oarlock` program of the earlier release.
         old: PathBuf,
@@ -71,8 +74,8 @@ enum Command {
         #[arg(long, default_value_t = 7301, value_parser = clap::value_parser!(u16).range(1..65_000))]
         port: u16,
     },
-    /// Start three nodes with one command line, wipe one, grow to five and shrink to three, under
-    /// load. A run with an odd seed has two groups.
+    /// Start three nodes with the same command line, wipe one, grow to five nodes and shrink to
+    /// three, all under load. A run with an odd seed has two groups.
     Lifecycle {
         /// How many runs to make, with successive seeds.
         #[arg(long, default_value_t = 1, value_name = "N")]
@@ -81,12 +84,13 @@ enum Command {
         #[arg(long, default_value_t = 7501, value_parser = clap::value_parser!(u16).range(1124..))]
         port: u16,
     },
-    /// Run nodes under `ulimit -d`, overload them, kill them all, and check that they serve again.
+    /// Run nodes under `ulimit -d`, overload them, kill them all, and check that they recover.
     Overload(Overload),
 }
 
 fn upgrade(old: &Path, new: &Path, dir: &Path, port: u16) -> anyhow::Result<()> {
-    let old = old.canonicalize().with_context(|| format!("no program {}", old.display()))?;
+    let old =
+        old.canonicalize().with_context(|| format!("cannot find the program {}", old.display()))?;
     for groups in [1, 2] {
         println!("groups: {groups}");
         let dir = dir.join(format!("upgrade-{groups}"));
@@ -114,7 +118,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let args = Args::parse();
     ensure!(
         args.minutes.is_finite() && args.minutes >= 0.0,
-        "--minutes {}: not a length of time",
+        "--minutes {}: expected a number of minutes, 0 or more",
         args.minutes
     );
     let binary = find_binary(args.binary.clone())?;
@@ -135,7 +139,7 @@ fn campaign(args: Args, binary: PathBuf, seed: u64) -> anyhow::Result<ExitCode> 
         Start::Here(network) => network,
         Start::Again(mut command) => {
             let error = command.args(std::env::args_os().skip(1)).exec();
-            return Err(error).context("cannot start again in namespaces");
+            return Err(error).context("cannot restart this program in new namespaces");
         }
     };
     let kinds = if args.faults.is_empty() { FaultKind::ALL.to_vec() } else { args.faults };

@@ -26,11 +26,11 @@ use proxies::Proxies;
 /// The kind of network that the user asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum NetworkChoice {
-    /// Namespaces if this machine lets us make them, and proxies if not.
+    /// Use namespaces if this machine allows them, and proxies otherwise.
     Auto,
-    /// A network namespace for each node; an error if they cannot be made.
+    /// Use a network namespace for each node, and fail if they cannot be created.
     Namespaces,
-    /// A proxy for each ordered pair of nodes.
+    /// Use a TCP proxy for each ordered pair of nodes.
     Proxies,
 }
 

@@ -20,10 +20,10 @@ pub fn recover_from_outage(
     network: &Network,
     length: Duration,
 ) -> anyhow::Result<Duration> {
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let layout = Layout { initial_voters: 3, ..Layout::default() };
     let mut cluster = Cluster::start(binary, dir, layout, network)?;
-    wait_until_it_serves(&cluster, Rng::new()).context("a new cluster does not serve")?;
+    wait_until_it_serves(&cluster, Rng::new()).context("the new cluster accepts no writes")?;
     let links: Vec<_> = cluster
         .ids()
         .flat_map(|from| cluster.ids().filter(move |&to| to != from).map(move |to| (from, to)))
@@ -32,6 +32,6 @@ pub fn recover_from_outage(
     thread::sleep(length);
     cluster.links.heal()?;
     let healed = Instant::now();
-    wait_until_it_serves(&cluster, Rng::new()).context("healed, but")?;
+    wait_until_it_serves(&cluster, Rng::new()).context("after the network was healed")?;
     Ok(healed.elapsed())
 }

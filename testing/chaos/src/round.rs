@@ -85,7 +85,7 @@ fn play(campaign: &Campaign, seed: u64, dir: &Path) -> anyhow::Result<RoundRepor
     let record = Arc::new(Record::new());
     let mut failures = Vec::new();
 
-    wait_until_it_serves(&cluster, rng.fork()).context("a new cluster does not serve")?;
+    wait_until_it_serves(&cluster, rng.fork()).context("the new cluster accepts no writes")?;
     let stop = Arc::new(AtomicBool::new(false));
     let workers = start_clients(&cluster, &record, &stop, &mut rng)?;
     let churn = campaign.groups.then(|| start_churn(campaign, &cluster, &stop, rng.fork()));
@@ -109,7 +109,7 @@ fn play(campaign: &Campaign, seed: u64, dir: &Path) -> anyhow::Result<RoundRepor
         cluster.start_node(id)?;
     }
     if let Err(error) = wait_until_it_serves(&cluster, rng.fork()) {
-        failures.push(format!("healed, but: {error:#}"));
+        failures.push(format!("after the faults ended: {error:#}"));
     }
 
     let queues = queues.finish(RECOVERS_WITHIN, campaign.groups, &mut failures);
@@ -242,7 +242,7 @@ pub(crate) fn wait_until_it_serves(cluster: &Cluster, mut rng: Rng) -> anyhow::R
             let result = resp.put("is-it-up", "yes");
             ensure!(
                 matches!(result, CallResult::Answered(())),
-                "node {node} takes no write: {result:?}"
+                "node {node} accepts no write: {result:?}"
             );
             waiting.next();
         }
@@ -319,7 +319,7 @@ impl fmt::Display for RoundReport {
         if !self.failures.is_empty() {
             let Self { seed, network, dir, .. } = self;
             let dir = dir.display();
-            write!(f, "\n  kept: {dir}; again: --seed {seed} --minutes 0 --network {network}")?;
+            write!(f, "\n  kept: {dir}; replay: --seed {seed} --minutes 0 --network {network}")?;
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ pub(crate) trait Scenario {
 pub(crate) fn run<S: Scenario>(scenario: &S, dir: &Path) -> anyhow::Result<S::Report> {
     let shown = dir.display();
     ensure!(!dir.exists(), "{shown} exists; remove it, or name another --dir");
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {shown}"))?;
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {shown}"))?;
 
     let failure = || format!("{} FAILED; {shown} has the logs", scenario.name());
     let report = scenario.play(dir).with_context(failure)?;

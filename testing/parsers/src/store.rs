@@ -69,7 +69,7 @@ impl Replica {
         let snapshot = self.machine.to_bytes();
         let mut restored = KvMachine::default();
         assert_eq!(restored.replace_by(&snapshot), Ok(()));
-        assert!(restored.to_bytes() == snapshot, "the restored state has another snapshot");
+        assert!(restored.to_bytes() == snapshot, "the snapshot differs after a restore");
         restored
     }
 }

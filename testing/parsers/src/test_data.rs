@@ -63,5 +63,5 @@ pub(crate) fn release_dialogues() -> Vec<Vec<String>> {
 pub(crate) fn words_of(line: &str) -> Words {
     let mut parser = Parser::new(ParseLimits::NORMAL);
     parser.feed(format!("{line}\r\n").as_bytes());
-    parser.next_command().ok().flatten().unwrap_or_else(|| panic!("`{line}` is no command"))
+    parser.next_command().ok().flatten().unwrap_or_else(|| panic!("`{line}` is not a command"))
 }

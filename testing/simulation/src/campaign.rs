@@ -18,7 +18,8 @@ const EMPTY_CELLS_SHOWN: usize = 10;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// For how many whole minutes new seeds are started. The seeds that are running then still finish.
+    /// How long to keep starting new seeds, in whole minutes. Seeds that are running at the end
+    /// still finish.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
     /// The first seed. Default: a random one.
@@ -27,7 +28,8 @@ pub(crate) struct Arguments {
     /// How many seeds run at once. Each may need about 1 GiB of memory. Default: one for each core.
     #[arg(long)]
     threads: Option<NonZero<usize>>,
-    /// For how long to reduce each kind of failure afterwards. 0 reduces nothing.
+    /// The time to spend afterwards on reducing each kind of failure to fewer features. 0 disables
+    /// the reduction.
     #[arg(long, default_value_t = 120)]
     reduce_seconds: u32,
 }
@@ -94,7 +96,7 @@ fn add_findings(findings: &mut Vec<Finding>, failed: &FailedRun, found_after: Du
             continue;
         }
 
-        let kind = if violation.known_bug.is_some() { "meets a known bug" } else { "FAILS" };
+        let kind = if violation.known_bug.is_some() { "hits a known bug" } else { "FAILS" };
         println!("seed {} {kind}: {}", failed.seed, violation.message);
         let seeds = vec![failed.seed];
         findings.push(Finding { symptom, violation: violation.clone(), found_after, seeds });

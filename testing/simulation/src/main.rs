@@ -37,7 +37,8 @@ enum Command {
     Run(RunArguments),
     /// Run many seeds of a Raft cluster that is upgraded under faults.
     Upgrade(RunArguments),
-    /// Run many seeds of nodes that come and go, on which the controller places groups and moves slots.
+    /// Run many seeds of a cluster with several groups, in which nodes join and leave while the
+    /// controller places replicas and migrates slots.
     #[command(aliases = ["shards", "moves"])]
     Placement(RunArguments),
     /// Run many seeds of whole nodes with Redis clients, on a simulated operating system.
@@ -45,9 +46,9 @@ enum Command {
     /// Run random seeds of whole nodes on all cores for a given time, and print what they have covered. Fails if a seed
     /// fails, or if two workloads, or a workload and a fault, never ran together.
     Campaign(campaign::Arguments),
-    /// Find fewer features with which a failing seed of whole nodes fails in the same way.
+    /// Reduce a failing seed of the `nodes` simulation to fewer features that fail in the same way.
     Reduce(reduction::Arguments),
-    /// The process in which one seed of whole nodes runs.
+    /// Run one seed of the `nodes` simulation. The other commands start this as a child process.
     #[command(hide = true)]
     SeedOfNodes {
         seed: u64,
@@ -65,21 +66,21 @@ enum Command {
         /// Upgrade the cluster during the run.
         #[arg(long)]
         upgrade: bool,
-        /// Simulate nodes on which the controller places groups and moves slots.
+        /// Simulate a cluster with several groups, replica placement and slot migration.
         #[arg(long, aliases = ["shards", "moves"], conflicts_with = "upgrade")]
         placement: bool,
         /// Simulate whole nodes.
         #[arg(long, conflicts_with_all = ["upgrade", "placement"])]
         nodes: bool,
-        /// Give whole nodes these features, instead of those that the seed draws.
+        /// With --nodes: use these features instead of the ones that the seed selects.
         #[arg(long, requires = "nodes", value_name = "NAME,...")]
         features: Option<Features>,
-        /// Switch this bug on.
+        /// Enable this planted bug.
         #[arg(long, alias = "mistake")]
         mutant: Option<Mutant>,
     },
-    /// Switch on each planted bug in turn, and print the first seed that finds it. Fails if a bug
-    /// is not found.
+    /// Enable each planted bug in turn, and print the first seed that finds it. Fails if a bug is
+    /// not found.
     #[command(alias = "museum")]
     Mutants(mutation::Arguments),
 }
@@ -98,10 +99,10 @@ struct RunArguments {
     /// Stop after this many seeds have failed.
     #[arg(long, default_value_t = 10)]
     failures: usize,
-    /// Give whole nodes these features, instead of those that each seed draws.
+    /// For `nodes` only: use these features instead of the ones that each seed selects.
     #[arg(long, value_name = "NAME,...")]
     features: Option<Features>,
-    /// Switch this bug on.
+    /// Enable this planted bug.
     #[arg(long, alias = "mistake")]
     mutant: Option<Mutant>,
     /// Print every event. The seeds then run one at a time.

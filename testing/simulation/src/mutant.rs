@@ -72,7 +72,7 @@ impl Mutant {
         match self {
             #[cfg(feature = "mistakes")]
             Self::Node(mistake) => mistake.make(),
-            _ => panic!("{self} is no mutant of whole nodes"),
+            _ => panic!("{self} is not a mutant of the `nodes` simulation"),
         }
     }
 

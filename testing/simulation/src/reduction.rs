@@ -13,10 +13,10 @@ use oarlock_simulation::{Features, Invariant, RunOptions, Subject, Violation, ru
 pub(crate) struct Arguments {
     /// The seed that fails.
     seed: u64,
-    /// The features with which it fails. Default: those that the seed draws.
+    /// The features with which the seed fails. Default: the ones that the seed selects.
     #[arg(long, value_name = "NAME,...")]
     features: Option<Features>,
-    /// For how long new attempts are started.
+    /// How long to keep starting new attempts, in seconds.
     #[arg(long, default_value_t = 120)]
     seconds: u32,
 }

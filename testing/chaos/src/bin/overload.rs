@@ -5,18 +5,18 @@ use std::path::PathBuf;
 use clap::Parser as _;
 use oarlock_chaos::{Overload, find_binary};
 
-/// Run nodes under `ulimit -d`, overload them, kill them all, and check that they serve again.
+/// Run nodes under `ulimit -d`, overload them, kill them all, and check that they recover.
 ///
-/// The exit code is 1 if a node ends by itself or a value is lost. The nodes' logs and data are then
-/// kept.
+/// The exit code is 1 if a node exits unexpectedly or a value is lost. The nodes' logs and data are
+/// then kept.
 #[derive(clap::Parser)]
 struct Args {
     #[command(flatten)]
     overload: Overload,
-    /// The `oarlock` program [default: the one beside this program].
+    /// The `oarlock` program [default: the one in the same directory as this program].
     #[arg(long, value_name = "FILE", global = true)]
     binary: Option<PathBuf>,
-    /// A new directory for the nodes, which need up to three times their data on the disk.
+    /// A new directory for the nodes. They need disk space for up to three times their data.
     #[arg(long, default_value = "overload-data", value_name = "DIR", global = true)]
     dir: PathBuf,
 }

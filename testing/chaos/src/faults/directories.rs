@@ -69,7 +69,8 @@ impl Faults<'_> {
             if end.is_none_or(|status| status.success())
                 || !self.log_contains(id, FOREIGN_DIRECTORY_MESSAGE)
             {
-                self.failures.push(format!("node {id} has another node's directory: {end:?}"));
+                self.failures
+                    .push(format!("node {id} did not reject a foreign directory: {end:?}"));
                 self.cluster.nodes.kill(id);
             }
         }
@@ -110,7 +111,7 @@ impl Faults<'_> {
             }
             thread::sleep(POLL_INTERVAL);
         }
-        self.failures.push(format!("node {id} applies nothing more"));
+        self.failures.push(format!("node {id} has stopped applying entries"));
         false
     }
 
@@ -138,7 +139,7 @@ impl Faults<'_> {
                 self.cluster.start_node(victim)?;
             }
             if Instant::now() >= deadline {
-                self.failures.push(format!("node {victim} {how} and does not say so"));
+                self.failures.push(format!("node {victim} {how} but does not report it"));
                 self.kinds.retain(|kind| !kind.needs_new_node());
                 return Ok(());
             }

@@ -54,7 +54,7 @@ impl Faults<'_> {
             if Instant::now() >= deadline {
                 let said = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
                 let what = what.join(" ");
-                self.failures.push(format!("`member {what}` is not carried out: {said}"));
+                self.failures.push(format!("`member {what}` did not succeed in time: {said}"));
                 self.kinds.retain(|kind| !kind.needs_new_node());
                 return Ok(false);
             }
@@ -113,12 +113,12 @@ impl Faults<'_> {
             return Ok(());
         }
         if self.cluster.nodes.wait_for_exit(id, RECOVERS_WITHIN)?.is_none() {
-            self.failures.push(format!("node {id} was removed, and runs on"));
+            self.failures.push(format!("node {id} was removed, but is still running"));
             self.cluster.nodes.kill(id);
             return Ok(());
         }
         if !self.log_contains(id, REMOVED_MESSAGE) {
-            self.failures.push(format!("node {id} was removed, and ended without knowing"));
+            self.failures.push(format!("node {id} exited without logging its removal"));
         }
         Ok(())
     }

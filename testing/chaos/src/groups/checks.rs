@@ -47,7 +47,7 @@ pub(crate) fn await_sound_groups(cluster: &Cluster) -> Result<(), String> {
         })
     };
     eventually(|| cluster.ids().try_for_each(are_sound))
-        .map_err(|why| format!("UNSOUND: a group is not made whole: {why}"))
+        .map_err(|why| format!("UNHEALTHY: a group was not repaired: {why}"))
 }
 
 /// The nodes that vote in a group of `oarlock health`; `None` if one of them is not sound.
@@ -69,9 +69,7 @@ pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), St
         further.try_for_each(|group| {
             let is_whole = sound_voters(group).is_some_and(|it| !it.contains(&(gone as u64)));
             require(is_whole, || {
-                format!(
-                    "STUCK: the replicas of node {gone} are not made anew: {group} {overview:?}"
-                )
+                format!("STUCK: the replicas of node {gone} were not rebuilt: {group} {overview:?}")
             })
         })
     })
@@ -81,7 +79,7 @@ pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), St
 /// or else one on every node.
 pub(crate) fn check_healed(cluster: &Cluster, replicas: Option<u8>) -> Result<(), String> {
     let operator = any_operator(cluster);
-    let stuck = |why| format!("STUCK: healed, but {why}");
+    let stuck = |why| format!("STUCK: after the faults ended: {why}");
     eventually(|| at_rest(operator)).map_err(stuck)?;
     if let Some(count) = replicas {
         operator.group(&format!("replicas {count}")).map_err(stuck)?;
@@ -103,7 +101,7 @@ pub(crate) fn check_healed(cluster: &Cluster, replicas: Option<u8>) -> Result<()
 fn at_rest(operator: Operator<'_>) -> Result<(Report, Overview), String> {
     let (report, overview) = state_at(operator)?;
     let rests = report.moving.is_none() && overview.is_at_rest && overview.waits.is_empty();
-    require(rests, || format!("a change does not end: {report:?} {overview:?}"))?;
+    require(rests, || format!("a change did not finish: {report:?} {overview:?}"))?;
     Ok((report, overview))
 }
 

@@ -33,7 +33,7 @@ impl Operator<'_> {
         }
         let said = String::from_utf8_lossy(&output.stderr);
         let said = said.lines().last().unwrap_or_default();
-        Err(format!("`group {what}` ends with {}: {said}", output.status))
+        Err(format!("`group {what}` failed with {}: {said}", output.status))
     }
 
     /// The groups with their slots, and where their replicas are wanted.

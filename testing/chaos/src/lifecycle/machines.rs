@@ -152,16 +152,18 @@ impl Machines {
                 }
                 let Some((head, _)) = line.split_once(" serves clients on ") else { continue };
                 let words: Vec<&str> = head.split(' ').collect();
-                let [.., node, "of", "cluster", cluster] = words[..] else { bail!("odd: {line}") };
+                let [.., node, "of", "cluster", cluster] = words[..] else {
+                    bail!("unexpected log line: {line}")
+                };
                 clusters.insert(cluster.to_owned());
                 let is_restart = present.replace(node.to_owned()).is_some_and(|it| it == node);
                 ensure!(
                     is_restart || numbers.insert(node.to_owned()),
-                    "two nodes were node {node}"
+                    "two nodes have used the id {node}"
                 );
             }
         }
-        ensure!(clusters.len() == 1, "NOT ONE CLUSTER: {clusters:?}");
+        ensure!(clusters.len() == 1, "expected exactly one cluster, but found {clusters:?}");
         Ok(())
     }
 }

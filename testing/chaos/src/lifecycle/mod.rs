@@ -89,7 +89,7 @@ impl Scenario for Lifecycle {
 
         let seen = record.take();
         machines.check_logs()?;
-        ensure!(!seen.acknowledged.is_empty(), "no write was answered");
+        ensure!(!seen.acknowledged.is_empty(), "no write was acknowledged");
         let mut failures = check_history(&seen, dir, &self.name())?.failures;
         for machine in machines.cluster.running() {
             failures.extend(missing_writes(&seen, addrs[machine], &logins.get()));

@@ -42,7 +42,7 @@ pub enum Start {
 /// if namespaces are available but fail their self-test.
 pub fn choose(wanted: NetworkChoice) -> anyhow::Result<Start> {
     if wanted == NetworkChoice::Proxies {
-        return Ok(Start::Here(Network::Proxies { why: "as asked for".to_owned() }));
+        return Ok(Start::Here(Network::Proxies { why: "as requested".to_owned() }));
     }
     let start = if is_inside()? {
         match trial::run() {
@@ -54,10 +54,10 @@ pub fn choose(wanted: NetworkChoice) -> anyhow::Result<Start> {
     };
     match start {
         Err(error) if wanted == NetworkChoice::Auto => {
-            let why = format!("because there are no namespaces: {error:#}");
+            let why = format!("because namespaces are unavailable: {error:#}");
             Ok(Start::Here(Network::Proxies { why }))
         }
-        start => start.context("there are no namespaces"),
+        start => start.context("network namespaces are unavailable"),
     }
 }
 
@@ -66,20 +66,20 @@ fn is_inside() -> anyhow::Result<bool> {
     let Some(outside) = env::var_os(OUTSIDE) else { return Ok(false) };
     ensure!(
         outside.to_string_lossy().starts_with("net:["),
-        "{OUTSIDE} is set, though not by this program"
+        "{OUTSIDE} is reserved for this program's own use; unset it"
     );
     Ok(own_namespace()? != outside)
 }
 
 fn own_namespace() -> anyhow::Result<std::ffi::OsString> {
     let link = fs::read_link("/proc/self/ns/net");
-    Ok(link.context("this system knows no network namespaces")?.into_os_string())
+    Ok(link.context("this system does not support network namespaces")?.into_os_string())
 }
 
 /// The command that runs this program in new namespaces.
 fn enter() -> anyhow::Result<Command> {
     for (name, package) in PROGRAMS {
-        ensure!(find_program(name).is_some(), "there is no `{name}` (install {package})");
+        ensure!(find_program(name).is_some(), "cannot find `{name}` (install {package})");
     }
     let outside = own_namespace()?;
     let this = env::current_exe()?;
@@ -97,7 +97,7 @@ fn enter() -> anyhow::Result<Command> {
             Err(error) => refused = Some(error),
         }
     }
-    Err(refused.context("there is a way to try")?).context("this machine refuses them")
+    Err(refused.context("there is a way to try")?).context("this machine does not allow them")
 }
 
 fn unshare_options() -> &'static [&'static [&'static str]] {

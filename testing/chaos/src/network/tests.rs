@@ -29,7 +29,7 @@ fn in_namespaces(test: &str, run: impl FnOnce(Namespaces, &Path)) {
             println!("{said}");
             let error = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success(), "{error}");
-            assert!(said.contains("1 passed"), "{name} is not what it is called");
+            assert!(said.contains("1 passed"), "there is no test named {name}");
         }
     }
 }

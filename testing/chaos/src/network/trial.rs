@@ -61,7 +61,7 @@ pub(super) fn cut_one_way(
     }
     network.heal()?;
     sockets.send(from, to, b"healed")?;
-    let came = sockets.receive(to).context("nothing comes after it was healed")?;
+    let came = sockets.receive(to).context("no datagram arrived after healing")?;
     ensure!(came == b"healed", "node {to} received a datagram over a cut link");
     Ok(())
 }
@@ -75,12 +75,12 @@ fn unplug(network: &mut Namespaces, sockets: &Sockets) -> anyhow::Result<()> {
     sockets.send(1, 2, b"while it is unplugged")?;
     sockets.send(3, 2, b"beside it")?;
     let came = sockets.receive(2).context("at node 2")?;
-    ensure!(came == b"beside it", "node 2 heard it");
+    ensure!(came == b"beside it", "node 2 received a datagram from the unplugged node");
     network.heal()?;
     for (from, to) in [(2, 1), (1, 2)] {
         sockets.send(from, to, b"plugged in")?;
         let came = sockets.receive(to).with_context(|| format!("at node {to}, plugged in"))?;
-        ensure!(came == b"plugged in", "node {to} heard {from}");
+        ensure!(came == b"plugged in", "node {to} received a datagram that {from} sent earlier");
     }
     Ok(())
 }
@@ -98,7 +98,7 @@ fn slow_down(network: &mut Namespaces, sockets: &Sockets) -> anyhow::Result<()> 
     }
     let took = began.elapsed();
     network.heal()?;
-    ensure!(took >= DELAY, "{FRAMES} full frames took {took:?} only");
+    ensure!(took >= DELAY, "{FRAMES} full frames took only {took:?}");
     Ok(())
 }
 
@@ -114,7 +114,7 @@ fn reset(network: &mut Namespaces) -> anyhow::Result<()> {
             stream.read(&mut [0]).map_err(|error| error.kind()),
             Err(io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionAborted)
         );
-        ensure!(broke, "a connection lives on");
+        ensure!(broke, "a connection survived the reset");
     }
     Ok(())
 }

@@ -16,13 +16,13 @@ use nodes::{Nodes, Setup};
 pub struct Overload {
     #[command(subcommand)]
     load: Load,
-    /// The `ulimit -d` of each node; 0 sets none.
+    /// The `ulimit -d` of each node. 0 means no limit.
     #[arg(long, default_value_t = 512, value_name = "MIB", global = true)]
     memory: u64,
-    /// How many nodes.
+    /// The number of nodes.
     #[arg(long = "nodes", value_name = "NODES", default_value_t = 3, global = true, value_parser = clap::value_parser!(u16).range(1..=9))]
     node_count: u16,
-    /// The client port of node 1. The nodes use the twenty ports from here.
+    /// The client port of node 1. The nodes use twenty consecutive ports, starting with this one.
     #[arg(long, default_value_t = 7201, global = true, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
 }
@@ -38,9 +38,10 @@ enum Load {
         #[arg(long, default_value_t = 64 << 10, value_parser = clap::value_parser!(u32).range(16..=4 << 20))]
         value_bytes: u32,
     },
-    /// Send the ordinary commands that take the most memory: each kind alone, and all at once.
+    /// Send the ordinary commands that use the most memory: first each kind alone, and then all
+    /// kinds at once.
     Worst {
-        /// For how long.
+        /// How long to run, in seconds.
         #[arg(long, default_value_t = 600)]
         seconds: u32,
         /// How many groups the cluster has.
@@ -50,12 +51,13 @@ enum Load {
         #[arg(long = "kind", value_name = "NAME", value_parser = worst::kind_names())]
         kinds: Vec<String>,
     },
-    /// Write small keys that expire, kill all nodes now and then, and time each restart.
+    /// Write small keys that expire, kill all nodes periodically, and time each restart.
     Restart {
-        /// How many keys.
+        /// The number of keys to write.
         #[arg(long, default_value_t = 5_000_000)]
         keys: usize,
-        /// How often the nodes are killed during the load. They are killed once more after scripts.
+        /// How many times the nodes are killed during the load. They are killed once more after
+        /// running scripts that never finish.
         #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
         kills: u16,
     },

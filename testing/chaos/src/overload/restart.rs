@@ -43,6 +43,6 @@ pub(super) fn run(nodes: &mut Nodes, keys: usize, kills: usize) -> anyhow::Resul
     println!("{ENDLESS_SCRIPTS} endless scripts: serving again after {:.1?}", nodes.restart()?);
 
     let (found,): (usize,) = nodes.client(0).insist(redis::pipe().cmd("DBSIZE"))?;
-    ensure!(found == keys + 1, "{found} keys are there, not {keys} and the one that probes");
+    ensure!(found == keys + 1, "found {found} keys, but expected {keys} and the probe key");
     Ok(())
 }

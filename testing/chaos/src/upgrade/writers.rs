@@ -210,6 +210,6 @@ pub(super) fn check(writers: &[Writer]) -> anyhow::Result<String> {
     let calls: usize = writers.iter().map(|writer| writer.calls).sum();
     let errors: usize = writers.iter().map(|writer| writer.failover_errors).sum();
     Ok(format!(
-        "{calls} calls, {errors} errors in failovers, no other error, no answered write lost"
+        "{calls} calls, {errors} errors in failovers, no other error, no acknowledged write lost"
     ))
 }

@@ -24,7 +24,7 @@ pub(super) fn run(input: &[u8]) -> bool {
         }
     }
 
-    assert!(is_resp(&replies), "these are no replies: {}", replies.escape_ascii());
+    assert!(is_resp(&replies), "the replies are not valid RESP: {}", replies.escape_ascii());
     store.replica.lock().check();
     !replies.is_empty()
 }

@@ -62,7 +62,7 @@ pub(super) fn run(input: &[u8]) -> bool {
         let after = disk.contents();
         assert!(
             directory.iter().all(|(name, file)| after.get(name) == Some(file)),
-            "it is changed"
+            "the rejected directory was modified"
         );
         return false;
     };

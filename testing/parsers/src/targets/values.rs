@@ -61,7 +61,7 @@ fn check<T: Wire>(message: &[u8]) -> bool {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let zeros_for = |(choice, Type { schema, .. }): (u8, Type)| {
         let mut inputs = (0..SEED_BYTES_MAX).map(|len| joined(&[choice, schema], &[vec![0; len]]));
-        inputs.find(|input| run(input)).unwrap_or_else(|| panic!("type {choice} takes no zeros"))
+        inputs.find(|input| run(input)).unwrap_or_else(|| panic!("type {choice} rejects all zeros"))
     };
     (0..).zip(TYPES).map(zeros_for).collect()
 }

@@ -28,7 +28,7 @@ pub(crate) struct Arguments {
     /// How many seeds to try for each mutant at most.
     #[arg(long, default_value_t = 6000)]
     seeds: u64,
-    /// Leave out the mutants that take hundreds of seeds.
+    /// Skip the mutants that take hundreds of seeds to detect.
     #[arg(long)]
     quick: bool,
     /// How many mutants are tried at once.

@@ -98,7 +98,9 @@ impl Operator {
         let change = Change::default().removing(PeerId(id));
         match self.call(CHANGE, &ChangeRequest { forwarded: false, change })? {
             ChangeReply(Ok(ChangeState::Done(_))) => Ok(()),
-            ChangeReply(other) => Err(format!("the removal of node {id} stands at {other:?}")),
+            ChangeReply(other) => {
+                Err(format!("the removal of node {id} is in the state {other:?}"))
+            }
         }
     }
 

@@ -124,7 +124,7 @@ impl World {
         self.records.open_groups().skip(1).try_for_each(|(group, record)| {
             let sound =
                 record.members.voters().iter().filter(|it| self.is_sound(group, **it)).count();
-            demand(sound >= due, || format!("{group} has {sound} of {due} sound replicas"))
+            demand(sound >= due, || format!("{group} has {sound} of {due} healthy replicas"))
         })
     }
 
@@ -156,7 +156,7 @@ impl World {
             let are_sound =
                 wanted.iter().all(|it| hosts.contains(&it.node()) && self.is_sound(group, *it));
             demand(wanted.len() == due && are_members && are_sound, || {
-                format!("{group} does not have {due} sound replicas")
+                format!("{group} does not have {due} healthy replicas")
             })?;
         }
         demand(self.plan() == Some(Plan::default()), || "the planner is not done".to_owned())

@@ -36,7 +36,7 @@ impl Cluster {
         let wait = self.nodes[id].running().waiters.clients[client].wait.as_ref();
         let has_reason = wait.is_some_and(|wait| wait.has_sign_of_job);
         self.engine.require(Invariant::IdleWaitersOnlyRead, has_reason, || {
-            format!("waiter {client} of S{id} writes, though it has seen no sign of a job")
+            format!("waiter {client} of S{id} writes without evidence that a job exists")
         });
     }
 }

@@ -190,7 +190,7 @@ impl StateMachine for Store {
         let before = self.fingerprint();
         let garbage = self.machine.rebase(snapshot);
         assert!(garbage.is_some(), "the store does not recognise its last frozen state");
-        assert_eq!(self.fingerprint(), before, "moving onto the snapshot changed the state");
+        assert_eq!(self.fingerprint(), before, "rebasing on the snapshot changed the state");
 
         self.events.push(StoreEvent::Published { is_incremental: snapshot.parts().len() > 1 });
         garbage

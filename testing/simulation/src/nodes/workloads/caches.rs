@@ -189,7 +189,7 @@ impl Tracker<'_> {
                 || {
                     let node = name_of(self.client.node);
                     format!(
-                        "a tracker at {node} has {version} of {key} {occasion}, beside {newer:?}"
+                        "a tracker at {node} has {version} of {key} {occasion}, despite {newer:?}"
                     )
                 },
             );

@@ -190,7 +190,7 @@ impl Queue {
                 now < due_since + WAKE_UP_MAX,
                 || {
                     format!(
-                        "the worker at {} has slept beside a job since {due_since:?}",
+                        "the worker at {} has been blocked despite a job since {due_since:?}",
                         name_of(self.node)
                     )
                 },
@@ -210,7 +210,7 @@ impl Queue {
         let waiting = jobs.history.missing().find(|(_, push)| is_in_queue(push));
         self.world.require(Invariant::PopsTimeOutOnlyWithoutJobs, waiting.is_none(), || {
             format!(
-                "BRPOP {} of {began:?} at {} says nil beside {waiting:?}",
+                "BRPOP {} of {began:?} at {} returns nil despite {waiting:?}",
                 self.key,
                 name_of(self.node)
             )

@@ -99,7 +99,7 @@ fn probe(world: &'static World, node: Host, highest: &AtomicU64) {
                 invitation.is_none(),
                 || {
                     format!(
-                        "{} stands at {index} since {since:?}, and {invitation:?}",
+                        "{} is stuck at {index} since {since:?}, and {invitation:?}",
                         name_of(node)
                     )
                 },
