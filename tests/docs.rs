@@ -152,7 +152,7 @@ fn each_guarantee_names_a_test_that_does_not_depend_on_real_time() {
     const REAL_TIME_TESTS: [&str; 4] =
         ["tests/chaos.rs", "tests/mapreduce", "tests/released", "tests/server"];
     /// It changes a resource limit of a running process.
-    const NEEDS_REAL_SYSTEM: &str = "a_node_follows_its_limit_down_and_up";
+    const NEEDS_REAL_SYSTEM: &str = "a_node_adapts_when_its_memory_limit_is_lowered_and_raised";
 
     let is_source = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "rs");
     let read = |path: &PathBuf| fs::read_to_string(root().join(path)).expect("a source is text");

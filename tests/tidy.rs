@@ -55,12 +55,12 @@ fn check(rule: &str, is_wrong: impl Fn(&Path, &str) -> bool) {
 }
 
 #[test]
-fn every_file_says_what_it_is_for() {
+fn every_file_begins_with_a_module_comment() {
     check("a file opens with a //! paragraph", |_, text| !text.starts_with("//!"));
 }
 
 #[test]
-fn nothing_is_left_for_later() {
+fn no_file_contains_a_reminder_of_unfinished_work() {
     let reminders = ["TO", "FIX", "XX"].map(|half| half.to_owned() + half_of(half));
     let stubs = ["todo", "unimplemented"].map(|name| format!("{name}!("));
     check("no reminders, no stubs", |_, text| {
@@ -81,7 +81,7 @@ fn half_of(first: &str) -> &'static str {
 }
 
 #[test]
-fn one_file_names_the_codec() {
+fn only_the_codec_files_name_the_serialisation_library() {
     let name = ["bin", "code"].concat();
     // The labs' library is copied into students' crates, so it cannot use `oarlock-codec`.
     let files = ["rpc/codec/src/lib.rs", "lab/src/codec.rs"];
@@ -91,7 +91,7 @@ fn one_file_names_the_codec() {
 }
 
 #[test]
-fn few_files_are_unsafe() {
+fn only_the_listed_files_contain_unsafe_code() {
     let files = [
         "storage/src/fs/mmap.rs",
         "mapreduce/src/engine/simd.rs",

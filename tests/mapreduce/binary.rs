@@ -99,7 +99,7 @@ fn compressed_files_are_decompressed_unless_a_flag_says_otherwise() {
 }
 
 #[test]
-fn a_worker_elsewhere_does_not_decompress_either() {
+fn a_remote_worker_honours_no_decompress() {
     let folder = Folder::new();
     write_bytes(&folder, "in.xz", XZ);
     let address = format!("127.0.0.1:{}", free_ports(1)[0]);

@@ -45,7 +45,7 @@ fn however_the_input_is_cut_the_output_is_the_same() {
 }
 
 #[test]
-fn a_command_that_fails_at_a_line_is_shown_with_it_and_leaves_nothing() {
+fn a_failing_command_is_reported_with_its_input_line_and_leaves_no_files() {
     let folder = folder();
     let lines = (1..=500).map(|nth: u32| nth.to_string()).collect::<Vec<_>>().join("\n");
     folder.write("in/c.txt", &lines.replace("321\n", "three\n"));
@@ -84,7 +84,7 @@ fn a_command_that_does_not_exist_is_named() {
 }
 
 #[test]
-fn output_that_is_there_is_replaced_only_when_told() {
+fn existing_output_is_replaced_only_with_force() {
     let folder = folder();
     folder.write("out/part-00000", "old\n");
     let job = [&JOB[..], &["--output", "out"]].concat();

@@ -34,7 +34,7 @@ fn lines_fields_columns_and_values_are_counted() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_error() {
+fn a_reader_that_closes_the_output_pipe_early_causes_no_error() {
     let folder = tempfile::tempdir().expect("a folder");
     let lines = (0..200_000).map(|number| number.to_string()).collect::<Vec<_>>().join("\n");
     fs::write(folder.path().join("lines"), lines).expect("a file");
@@ -51,7 +51,7 @@ fn a_reader_that_has_seen_enough_is_no_error() {
 }
 
 #[test]
-fn a_result_in_a_file_is_whole_and_replaces_another_only_by_force() {
+fn an_output_file_is_complete_and_replaces_an_existing_one_only_with_force() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("result");
     let read = || fs::read_to_string(&path).expect("the result");
@@ -79,7 +79,7 @@ fn a_result_in_a_file_is_whole_and_replaces_another_only_by_force() {
 }
 
 #[test]
-fn a_picture_shows_what_the_threads_did() {
+fn the_timeline_shows_what_the_threads_did() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("a<b"), "word").expect("a file");
     printed(folder.path(), &["count", "a<b", "--threads", "1", "--timeline", "page.html"]);
@@ -90,7 +90,7 @@ fn a_picture_shows_what_the_threads_did() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_by_name() {
+fn unreadable_input_is_refused_with_its_file_name() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("good"), "word").expect("a file");
     fs::write(folder.path().join("cut.gz"), [0x1f, 0x8b, 8, 0, 0]).expect("a file");

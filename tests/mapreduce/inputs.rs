@@ -28,7 +28,7 @@ pub(crate) fn printed_and_said(folder: &Path, args: &[&str]) -> (String, String)
 }
 
 #[test]
-fn count_and_index_decode_alike_and_say_their_guess() {
+fn count_and_index_decode_alike_and_report_the_guessed_encoding() {
     let folder = folder_with(&[
         ("in/latin", b"M\xfcller\n"),
         ("in/utf16", b"\xff\xfeM\0\xfc\0l\0l\0e\0r\0"),
@@ -145,7 +145,7 @@ fn a_timeline_replaces_only_a_timeline() {
 }
 
 #[test]
-fn a_limit_on_address_space_is_heeded() {
+fn a_limit_on_address_space_is_respected() {
     let long_line = vec![b'x'; 12 << 20];
     let folder = folder_with(&[("long", &long_line)]);
     let script = r#"ulimit -c 0; ulimit -v 200000; exec "$0" mr count --lines --threads 8 long"#;
@@ -299,7 +299,7 @@ fn a_later_header_that_moves_the_column_draws_a_warning() {
 }
 
 #[test]
-fn totals_that_could_be_data_are_not_left_out_in_silence() {
+fn leaving_out_totals_that_could_be_data_causes_a_warning() {
     for row in ["Total,Paris,2", "Shell Total,,1"] {
         let table = format!("name,city,n\nShell,Oslo,1\n{row}\n");
         let folder = folder_with(&[("in", table.as_bytes())]);
@@ -314,7 +314,7 @@ fn totals_that_could_be_data_are_not_left_out_in_silence() {
 }
 
 #[test]
-fn data_that_resembles_such_rows_is_counted_without_a_word() {
+fn data_that_resembles_non_data_rows_is_counted_without_a_warning() {
     let table = b"name,n\nTotal Recall,NA\n-,-\nnames,5\nSum,\nEve,7\n";
     let count = |args: &[&str]| {
         printed_of(table, Path::new("."), &[&["count", "--csv", "name"], args].concat())

@@ -8,7 +8,7 @@ const TASKS: usize = 30;
 const KILLS: usize = 10;
 
 #[test]
-fn a_job_goes_on_where_its_coordinator_was_killed() {
+fn a_job_resumes_after_its_coordinator_is_killed() {
     let folder = Folder::new();
     folder.write("in.txt", &seven_words(TASKS));
     let expected =

@@ -104,7 +104,7 @@ fn a_worker_without_the_secret_of_the_job_gets_nothing() {
 }
 
 #[test]
-fn of_three_coordinators_one_may_be_lost_for_good() {
+fn a_job_survives_the_permanent_loss_of_one_of_three_coordinators() {
     let (first, expected) = folder();
     let folders = [first, folder().0, folder().0];
     let addresses: Vec<_> =

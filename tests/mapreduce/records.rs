@@ -86,7 +86,7 @@ fn an_indented_record_whose_end_is_unknown_is_not_skipped() {
 }
 
 #[test]
-fn rows_between_two_stray_quotes_do_not_vanish_in_silence() {
+fn rows_between_two_stray_quotes_are_not_dropped_without_a_warning() {
     for delimiter in ["\t", ",", ";"] {
         for rows in [
             "1,\"Heroes,x\n2,Low,x\n3,12\",x\n4,Lodger,x\n",

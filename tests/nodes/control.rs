@@ -14,7 +14,7 @@ use oarlock::{
 use super::{Account, Change as Command, Cluster, LONG};
 
 #[virtual_time::test]
-fn any_node_changes_who_the_members_are() {
+fn any_node_can_request_a_membership_change() {
     let mut cluster = Cluster::<Account>::start();
     let (leader, others) = cluster.settled();
     let known = DiskPersister::read_identity(&cluster.dir.path().join("1")).unwrap();
@@ -47,7 +47,7 @@ fn any_node_changes_who_the_members_are() {
 }
 
 #[virtual_time::test]
-fn a_node_hears_when_it_begins_and_ceases_to_lead() {
+fn a_node_is_notified_when_it_gains_and_loses_leadership() {
     let cluster = Cluster::<Account>::start();
     let (leader, others) = cluster.settled();
     let (old, new) = (&cluster.nodes[&leader], &cluster.nodes[&others[1]]);
@@ -90,7 +90,7 @@ fn a_snapshot_is_taken_when_it_is_asked_for() {
 }
 
 #[virtual_time::test]
-fn what_a_program_holds_can_be_shown() {
+fn public_handles_implement_debug() {
     fn is_shown<T: Debug>() {}
     let _: [fn(); 5] = [
         is_shown::<Node<Account>>,

@@ -90,7 +90,7 @@ fn refused_nodes_bootstrap_no_cluster_even_after_a_restart_and_can_then_join() {
 }
 
 #[virtual_time::test]
-fn new_nodes_with_a_secret_bootstrap_no_cluster_beside_a_node_without() {
+fn new_nodes_with_a_secret_do_not_bootstrap_while_a_listed_node_lacks_the_secret() {
     let edited = Edited::new();
     let _old = edited.start(OLD);
     let secret = Some("7".repeat(64).parse().unwrap());
@@ -100,7 +100,7 @@ fn new_nodes_with_a_secret_bootstrap_no_cluster_beside_a_node_without() {
 }
 
 #[virtual_time::test]
-fn a_cluster_with_a_secret_reports_a_listed_node_without_that_it_has_never_met() {
+fn a_cluster_with_a_secret_reports_a_listed_node_that_lacks_it_and_never_joined() {
     let edited = Edited::new();
     let secret = Some("7".repeat(64).parse().unwrap());
     let new = NEW.map(|id| start(&SiteOptions { secret: secret.clone(), ..edited.site(id) }));

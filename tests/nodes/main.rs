@@ -236,7 +236,7 @@ fn without_a_majority_a_command_has_no_effect_and_says_so() {
 }
 
 #[virtual_time::test]
-fn each_command_is_executed_once_though_leaders_go() {
+fn each_command_is_executed_once_despite_failovers() {
     let mut cluster = Cluster::<Once<Account>>::start();
     let asked = cluster.nodes.remove(&PeerId(1)).expect("it was started");
     let is_over = AtomicBool::new(false);

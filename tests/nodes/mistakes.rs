@@ -150,7 +150,7 @@ fn bytes_that_no_state_machine_wrote_do_not_get_into_its_log() {
 }
 
 #[virtual_time::test]
-fn a_command_that_could_not_be_read_again_is_refused_at_every_node() {
+fn a_command_that_cannot_be_decoded_is_refused_at_every_node() {
     let cluster = Cluster::<Texts>::start();
     let any = |text: &str| Edit::Any(serde_json::from_str(text).unwrap());
     for node in cluster.nodes.values() {
@@ -215,7 +215,7 @@ fn a_state_that_could_not_be_restored_does_not_replace_the_log() {
 }
 
 #[virtual_time::test]
-fn an_answer_that_is_larger_than_a_message_comes_to_every_node() {
+fn a_result_larger_than_the_message_limit_is_returned_at_every_node() {
     let cluster = Cluster::<Texts>::start();
     cluster.nodes[&PeerId(1)].submit(&Edit::Fill(5 << 20)).unwrap();
     for node in cluster.nodes.values() {
@@ -229,7 +229,7 @@ fn an_answer_that_is_larger_than_a_message_comes_to_every_node() {
 }
 
 #[virtual_time::test]
-fn a_log_that_began_without_once_goes_on_without_and_the_reverse() {
+fn whether_a_log_uses_the_once_wrapper_cannot_change_later() {
     for has_snapshot in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let (plain, once) = (dir.path().join("plain"), dir.path().join("once"));
@@ -293,7 +293,7 @@ fn a_node_that_loses_a_thread_of_its_network_stops_alone_and_names_the_thread() 
 }
 
 #[virtual_time::test]
-fn a_leader_that_removes_itself_hears_that_it_is_done() {
+fn a_leader_that_removes_itself_reports_success() {
     for _ in 0..5 {
         let cluster = Cluster::<Texts>::start();
         let (leader, others) = cluster.settled();

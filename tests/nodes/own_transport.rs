@@ -138,7 +138,7 @@ fn a_stale_read_needs_no_majority() {
 }
 
 #[virtual_time::test]
-fn a_command_in_doubt_is_repeated_later_at_any_node_and_takes_effect_once() {
+fn a_command_with_an_unknown_outcome_can_be_retried_at_any_node_and_takes_effect_once() {
     // More commands than a node may have in flight.
     const LATER: u64 = 1100;
     for (lost, early) in [(Loss::Reply, 5), (Loss::Call, 0)] {

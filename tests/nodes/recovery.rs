@@ -28,7 +28,7 @@ fn start(site: &SiteOptions) -> Node<Account> {
 }
 
 #[virtual_time::test]
-fn a_backup_at_a_follower_has_each_answered_command_and_can_be_restored_twice() {
+fn a_backup_at_a_follower_has_every_acknowledged_command_and_can_be_restored_twice() {
     let cluster = Cluster::<Account>::start();
     let (leader, followers) = cluster.settled();
     let (leader, follower) = (&cluster.nodes[&leader], &cluster.nodes[&followers[0]]);

@@ -81,7 +81,7 @@ fn a_leader_that_diverges_is_found_in_the_background_and_serves_no_more_also_aft
 }
 
 #[virtual_time::test]
-fn a_machine_without_a_view_takes_no_part() {
+fn a_state_machine_without_a_view_is_left_out_of_verification() {
     let cluster = Cluster::<Account>::start();
     let (leader, _) = cluster.settled();
     assert_eq!(cluster.nodes[&leader].verify(LONG), Err(VerifyError::NoView));

@@ -41,7 +41,7 @@ fn a_command_at_any_node_ends_a_wait_at_any_other() {
 }
 
 #[virtual_time::test]
-fn the_first_look_sees_every_answered_command() {
+fn the_first_check_of_a_wait_sees_every_acknowledged_command() {
     let cluster = Cluster::<Account>::start();
     let (_, followers) = cluster.settled();
     let node = &cluster.nodes[&followers[0]];
@@ -53,7 +53,7 @@ fn the_first_look_sees_every_answered_command() {
 }
 
 #[virtual_time::test]
-fn an_idle_wait_looks_once_and_ends_at_its_deadline() {
+fn an_idle_wait_checks_its_condition_once_and_ends_at_its_deadline() {
     let cluster = Cluster::<Account>::start();
     let (_, followers) = cluster.settled();
     let node = &cluster.nodes[&followers[0]];

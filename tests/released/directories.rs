@@ -57,52 +57,52 @@ fn assert_replicas_agree(cluster: &Cluster) {
 }
 
 #[test]
-fn directories_of_a_cluster_that_was_stopped_open_whole() {
+fn directories_of_a_cluster_that_was_stopped_open_intact() {
     check("0.1.0/stopped", "0.1.0/directories.txt");
 }
 
 #[test]
-fn directories_of_a_cluster_that_was_killed_open_whole() {
+fn directories_of_a_cluster_that_was_killed_open_intact() {
     check("0.1.0/killed", "0.1.0/directories.txt");
 }
 
 #[test]
-fn expiry_scripts_and_locks_of_the_second_release_open_whole() {
+fn expiry_scripts_and_locks_of_the_second_release_open_intact() {
     check("0.1.0-second/databases", "0.1.0-second/databases.txt");
 }
 
 #[test]
-fn groups_of_the_second_release_open_whole() {
+fn groups_of_the_second_release_open_intact() {
     check("0.1.0-second/groups", "0.1.0-second/groups.txt");
 }
 
 #[test]
-fn a_move_that_the_second_release_began_comes_to_its_end() {
+fn a_move_that_the_second_release_began_finishes() {
     check("0.1.0-second/moving", "0.1.0-second/moving.txt");
 }
 
 #[test]
-fn collections_users_and_a_pending_delivery_of_0_2_0_open_whole() {
+fn collections_users_and_a_pending_delivery_of_0_2_0_open_intact() {
     check("0.2.0/collections", "0.2.0/collections.txt");
 }
 
 #[test]
-fn placed_groups_of_0_2_0_open_whole_and_stay_on_their_nodes() {
+fn placed_groups_of_0_2_0_open_intact_and_stay_on_their_nodes() {
     check("0.2.0/placed", "0.2.0/placed.txt");
 }
 
 #[test]
-fn expiring_fields_functions_and_deliveries_of_0_3_0_open_whole() {
+fn expiring_fields_functions_and_deliveries_of_0_3_0_open_intact() {
     check("0.3.0/fields", "0.3.0/fields.txt");
 }
 
 #[test]
-fn a_full_store_of_0_3_0_has_what_it_took_and_lacks_what_it_evicted() {
+fn a_full_store_of_0_3_0_has_its_accepted_writes_and_lacks_its_evicted_keys() {
     check_nodes("0.3.0/full", "0.3.0/full.txt", 1);
 }
 
 #[test]
-fn a_merged_snapshot_of_0_3_0_opens_whole() {
+fn a_merged_snapshot_of_0_3_0_opens_intact() {
     check_nodes("0.3.0/merged", "0.3.0/merged.txt", 1);
 }
 
@@ -112,7 +112,7 @@ fn a_request_in_pieces_of_0_3_0_is_joined_from_the_snapshot_and_the_log() {
 }
 
 #[test]
-fn a_move_between_placed_groups_that_0_3_0_began_comes_to_its_end() {
+fn a_move_between_placed_groups_that_0_3_0_began_finishes() {
     check("0.3.0/moving", "0.3.0/moving.txt");
 }
 
@@ -222,7 +222,7 @@ fn a_directory_that_is_lost_before_the_first_start_is_replaced() {
 /// Two of three directories are lost: the two nodes do not bootstrap an empty cluster beside the
 /// remaining directory.
 #[test]
-fn nodes_without_directories_found_no_cluster_beside_a_released_one() {
+fn nodes_without_directories_do_not_bootstrap_while_a_released_directory_survives() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let dir = unpack("0.1.0/stopped", dir.path());
     for id in [1, 2] {

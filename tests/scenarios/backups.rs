@@ -12,7 +12,7 @@ use crate::support::processes::{
 };
 
 #[virtual_time::test]
-fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_before() {
+fn a_backup_is_a_consistent_prefix_with_every_write_acknowledged_before_it() {
     let args = ["--snapshot-log-bytes", "65536"].map(str::to_owned).to_vec();
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = Nodes::start_in(dir, Start { args, ..Start::default() });

@@ -38,7 +38,7 @@ fn increments_through_all_nodes_at_once_are_each_counted_once() {
 }
 
 #[virtual_time::test]
-fn a_transaction_is_one_step_for_everybody() {
+fn a_transaction_is_atomic_for_all_clients() {
     let nodes = Nodes::start();
     let mut writer = nodes.redis(2);
     let () = writer.mset(&[("a", 0), ("b", 0)]).unwrap();
@@ -83,7 +83,7 @@ fn the_clerk_works_at_any_node_and_status_shows_all() {
 }
 
 #[virtual_time::test]
-fn short_commands_that_make_long_values_bring_a_snapshot_about() {
+fn short_commands_that_create_long_values_trigger_a_snapshot() {
     let nodes = Nodes::start();
     let mut connection = nodes.redis(nodes.leader());
     for key in 0..16 {

@@ -105,7 +105,7 @@ fn writes_go_on_when_the_leader_is_killed_and_it_catches_up_afterwards() {
 }
 
 #[virtual_time::test]
-fn a_leader_that_is_told_to_stop_passes_its_leadership_on_first() {
+fn a_leader_transfers_leadership_before_a_graceful_shutdown() {
     let mut nodes = Nodes::start();
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
     let leader = nodes.leader();

@@ -149,7 +149,7 @@ fn every_acknowledged_job_arrives_although_the_workers_node_is_killed() {
 }
 
 #[virtual_time::test]
-fn an_orderly_restart_of_the_workers_node_repeats_no_job() {
+fn a_graceful_restart_of_the_workers_node_redelivers_no_job() {
     let Outcome { lost, repeated, .. } = work_through_restarts(Nodes::terminate);
     assert_eq!((lost, repeated), (Vec::new(), 0));
 }

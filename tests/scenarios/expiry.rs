@@ -260,7 +260,7 @@ fn group_whose_only_replica_has_a_wrong_clock_follows_the_clocks_of_the_cluster(
 }
 
 #[virtual_time::test]
-fn two_nodes_that_restart_go_by_the_earlier_of_their_clocks() {
+fn two_nodes_that_restart_use_the_earlier_of_their_clocks() {
     let mut nodes = nodes_with_one_clock_ahead();
     (1..=3).for_each(|id| nodes.kill(id));
     (2..=3).for_each(|id| nodes.start_node(id));

@@ -363,17 +363,17 @@ impl Drop for StopAtEnd<'_> {
 }
 
 #[virtual_time::test]
-fn a_queue_that_has_filled_the_disks_is_worked_off() {
-    fill_disks_with_queue_and_work_it_off();
+fn a_queue_that_has_filled_the_disks_can_be_drained() {
+    fill_disks_with_queue_and_drain_it();
 }
 
 #[test]
 #[ignore = "needs mount namespaces"]
-fn a_queue_that_has_filled_mounted_disks_is_worked_off() {
-    fill_disks_with_queue_and_work_it_off();
+fn a_queue_that_has_filled_mounted_disks_can_be_drained() {
+    fill_disks_with_queue_and_drain_it();
 }
 
-fn fill_disks_with_queue_and_work_it_off() {
+fn fill_disks_with_queue_and_drain_it() {
     let (disks, nodes) = Disks::with_nodes();
     let mut redis = nodes.redis(nodes.leader());
 

@@ -159,7 +159,7 @@ pub(crate) fn wait_for_info(redis: &mut Connection, line: &str) {
 }
 
 #[virtual_time::test]
-fn a_busy_list_moves_there_and_back_with_its_workers_and_leaves_no_chunk() {
+fn a_busy_list_migrates_and_returns_with_its_workers_and_leaks_no_chunk() {
     const JOBS: usize = 5000;
 
     let _machine = machine::reserve();
@@ -289,7 +289,7 @@ fn expiry_watches_and_fencing_numbers_stay_correct_across_a_move() {
 }
 
 #[virtual_time::test]
-fn a_move_continues_after_all_nodes_were_killed_and_groups_follow_changes_of_members() {
+fn a_move_continues_after_all_nodes_were_killed_and_groups_follow_membership_changes() {
     let mut nodes = filled_cluster();
 
     // Kill all nodes once group 1 no longer owns all 16384 slots.

@@ -77,7 +77,7 @@ fn a_deleted_user_gets_nothing_at_a_node_that_is_cut_off_from_the_first_group() 
 }
 
 #[virtual_time::test]
-fn a_deleted_user_gets_no_later_message_of_another_group_at_such_a_node() {
+fn a_deleted_user_gets_no_later_message_of_another_group_at_a_node_cut_off_from_the_first() {
     let (nodes, links) = start_with(&[]);
     run_at(&nodes, 1, "group add");
     let roles = Roles::wait_for(&nodes);
@@ -96,7 +96,7 @@ fn a_deleted_user_gets_no_later_message_of_another_group_at_such_a_node() {
 }
 
 #[virtual_time::test]
-fn a_node_that_is_cut_off_from_the_leader_of_a_further_group_names_no_master() {
+fn a_node_that_is_cut_off_from_the_leader_of_an_additional_group_names_no_master() {
     let (nodes, links) = start_with(&[]);
     run_at(&nodes, 1, "group add");
     let roles = Roles::wait_for(&nodes);

@@ -25,7 +25,7 @@ fn config_set(nodes: &Nodes, id: usize) -> redis::RedisResult<()> {
 }
 
 #[virtual_time::test]
-fn one_node_holds_the_level_of_all_groups_until_it_lets_go() {
+fn one_node_holds_back_the_feature_level_of_all_groups_until_its_hold_is_removed() {
     let start = Start { through: [Vec::new(), Vec::new(), holding()], ..Start::default() };
     let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
     let addr = nodes.client_addr(1);
@@ -80,7 +80,7 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
 }
 
 #[virtual_time::test]
-fn a_node_that_meets_an_unknown_level_ends_with_3_and_names_the_version() {
+fn a_node_that_meets_an_unknown_feature_level_exits_with_3_and_names_the_version() {
     let mut nodes = Nodes::start();
     let new = nodes.new_place();
     let dir = nodes.dir_of(new).display().to_string();

@@ -121,7 +121,7 @@ impl Flows {
 }
 
 #[virtual_time::test]
-fn leader_whose_links_are_cut_is_replaced_and_follows_when_they_are_mended() {
+fn a_partitioned_leader_is_replaced_and_becomes_a_follower_when_the_partition_heals() {
     let (nodes, links) = Links::start();
     let old = nodes.leadership();
     let others: Vec<usize> = (1..=3).filter(|&id| id != old.id).collect();

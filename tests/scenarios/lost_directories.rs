@@ -36,7 +36,7 @@ fn founded() -> (Nodes, usize) {
 }
 
 #[virtual_time::test]
-fn a_node_without_its_directory_says_so_and_is_replaced_as_it_says() {
+fn a_node_reports_its_lost_directory_and_the_suggested_command_replaces_it() {
     let (mut nodes, leader) = founded();
     let lost = leader % 3 + 1;
     nodes.kill(lost);
@@ -57,7 +57,7 @@ fn a_node_without_its_directory_says_so_and_is_replaced_as_it_says() {
 }
 
 #[virtual_time::test]
-fn two_nodes_without_directories_found_no_second_cluster() {
+fn two_nodes_without_directories_do_not_bootstrap_a_second_cluster() {
     let (mut nodes, leader) = founded();
     let lost = [leader % 3 + 1, (leader + 1) % 3 + 1];
     (1..=3).for_each(|id| nodes.kill(id));
@@ -74,7 +74,7 @@ fn two_nodes_without_directories_found_no_second_cluster() {
 }
 
 #[virtual_time::test]
-fn a_node_that_is_set_back_to_an_older_copy_notices() {
+fn a_node_detects_that_its_directory_was_rolled_back_to_an_older_copy() {
     let (mut nodes, leader) = founded();
     let id = leader % 3 + 1;
     nodes.kill(id);
@@ -106,7 +106,7 @@ fn a_node_that_is_set_back_to_an_older_copy_notices() {
 /// Node 3 was first started without its `--peer` arguments, and has bootstrapped a cluster of its
 /// own.
 #[virtual_time::test]
-fn nodes_with_another_list_found_no_cluster_beside_the_one_that_is_there() {
+fn nodes_with_a_different_member_list_do_not_bootstrap_a_second_cluster() {
     let mut nodes = Nodes::start_in(
         tempfile::tempdir().expect("a temporary directory"),
         Start { args: ["--cluster-id", "7"].map(str::to_owned).into(), ..Start::default() },
@@ -136,7 +136,7 @@ fn nodes_with_another_list_found_no_cluster_beside_the_one_that_is_there() {
 
 /// Node 3 has run alone, and the cluster's id comes from the lists, which differ.
 #[virtual_time::test]
-fn nodes_that_a_listed_node_refuses_found_no_cluster_and_no_cure_removes_that_node() {
+fn nodes_refused_by_a_listed_node_do_not_bootstrap_and_no_suggested_fix_removes_that_node() {
     let mut nodes = Nodes::start();
     for id in 1..=3 {
         nodes.kill(id);

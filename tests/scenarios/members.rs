@@ -150,7 +150,7 @@ fn a_node_that_has_moved_is_found_by_all_also_after_they_were_started_again() {
 
 /// Follows the procedure in `docs/operate/deployment.md`.
 #[virtual_time::test]
-fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
+fn a_survivor_of_a_lost_cluster_starts_a_new_cluster_with_all_its_data() {
     let mut nodes = Nodes::start();
     let mut connection = nodes.redis(2);
     for number in 0..50 {
@@ -192,7 +192,7 @@ fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
 /// `docs/operate/deployment.md` advises to start nodes this way, so that an unmounted disk does not
 /// lead to a new node with an old id.
 #[virtual_time::test]
-fn founders_that_are_started_by_join_later_go_on_but_not_without_their_directories() {
+fn initial_nodes_can_restart_with_join_but_not_without_their_directories() {
     let mut nodes = Nodes::start();
     let mut connection = nodes.redis(1);
     wait_for("a leader", || connection.set::<_, _, ()>("k", "v").ok());
@@ -209,7 +209,7 @@ fn founders_that_are_started_by_join_later_go_on_but_not_without_their_directori
 }
 
 #[virtual_time::test]
-fn what_must_not_come_back_is_turned_away() {
+fn wiped_and_removed_members_and_unsafe_membership_changes_are_refused() {
     let mut nodes = Nodes::start();
     let addr = nodes.client_addr(1);
     let mut connection = nodes.redis(1);

@@ -88,7 +88,7 @@ fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[virtual_time::test]
-fn each_moment_has_the_writes_answered_by_then_and_no_later_one_through_changes_of_leaders_and_groups()
+fn point_in_time_recovery_has_exactly_the_writes_acknowledged_by_then_across_leader_and_group_changes()
  {
     let (mut nodes, backup_dir) = archiving_nodes();
     let leader = nodes.leader();
@@ -234,7 +234,7 @@ fn a_stopped_node_is_restored_from_its_older_snapshot_and_stays_unchanged() {
 }
 
 #[virtual_time::test]
-fn a_part_of_a_source_does_not_pass_for_the_whole() {
+fn an_incomplete_restore_source_is_not_accepted_as_complete() {
     let (mut nodes, backup_dir) = archiving_nodes();
     let [backup, new] = ["backup", "new"].map(|name| format!("{backup_dir}-{name}"));
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
@@ -327,7 +327,7 @@ fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
 }
 
 #[virtual_time::test]
-fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
+fn a_truncated_log_is_distinguished_from_a_growing_one_regardless_of_the_clock() {
     let (mut nodes, backup_dir) = archiving_nodes();
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
     wait_until_restorable(&backup_dir);
@@ -377,7 +377,7 @@ fn a_short_log_is_told_from_a_growing_one_whatever_the_clock_says() {
 }
 
 #[virtual_time::test]
-fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
+fn a_refused_group_removal_does_not_extend_the_restorable_time_range() {
     let (mut nodes, backup_dir) = archiving_nodes();
     // A refused removal stays in the log, as a cancelled one does.
     let node = TcpEnd::connect(EndOptions::client(nodes.client_addr(1))).unwrap();
@@ -400,7 +400,7 @@ fn a_removal_that_has_not_happened_does_not_lengthen_a_span() {
 }
 
 #[virtual_time::test]
-fn a_survey_turns_to_the_backup_that_has_replaced_the_only_one() {
+fn scanning_restore_sources_switches_to_the_backup_that_replaced_the_only_one() {
     let (nodes, backup_dir) = archiving_nodes();
     let newer =
         fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();

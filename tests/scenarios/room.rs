@@ -54,7 +54,7 @@ fn a_change_of_groups_evicts_nothing_and_refuses_nothing() {
 }
 
 #[virtual_time::test]
-fn no_touch_counts_no_use_and_a_renamed_key_keeps_its_count() {
+fn no_touch_does_not_count_accesses_and_a_renamed_key_keeps_its_access_count() {
     let (nodes, mut redis) = cluster_with("maxmemory 4mb maxmemory-policy allkeys-lfu");
     let mut scanner = nodes.redis(1);
     execute(&mut scanner, "CLIENT NO-TOUCH ON");
@@ -102,7 +102,7 @@ fn a_key_whose_absolute_time_has_passed_in_an_outage_is_never_read_again() {
 }
 
 #[virtual_time::test]
-fn a_script_has_the_steps_for_55_000_writes_of_three_keys() {
+fn the_step_budget_of_a_script_allows_55_000_writes_of_three_keys() {
     let (_nodes, mut redis) = cluster_with("");
     let pairs: Vec<String> = (0..3).map(|nth| format!("'k{nth}:'..i,'v'")).collect();
     let script = format!("for i=1,55000 do redis.call('mset',{}) end", pairs.join(","));

@@ -103,7 +103,7 @@ fn code_of(redis: &mut Connection, line: &str) -> String {
 }
 
 #[virtual_time::test]
-fn all_nodes_name_one_master_announce_its_successor_and_keep_that() {
+fn all_nodes_name_one_master_and_announce_and_keep_its_successor() {
     let (mut scene, [master, second, third]) = Scene::start();
     for id in 1..=3 {
         assert_eq!(scene.master_at(id), master);
@@ -228,7 +228,7 @@ fn a_sentinel_address_takes_the_options_that_clients_give_all_their_connections(
 }
 
 #[virtual_time::test]
-fn at_its_sentinel_address_a_node_is_nothing_else_and_has_the_same_users() {
+fn the_sentinel_address_acts_only_as_a_sentinel_and_has_the_same_users() {
     let (scene, [master, ..]) = Scene::start();
     let mut sentinel = scene.sentinel(1);
     let info: String = query(&mut sentinel, "INFO").unwrap();
@@ -264,7 +264,7 @@ fn at_its_sentinel_address_a_node_is_nothing_else_and_has_the_same_users() {
 }
 
 #[virtual_time::test]
-fn a_setting_lets_only_the_named_master_call_itself_one() {
+fn a_setting_lets_only_the_named_master_report_the_master_role() {
     let (mut scene, [master, second, third]) = Scene::start();
     let replication_of =
         |id| query::<String>(&mut scene.nodes.redis(id), "INFO replication").unwrap();

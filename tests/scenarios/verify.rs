@@ -117,7 +117,7 @@ fn a_replica_with_one_wrong_value_is_named_in_the_background_and_replaced() {
 }
 
 #[virtual_time::test]
-fn a_log_that_rots_in_a_further_group_is_named_and_its_node_is_replaced() {
+fn a_corrupt_log_in_an_additional_group_is_reported_and_its_node_is_replaced() {
     let args = ["--verify-every", "off", "--segment-bytes", "1048576"].map(String::from).into();
     let mut nodes =
         Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });
@@ -141,7 +141,7 @@ fn a_log_that_rots_in_a_further_group_is_named_and_its_node_is_replaced() {
 }
 
 #[virtual_time::test]
-fn a_snapshot_in_which_a_backup_meets_damage_is_named_at_once() {
+fn snapshot_corruption_that_a_backup_finds_is_reported_at_once() {
     for is_at_leader in [true, false] {
         let args =
             ["--verify-every", "off", "--snapshot-log-bytes", "65536"].map(String::from).into();
@@ -169,7 +169,7 @@ fn a_snapshot_in_which_a_backup_meets_damage_is_named_at_once() {
 }
 
 #[virtual_time::test]
-fn a_move_takes_no_rotten_value_to_the_new_group() {
+fn a_slot_move_copies_no_corrupt_value_to_the_new_group() {
     let args = ["--verify-every", "off", "--segment-bytes", "1048576"].map(String::from).into();
     let mut nodes =
         Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });

@@ -26,7 +26,7 @@ fn start(dir: &std::path::Path, ports: &[u16], more: &[&str]) -> Process {
 }
 
 #[test]
-fn a_name_is_listened_on_at_each_of_its_addresses_and_a_list_for_all_nodes_does_for_one() {
+fn a_node_listens_on_every_address_of_a_host_name_and_accepts_a_peer_list_with_only_itself() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
     let args = [
         "--client-addr",

@@ -22,7 +22,7 @@ fn nodes_of_2_gib() -> Nodes {
 }
 
 #[test]
-fn a_value_of_many_entries_passes_a_follower_a_move_a_restart_and_an_import() {
+fn a_value_spanning_many_entries_survives_forwarding_a_move_a_restart_and_an_import() {
     let _machine = machine::reserve();
     let mut nodes = nodes_of_2_gib();
     let value: Vec<u8> = (0..251).cycle().take(18 << 20).collect();
@@ -152,7 +152,7 @@ fn others_wait_for_a_long_command_and_their_locks_hold() {
 }
 
 #[test]
-fn a_waiter_at_any_node_goes_before_its_producers_next_command() {
+fn a_blocked_client_at_any_node_is_served_before_the_producers_next_command() {
     let nodes = Nodes::start();
     let mut producer = nodes.redis(nodes.leader());
     let command = |line: &str| redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).clone();

@@ -104,7 +104,7 @@ fn store_that_hangs_up_after(writes: usize) -> [String; 1] {
 }
 
 #[test]
-fn a_store_that_forgets_is_found_out() {
+fn a_store_that_loses_writes_is_detected() {
     let addrs = forgetful_store();
     let error = run_err(&args(&addrs, &["--clients", "2", "--reads", "50", "--keys", "10"]));
     assert!(error.contains("answers are wrong"), "{error}");
@@ -123,7 +123,7 @@ fn a_client_that_has_lost_its_connection_goes_on() {
 }
 
 #[test]
-fn what_is_done_before_the_first_request_is_no_pause() {
+fn setup_before_the_first_request_is_not_counted_as_a_pause() {
     let addr = &forgetful_store()[0];
     // Allocating for this many keys takes longer than the measurement itself.
     let times = ["bench", "--json", "--seconds", "0.01", "--warmup", "0", "--keys", "3000000"];
@@ -262,7 +262,7 @@ fn znodes_are_there_before_puts_are_measured_and_sessions_are_closed() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_said() {
+fn a_run_that_cannot_measure_reports_why() {
     let no_node = ["127.0.0.1:1".to_owned()];
     let error = run_err(&args(&no_node, &[]));
     assert!(error.contains("cannot connect to 127.0.0.1:1"), "{error}");

@@ -52,7 +52,7 @@ fn stop(mut cluster: Running) {
 }
 
 #[test]
-fn a_cluster_introduces_itself_stops_gracefully_and_goes_on_where_it_was() {
+fn a_cluster_prints_its_introduction_stops_gracefully_and_restarts_with_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let (clients, peers) = (three_ports(), three_ports());
@@ -163,7 +163,7 @@ fn a_new_node_takes_the_place_of_one_that_lost_its_directory() {
 }
 
 #[test]
-fn where_another_cluster_runs_a_new_one_does_not_take_it_for_itself() {
+fn a_new_cluster_does_not_mistake_another_cluster_on_its_ports_for_itself() {
     let dir = tempfile::tempdir().unwrap();
     let (clients, peers) = (three_ports(), three_ports());
     let cluster = start(&dir.path().join("one"), clients, peers);

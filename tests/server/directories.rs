@@ -95,7 +95,7 @@ fn a_good_directory_is_verified_dumped_and_left_alone() {
 }
 
 #[test]
-fn damage_is_named_in_the_words_of_the_node_that_refuses_to_start() {
+fn damage_is_reported_with_the_same_message_as_a_node_that_refuses_to_start() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("node");
     directory(&dir);
@@ -147,7 +147,7 @@ fn a_damaged_snapshot_is_inspected_piece_by_piece() {
 }
 
 #[test]
-fn a_repair_says_what_is_given_up_and_keeps_the_evidence() {
+fn a_repair_reports_what_it_discards_and_keeps_the_damaged_data() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("node");
     directory(&dir);
@@ -167,7 +167,7 @@ fn a_repair_says_what_is_given_up_and_keeps_the_evidence() {
 }
 
 #[test]
-fn a_directory_in_use_is_refused_by_process_and_node() {
+fn a_directory_in_use_is_refused_and_the_error_names_the_process_and_node() {
     let dir = tempfile::tempdir().unwrap();
     let persister = DiskPersister::open(dir.path(), options()).unwrap();
     let owner = format!("process {} (node 1)", std::process::id());

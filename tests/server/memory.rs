@@ -12,7 +12,7 @@ use crate::support::processes::{
 };
 
 #[test]
-fn a_node_follows_its_limit_down_and_up() {
+fn a_node_adapts_when_its_memory_limit_is_lowered_and_raised() {
     const BITMAPS: usize = 100;
     const LAST_BIT: usize = 32_000_000;
     const HEADROOM_BYTES: u64 = 200 << 20;

@@ -45,7 +45,7 @@ fn an_address_without_a_node_is_named() {
 }
 
 #[test]
-fn a_taken_port_is_named_and_no_directory_is_made() {
+fn a_port_in_use_is_reported_and_no_directory_is_created() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let free = free_ports(1)[0];

@@ -44,7 +44,7 @@ fn exit_codes_tell_a_missing_key_from_a_missing_cluster() {
 }
 
 #[test]
-fn a_reader_that_has_gone_is_no_error() {
+fn a_closed_output_pipe_is_not_an_error() {
     let nodes = Nodes::start();
     let path = env!("CARGO_BIN_EXE_oarlock");
     let addr = nodes.client_addr(1);
@@ -57,14 +57,14 @@ fn a_reader_that_has_gone_is_no_error() {
 }
 
 #[test]
-fn a_number_that_json_readers_round_is_there_as_a_text() {
+fn a_number_that_json_readers_would_round_is_also_given_as_a_string() {
     let nodes = Nodes::start();
     let status = wait_for("it answers", || nodes.full_status(1));
     assert_eq!(status["cluster_id_text"], status["cluster_id"].to_string());
 }
 
 #[test]
-fn a_closed_terminal_stops_a_node_in_order_but_not_one_under_nohup() {
+fn a_closed_terminal_stops_a_node_gracefully_unless_it_runs_under_nohup() {
     let dir = tempfile::tempdir().unwrap();
     for is_under_nohup in [false, true] {
         let addrs = Addrs::free();

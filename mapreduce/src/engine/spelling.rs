@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_difference_is_ignored_by_itself() {
+    fn each_spelling_difference_can_be_ignored_independently() {
         for (difference, key, folded) in [
             (Case, " ÅSA Ek. ", " åsa ek. "),
             (Spaces, "\u{a0}São  Paulo\t", "São Paulo"),

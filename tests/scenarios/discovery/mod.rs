@@ -103,7 +103,7 @@ fn a_node_whose_disk_was_missing_is_replaced_in_all_groups_and_its_files_are_kep
 }
 
 #[virtual_time::test]
-fn two_wiped_nodes_wait_for_the_third_and_never_bootstrap_beside_it() {
+fn two_wiped_nodes_wait_for_the_third_and_never_bootstrap_a_second_cluster() {
     let mut machines = three_machines();
     start_all(&mut machines);
     settled(&machines);
@@ -203,7 +203,7 @@ fn a_list_that_cannot_work_is_refused_before_anything_is_written() {
 }
 
 #[virtual_time::test]
-fn a_client_port_among_the_members_is_named() {
+fn a_client_port_in_the_member_list_is_reported() {
     let mut machines = three_machines();
     start_all(&mut machines);
     settled(&machines);
@@ -273,7 +273,7 @@ fn a_removed_node_that_only_lists_itself_stays_out() {
 }
 
 #[virtual_time::test]
-fn a_node_that_comes_back_empty_while_all_addresses_rotate_replaces_its_former_self() {
+fn a_node_that_returns_empty_while_all_addresses_rotate_replaces_its_old_member() {
     let mut machines = three_machines();
     start_all(&mut machines);
     let [first, second, _] = settled(&machines);

@@ -11,7 +11,7 @@ use crate::support::processes::{PATIENCE, redis_at, wait_for};
 
 #[test]
 #[ignore = "needs haproxy"]
-fn haproxy_closes_the_connections_of_a_node_that_hangs_and_leads_to_another() {
+fn haproxy_closes_the_connections_of_a_hung_node_and_routes_to_another() {
     let (nodes, http_ports) = three_nodes();
     let addr = free_addr();
     let mut settings =

@@ -211,7 +211,7 @@ fn without_a_majority_commands_fail_and_workers_and_subscribers_wait() {
 }
 
 #[virtual_time::test]
-fn a_gateway_that_pauses_or_knows_one_node_goes_on() {
+fn a_gateway_keeps_serving_after_a_pause_or_when_it_knows_only_one_node() {
     let mut nodes = Nodes::start();
     let gateway = Gateway::start(&[nodes.client_addr(1), free_addr().to_string()], "--wait 30s");
     wait_for("it has found all nodes", || {

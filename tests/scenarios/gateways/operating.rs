@@ -152,7 +152,7 @@ fn a_gateway_that_stops_settles_the_jobs_that_it_has_handed_out() {
 }
 
 #[virtual_time::test]
-fn wrong_settings_are_refused_with_their_cure() {
+fn wrong_settings_are_refused_with_a_hint_to_fix_them() {
     let taken = TcpListener::bind(free_addr()).unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     let (open, free) = (format!("0.0.0.0:{}", free_addr().port()), free_addr().to_string());

@@ -49,7 +49,7 @@ fn after_an_outage_only_the_writes_of_connected_clients_are_executed() {
 }
 
 #[virtual_time::test]
-fn a_late_write_in_doubt_is_executed_once() {
+fn a_late_write_with_an_unknown_outcome_is_executed_once() {
     for has_groups in [false, true] {
         let nodes = Nodes::start();
         if has_groups {

@@ -178,7 +178,7 @@ fn a_program_with_the_credential_settles_no_delivery_from_the_keys_of_others() {
 }
 
 #[virtual_time::test]
-fn the_answer_that_a_session_keeps_reveals_no_hash() {
+fn the_reply_cached_in_a_session_reveals_no_password_hash() {
     let (nodes, _admin, _) = cluster_with("~own* +@all -@dangerous");
     run_at(&nodes, 1, "group add");
     let impostor = Impostor::at(&nodes, nodes.leader());
@@ -194,7 +194,7 @@ fn the_answer_that_a_session_keeps_reveals_no_hash() {
 }
 
 #[virtual_time::test]
-fn a_right_that_is_taken_away_is_gone_at_the_gateway() {
+fn a_revoked_permission_is_also_revoked_at_the_gateway() {
     let (nodes, mut admin, flags) = cluster_with("~* &* +@all -@dangerous");
     let gateway = Gateway::start(&addrs_of(&nodes), &format!("{flags} --wait 5s"));
     let [mut client, mut subscriber] = [gateway.redis(), gateway.redis()];

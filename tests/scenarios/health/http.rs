@@ -28,7 +28,7 @@ fn silent_clients_keep_no_probe_waiting_and_are_closed() {
 }
 
 #[virtual_time::test]
-fn wrong_requests_are_told_what_is_wrong() {
+fn invalid_requests_get_an_error_that_explains_the_problem() {
     let node = LoneNode::start("");
     let long = format!("GET / HTTP/1.1\r\nCookie: {}\r\n\r\n", "x".repeat(20_000));
     for (request, code, words) in [
@@ -107,7 +107,7 @@ fn with_a_certificate_the_console_needs_https_and_the_probes_do_not() {
 }
 
 #[virtual_time::test]
-fn a_taken_http_port_changes_nothing() {
+fn a_start_with_an_http_port_in_use_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let ports = free_ports(3);
     let [clients, peers, http] = [0, 1, 2].map(|it| format!("127.0.0.1:{}", ports[it]));

@@ -160,7 +160,7 @@ fn wiped_nodes_with_ids_name_their_backups_and_begin_empty_without_them() {
 }
 
 #[virtual_time::test]
-fn the_cure_keeps_the_later_writes_of_a_directory_that_is_left() {
+fn the_suggested_fix_keeps_the_later_writes_of_a_surviving_directory() {
     let mut site = Site::wiped(2, 3, Membership::Peers);
     site.assert_probe_and_log_explain();
 

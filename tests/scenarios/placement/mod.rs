@@ -121,7 +121,7 @@ fn wait_until_served(redis: &mut Connection) {
 }
 
 #[virtual_time::test]
-fn a_lost_replica_is_made_anew_and_a_change_that_cannot_end_is_refused_or_withdrawn() {
+fn a_lost_replica_is_recreated_and_a_change_that_cannot_finish_is_refused_or_withdrawn() {
     let mut nodes = filled_cluster();
     run_at(&nodes, 1, "group add");
 

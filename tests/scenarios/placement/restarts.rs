@@ -15,7 +15,7 @@ fn restart_follower(nodes: &mut Nodes) -> (usize, usize) {
 }
 
 #[virtual_time::test]
-fn no_tool_takes_a_node_that_has_just_started_for_one_that_is_gone() {
+fn no_tool_reports_a_node_that_has_just_started_as_down() {
     let mut nodes = Nodes::start();
     for _ in 0..3 {
         let (leader, _) = restart_follower(&mut nodes);

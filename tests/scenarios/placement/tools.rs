@@ -20,7 +20,7 @@ use crate::support::processes::{
 const NODES: usize = 4;
 
 #[virtual_time::test]
-fn the_tools_cover_all_groups_wherever_they_lie() {
+fn the_tools_cover_all_groups_wherever_they_are_placed() {
     let mut nodes = filled_cluster();
     let new = nodes.start_joining();
     run_at(&nodes, 1, &format!("member add {}", nodes.member(new)));
@@ -148,7 +148,7 @@ fn check_log_commands(nodes: &Nodes, holder: usize) {
 }
 
 #[virtual_time::test]
-fn a_backup_of_placed_groups_has_no_write_without_those_that_were_answered_before_it() {
+fn a_backup_of_placed_groups_is_a_consistent_prefix_of_the_acknowledged_writes() {
     const BACKUPS: usize = 3;
     // With three groups, each has some of these keys.
     const COUNTERS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];

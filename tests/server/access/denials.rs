@@ -73,7 +73,7 @@ fn a_denied_call_ends_the_call_of_a_clerk_and_not_the_connection() {
 }
 
 #[test]
-fn a_guest_may_send_little_and_gives_way_to_a_user() {
+fn an_unauthenticated_client_may_send_little_and_is_displaced_by_an_authenticated_one() {
     with_server(|addr| {
         let guest = end_as(addr, None);
         assert_eq!(guest.call(ECHO, vec![7; 100 << 10]).wait(), None);

@@ -15,7 +15,7 @@ use crate::support::certificates::{Authority, Pair};
 use crate::support::processes::wait_for;
 
 #[test]
-fn a_wrong_file_is_named_with_its_cure_and_nothing_is_written() {
+fn an_invalid_file_is_reported_with_a_fix_and_nothing_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new(dir.path(), "ca");
     let Pair { cert, key } = &ca.sign("good");
@@ -49,7 +49,7 @@ fn a_wrong_file_is_named_with_its_cure_and_nothing_is_written() {
 }
 
 #[test]
-fn files_are_read_as_people_save_them() {
+fn common_variations_in_the_format_of_files_are_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new(dir.path(), "ca");
     let pair = ca.sign_with("node", |it| it.not_after = date_time_ymd(2104, 2, 29));
@@ -75,7 +75,7 @@ fn files_are_read_as_people_save_them() {
 }
 
 #[test]
-fn renewed_files_are_taken_without_a_restart_and_a_mismatched_pair_is_not() {
+fn renewed_certificates_are_reloaded_without_a_restart_unless_the_key_does_not_match() {
     let dir = tempfile::tempdir().unwrap();
     let [first, second] = ["first", "second"].map(|name| Authority::new(dir.path(), name));
     first.sign("node");

@@ -18,7 +18,7 @@ fn connect(nodes: &Nodes, id: usize, credentials: &str) -> redis::Connection {
 }
 
 #[test]
-fn the_users_of_the_file_come_before_any_client_and_only_once_and_changes_are_logged() {
+fn the_users_file_is_applied_once_before_any_client_is_served_and_changes_are_logged() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("users.acl");
     fs::write(&file, "\u{feff}# The team\r\n\r\nuser admin on >tiger ~* &* +@all \r\nuser shop on >a (~s:* +get)").unwrap();
@@ -118,7 +118,7 @@ fn the_secret_changes_one_node_at_a_time() {
 }
 
 #[test]
-fn an_open_cluster_of_groups_is_named_and_the_file_closes_it() {
+fn an_unprotected_cluster_of_groups_is_reported_and_the_users_file_secures_it() {
     let mut nodes =
         Nodes::start_on(Some([0, 0, 0, 0].into()), tempfile::tempdir().unwrap(), Start::default());
     nodes.wait_for_bootstrap();
@@ -141,7 +141,7 @@ fn an_open_cluster_of_groups_is_named_and_the_file_closes_it() {
 }
 
 #[test]
-fn the_first_step_of_the_file_closes_a_cluster_of_groups_and_a_restart_makes_the_others() {
+fn the_first_step_of_the_users_file_secures_all_groups_and_a_restart_completes_the_rest() {
     let mut nodes = Nodes::start();
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
     // A crash after the first step leaves this state.
@@ -187,7 +187,7 @@ fn the_rest_of_the_file_keeps_a_password_that_an_admin_has_changed() {
 }
 
 #[test]
-fn the_file_makes_its_users_while_a_group_is_down() {
+fn the_users_file_is_applied_while_a_group_is_down() {
     let mut nodes = Nodes::start();
     nodes.leader();
     run_at(&nodes, 1, "group replicas 1");

@@ -21,7 +21,7 @@ fn read(dir: &Path, name: &str) -> String {
 }
 
 #[test]
-fn a_node_with_the_files_serves_only_its_users_and_takes_a_further_name() {
+fn a_node_with_the_generated_files_serves_only_its_users_and_accepts_an_additional_name() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("it's a $set up");
     assert_done(&init(&dir, "--members 127.0.0.1"));

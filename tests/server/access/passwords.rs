@@ -6,7 +6,7 @@ use super::{assert_denied, assert_done};
 use crate::support::processes::{Nodes, Start, oarlock};
 
 #[test]
-fn every_tool_gives_the_password_and_ends_at_once_if_it_is_wrong() {
+fn every_tool_sends_the_password_and_exits_at_once_if_it_is_wrong() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("password").display().to_string();
     fs::write(&file, "\u{feff}sesame\r\n").unwrap();

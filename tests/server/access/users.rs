@@ -29,7 +29,7 @@ fn tool(nodes: &Nodes, user: Option<&str>, line: &str) -> Output {
 }
 
 #[test]
-fn tools_need_their_rights_from_this_machine_too_and_no_password_is_stored() {
+fn tools_need_permissions_even_on_the_same_machine_and_no_password_is_stored() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("password").display().to_string();
     fs::write(&file, "oarlock-rescue-pw\n").unwrap();

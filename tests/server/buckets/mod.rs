@@ -207,13 +207,13 @@ fn all_machines_are_lost(kind: Kind) {
 
 #[test]
 #[ignore = "needs minio"]
-fn with_minio_a_lost_site_comes_back_with_its_writes_and_at_any_moment() {
+fn with_minio_a_lost_site_is_restored_with_all_writes_and_to_any_point_in_time() {
     all_machines_are_lost(Kind::Minio);
 }
 
 #[test]
 #[ignore = "needs garage"]
-fn with_garage_a_lost_site_comes_back_with_its_writes_and_at_any_moment() {
+fn with_garage_a_lost_site_is_restored_with_all_writes_and_to_any_point_in_time() {
     all_machines_are_lost(Kind::Garage);
 }
 
@@ -447,7 +447,7 @@ fn each_tool_says_what_to_do_with_a_copy_of_a_bucket_on_a_disk() {
 
 #[test]
 #[ignore = "needs garage"]
-fn a_damaged_object_of_the_log_that_has_a_twin_gives_all_writes_and_fails_the_restore() {
+fn a_damaged_log_object_with_a_duplicate_restores_all_writes_but_reports_failure() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(10);
     site.lose_all_machines();
@@ -492,7 +492,7 @@ fn a_lost_head_comes_back_with_the_next_object_and_not_with_a_backup() {
 
 #[test]
 #[ignore = "needs garage"]
-fn a_head_shows_the_loss_of_a_log_that_no_backup_promises() {
+fn a_head_object_reveals_the_loss_of_a_log_that_no_backup_refers_to() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     let scheduled = site.server.names("/backups/");
     let by_hand = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
@@ -518,7 +518,7 @@ fn a_bucket_that_is_too_slow_for_the_promised_lag_is_a_finding() {
 
 #[test]
 #[ignore = "needs garage"]
-fn a_damaged_backup_for_which_the_log_stands_in_gives_all_writes_and_fails_the_restore() {
+fn a_damaged_backup_that_the_log_covers_restores_all_writes_but_reports_failure() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     // The log from before the oldest backup is removed, so only a later backup can be done without.
     sleep(Duration::from_secs(1));
@@ -536,7 +536,7 @@ fn a_damaged_backup_for_which_the_log_stands_in_gives_all_writes_and_fails_the_r
 
 #[test]
 #[ignore = "needs garage"]
-fn a_backup_sends_only_what_has_changed_and_old_ones_go_with_their_chunks_and_their_log() {
+fn backups_are_incremental_and_old_ones_are_deleted_with_their_chunks_and_their_log() {
     const VALUE_BYTES: usize = 1 << 20;
 
     let mut site =
@@ -676,7 +676,7 @@ fn a_node_without_the_bucket_of_the_others_is_a_finding() {
 
 #[test]
 #[ignore = "needs garage"]
-fn nodes_that_were_all_set_back_make_a_backup_of_their_new_history() {
+fn nodes_that_were_all_rolled_back_make_a_backup_of_their_new_history() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let copy = |site: &Site, from: &str, to: &str| {

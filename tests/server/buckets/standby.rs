@@ -25,7 +25,7 @@ fn end(mut standby: Process) -> (Option<i32>, String) {
 
 #[test]
 #[ignore = "needs garage"]
-fn a_stand_by_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_every_write() {
+fn a_standby_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_every_write() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let (id, steady) = follow(&mut site);
@@ -61,7 +61,7 @@ fn a_stand_by_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_eve
 
 #[test]
 #[ignore = "needs garage"]
-fn a_stand_by_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_nodes_make_for_it() {
+fn a_standby_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_nodes_make_for_it() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let [(_, early), (_, late)] = [(); 2].map(|()| follow(&mut site));
@@ -95,7 +95,7 @@ fn a_stand_by_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_n
 
 #[test]
 #[ignore = "needs garage"]
-fn a_stand_by_fails_if_the_log_has_lost_its_newest_objects() {
+fn a_standby_fails_if_the_log_has_lost_its_newest_objects() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let (_, standby) = follow(&mut site);
@@ -110,7 +110,7 @@ fn a_stand_by_fails_if_the_log_has_lost_its_newest_objects() {
 
 #[test]
 #[ignore = "needs garage"]
-fn a_stand_by_fails_if_a_group_that_is_newer_than_its_backup_has_lost_log_and_head() {
+fn a_standby_fails_if_a_group_that_is_newer_than_its_backup_has_lost_log_and_head() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let (_, early) = follow(&mut site);
@@ -138,7 +138,7 @@ fn a_stand_by_fails_if_a_group_that_is_newer_than_its_backup_has_lost_log_and_he
 
 #[test]
 #[ignore = "needs garage"]
-fn a_stand_by_names_the_cluster_that_has_replaced_the_one_that_it_follows() {
+fn a_standby_names_the_cluster_that_has_replaced_the_one_that_it_follows() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let (_, standby) = follow(&mut site);

@@ -90,7 +90,7 @@ fn line_of(text: &str, name: &str) -> String {
 }
 
 #[test]
-fn what_passes_is_counted_and_leaves_nothing() {
+fn passing_runs_are_counted_and_leave_no_files() {
     let playground = Playground::new();
     let output = playground.run(&["good", "undecided", "--times", "12", "--jobs", "3"]);
     assert!(output.status.success(), "{}", stderr(&output));
@@ -112,7 +112,7 @@ fn what_passes_is_counted_and_leaves_nothing() {
 }
 
 #[test]
-fn a_failure_keeps_its_log_and_fails_the_whole() {
+fn a_failing_test_keeps_its_log_and_fails_the_command() {
     let playground = Playground::new();
     let output = playground.run(&["2A", "--times", "3", "--jobs", "1"]);
     assert!(!output.status.success());
@@ -166,14 +166,14 @@ fn logs_are_never_overwritten() {
 }
 
 #[test]
-fn the_first_failure_ends_it_if_asked() {
+fn the_run_stops_at_the_first_failure_if_requested() {
     let playground = Playground::new();
     let output = playground.run(&["flaky", "--times", "9", "--jobs", "1", "--fail-fast"]);
     check_has(&stderr(&output), &["1 of 1 runs failed"]);
 }
 
 #[test]
-fn an_interrupt_kills_what_runs_and_tells_what_has_run() {
+fn an_interrupt_kills_running_tests_and_reports_the_finished_ones() {
     let playground = Playground::new();
     let mut command = playground.command(&["hang", "good", "--jobs", "2", "--times", "2"]);
     let runner = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -239,7 +239,7 @@ fn a_page_of_results_is_written() {
 }
 
 #[test]
-fn what_means_nothing_runs_nothing() {
+fn an_unknown_test_name_is_refused_before_any_test_runs() {
     let playground = Playground::new();
     let output = playground.run(&["2A", "nonsense"]);
     assert!(!output.status.success());
@@ -248,7 +248,7 @@ fn what_means_nothing_runs_nothing() {
 }
 
 #[test]
-fn elsewhere_than_in_a_checkout_it_says_so() {
+fn running_outside_a_checkout_gives_a_clear_error() {
     let playground = Playground::new();
     let output = oarlock(["lab", "run", "2A"]).current_dir(playground.dir.path()).output().unwrap();
     assert!(!output.status.success());

@@ -71,7 +71,7 @@ fn a_crate_without_lab_6_gets_answers_that_do_not_need_it() {
 }
 
 #[test]
-fn what_a_students_crate_cannot_do_is_refused() {
+fn requests_that_a_students_crate_does_not_support_are_refused() {
     let dir = new_crate();
     check_refused(lab(dir.path(), "run 2A --raft toy"), "leave out --raft");
     check_refused(lab(dir.path(), "run 2A --persister both"), "leave out --persister");

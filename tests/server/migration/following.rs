@@ -179,7 +179,7 @@ fn a_command_that_oarlock_lacks_and_a_source_that_has_lost_its_keys_stop_the_imp
 
 #[test]
 #[ignore = "needs redis-server"]
-fn what_another_client_changes_in_the_cluster_is_mended() {
+fn keys_that_another_client_changes_in_the_cluster_are_repaired() {
     let nodes = Nodes::start();
     let mut ours = nodes.redis(1);
     let (source, mut theirs) = Redis::load_at(free_ports(1)[0], nodes.path(), "source.rdb");
@@ -321,7 +321,7 @@ fn the_frozen_node_of_a_killed_import_holds_up_each_further_run_until_it_is_remo
 
 #[test]
 #[ignore = "needs redis-server"]
-fn a_load_balancer_that_leads_past_a_silent_node_does_not_prove_it_dead() {
+fn a_load_balancer_that_bypasses_an_unresponsive_node_does_not_prove_it_dead() {
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
     let silent = leader % 3 + 1;

@@ -30,7 +30,7 @@ fn a_piped_dump_a_zipmap_and_a_miscounted_old_stream_are_imported() {
 }
 
 #[test]
-fn the_base_of_an_append_only_directory_is_not_taken_for_all_of_it() {
+fn the_base_file_of_an_append_only_directory_is_not_mistaken_for_the_whole_data_set() {
     let nodes = Nodes::start();
     let dir = nodes.path().join("data");
     let base = dir.join("redis.aof.2.base.rdb");

@@ -182,7 +182,7 @@ fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master()
 
 #[test]
 #[ignore = "needs redis-server"]
-fn the_check_notices_each_missing_right_of_a_replica() {
+fn the_check_reports_each_missing_replication_permission() {
     let nodes = Nodes::start();
     let (source, mut theirs) = Redis::load(nodes.path(), "none.rdb");
     for (rule, is_refused) in [("-psync", true), ("-replconf", true), ("-flushall", false)] {

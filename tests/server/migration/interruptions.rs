@@ -82,7 +82,7 @@ fn stalling_import(nodes: &Nodes, id: usize) -> (Command, Receiver<()>) {
 }
 
 #[test]
-fn an_import_goes_on_after_kills_and_doubles_no_element() {
+fn an_import_resumes_after_kills_and_duplicates_no_element() {
     let mut nodes = Nodes::start();
     let leader = nodes.leader();
     let mut redis = nodes.redis(leader % 3 + 1);

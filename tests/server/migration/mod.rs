@@ -63,7 +63,7 @@ fn check_common_keys(redis: &mut redis::Connection) {
 }
 
 #[test]
-fn files_of_all_servers_are_imported_and_what_cannot_be_taken_is_named() {
+fn files_of_all_servers_are_imported_and_unsupported_data_is_reported() {
     let nodes = Nodes::start();
     let mut redis = nodes.redis(nodes.leader());
     let of_redis_8 = ["\"vectors\" of database 0: it has the type vectorset", "\"array\"", "XNACK"];
@@ -160,7 +160,7 @@ fn an_import_on_a_machine_whose_clock_is_ahead_leaves_out_no_living_key() {
 }
 
 #[test]
-fn a_file_is_held_against_its_own_count_of_keys_and_claims_no_comparison_with_the_source() {
+fn a_file_import_is_checked_against_the_files_key_count_and_claims_no_comparison_with_the_source() {
     let nodes = Nodes::start();
     for server in ["redis-6.2", "redis-8.8", "valkey-9.1"] {
         let mut bytes = fs::read(file_of(server)).unwrap();

@@ -43,7 +43,7 @@ fn a_check_names_the_libraries_that_the_import_leaves_out() {
 }
 
 #[test]
-fn a_check_foresees_maxmemory_and_the_share_of_each_group() {
+fn a_check_predicts_whether_the_data_fits_maxmemory_and_each_groups_share() {
     let nodes = Nodes::start();
     let addr = nodes.client_addr(nodes.leader());
     let mut redis = nodes.redis(1);

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_ways_to_skip_a_header_are_known() {
+    fn common_idioms_for_skipping_a_header_are_recognised() {
         for source in ["tail -n +2 | cut -f1", "sed '1d'", "awk 'FNR > 1'", "next( sys.stdin )"] {
             assert!(expects_header(source), "{source}");
         }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_told_from_logs_prose_and_json() {
+    fn a_header_is_distinguished_from_logs_prose_and_json() {
         for text in [
             "city,size\nOslo,7\nRome,9\n",
             "Customer Name;2023;2024\nEve;5;6\n",

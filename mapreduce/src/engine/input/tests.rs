@@ -68,7 +68,7 @@ fn a_large_file_is_cut_at_line_ends_into_equal_pieces() {
 }
 
 #[test]
-fn small_files_go_together_and_a_folder_stands_for_its_files_in_order() {
+fn small_files_share_a_split_and_a_folder_expands_to_its_files_in_order() {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("3")).unwrap();
     for (name, text) in [("2", "two\n"), ("1", "one\n"), ("3/a", "three\n"), (".hidden", "no\n")] {
@@ -84,7 +84,7 @@ fn small_files_go_together_and_a_folder_stands_for_its_files_in_order() {
 }
 
 #[test]
-fn compressed_files_are_known_by_their_first_bytes() {
+fn compression_is_detected_from_the_first_bytes() {
     let members = [gzip(b"one\n"), gzip(b""), gzip(b"two\n"), vec![0; 600]].concat();
     assert_eq!(read_file(&members).unwrap(), b"one\ntwo\n");
     // `echo three | zstd`, and a frame that programs skip.
@@ -120,7 +120,7 @@ fn compressed_files_that_are_cut_off_or_damaged_are_refused_by_name() {
 }
 
 #[test]
-fn byte_order_marks_are_no_text() {
+fn byte_order_marks_are_stripped_from_the_text() {
     assert_eq!(read_file(b"\xef\xbb\xbfword\n").unwrap(), b"word\n");
     assert_eq!(read_file(&gzip(b"\xef\xbb\xbfword\n")).unwrap(), b"word\n");
     assert_eq!(read_file(b"\xef").unwrap(), b"\xef");

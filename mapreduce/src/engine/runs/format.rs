@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_all_lengths_come_back() {
+    fn records_of_all_lengths_survive_a_round_trip() {
         let lengths = [0, 1, 127, 128, 300, BLOCK_BYTES, 3 * BLOCK_BYTES, 5];
         let records: Vec<_> = lengths.map(|length| (vec![7; length], vec![9; length / 2])).into();
         assert_eq!(read(&run(&records)).unwrap(), records);

@@ -12,7 +12,7 @@ fn encoded(text: &str, label: &str) -> Vec<u8> {
 }
 
 #[test]
-fn encodings_are_guessed_and_the_guess_is_said() {
+fn encodings_are_guessed_and_the_guess_is_reported() {
     for (label, line) in [
         ("windows-1252", "Müller"),
         ("windows-1252", "São João, £5, 20 °C, naïve, año"),
@@ -39,7 +39,7 @@ fn encodings_are_guessed_and_the_guess_is_said() {
 }
 
 #[test]
-fn a_byte_order_mark_decides_even_against_the_option() {
+fn a_byte_order_mark_overrides_the_encoding_option() {
     for label in ["UTF-8", "UTF-16LE", "UTF-16BE"] {
         let text = encoded("\u{feff}Größe\tn\r\n😀\t1\r\n", label);
         let keys = || Keys::Csv { column: Column::Name("Größe".to_owned()), delimiter: None };

@@ -7,7 +7,7 @@ fn json(path: &str) -> Keys {
 }
 
 #[test]
-fn json_values_are_those_of_jq() {
+fn json_values_are_formatted_as_jq_prints_them() {
     let text = r#"{"a": {"b": "x\ty"}, "n": 1.50, "l": [1, {"z": null}]}
         {"a": {"b": "é"}, "n": 1.50}
 
@@ -36,7 +36,7 @@ fn records_may_be_indented_or_be_the_elements_of_an_array() {
 }
 
 #[test]
-fn an_array_longer_than_a_record_may_be_is_read_in_blocks() {
+fn an_array_larger_than_the_record_size_limit_is_read_in_blocks() {
     let array = format!(
         "[{}{{}}]",
         r#"{"n":"x","pad":"0123456789012345678901234567890123456789"},"#.repeat(40_000)

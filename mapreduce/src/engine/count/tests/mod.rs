@@ -236,7 +236,7 @@ fn a_field_that_no_line_has_is_an_error_and_a_table_split_at_blanks_a_warning() 
 }
 
 #[test]
-fn fields_are_those_of_awk() {
+fn fields_are_split_as_awk_splits_them() {
     let field = |number, delimiter| Keys::Field { number, delimiter };
     check(field(2, None), " a  x y\r\na\tx\na\n\n", "\t2 x\t2");
     check(field(2, Some(b':')), "a:x:y\na::y\na\nb:x\r\n", "\t2 x\t2");
@@ -257,7 +257,7 @@ fn a_compressed_file_is_counted_by_all_threads_and_a_damaged_one_is_refused() {
 }
 
 #[test]
-fn a_record_that_memory_has_no_room_for_is_refused_and_more_memory_lets_it_through() {
+fn a_record_too_large_for_the_memory_budget_is_refused_and_a_larger_budget_accepts_it() {
     let text = [&b"short\n"[..], &vec![b'x'; 5 << 20], b"\nshort\n"].concat();
     let little = Options { memory: 0, ..options(Keys::Lines) };
     let found = counted(&[&text], &little).unwrap_err();

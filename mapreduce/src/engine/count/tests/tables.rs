@@ -31,7 +31,7 @@ fn csv_has_quotes_line_ends_in_them_and_any_delimiter() {
 }
 
 #[test]
-fn titles_above_the_header_and_blank_lines_are_no_rows() {
+fn titles_above_the_header_and_blank_lines_are_not_counted_as_rows() {
     for title in ["sep=;\n", "Report;;\n;;\n", "# Exported today\n\n", "People;;Notes\n"] {
         check(csv("name"), format!("{title}id;name;note\n1;Eve;x\n  \n"), "Eve\t1");
     }
@@ -41,7 +41,7 @@ fn titles_above_the_header_and_blank_lines_are_no_rows() {
 }
 
 #[test]
-fn csv_that_cannot_be_read_is_refused_with_the_place() {
+fn malformed_csv_is_refused_with_the_location_of_the_error() {
     for (column, table, error) in [
         ("size", "id,name\n", "line 1: no column is named `size` in the first row, `id,name`"),
         ("Eve", "id,name\n1,Eve\n2,Bob\n", "line 1: no column is named `Eve`"),
@@ -105,7 +105,7 @@ fn the_delimiter_is_found_without_a_header() {
 }
 
 #[test]
-fn digits_are_a_name_before_they_are_a_number() {
+fn digits_select_a_column_by_name_in_preference_to_by_number() {
     check(csv("2020"), "country,2020\nA,x\n", "x\t1");
     check_warned(csv("1"), "id,1,2\nA,5,6\n", "5\t1", "the name of column 2");
     check_warned(csv("2"), "id,1,2\nA,5,6\n", "6\t1", "the name of column 3");

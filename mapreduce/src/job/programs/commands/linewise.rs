@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn plain_filters_are_known() {
+    fn plain_filters_are_recognised_as_linewise() {
         for map in ["cat", "grep -oE -i 'a|[0-9]*' | tr A-Z a-z", "cut -d ' ' -f1,3 -s|cat"] {
             assert!(is_known(map), "{map}");
         }
     }
 
     #[test]
-    fn commands_that_may_see_where_a_file_begins_are_not() {
+    fn commands_that_may_depend_on_file_boundaries_are_not_treated_as_linewise() {
         let options = ["grep -n a", "grep -m1 a", "grep a -c", "grep -A 1 a", "cat -n", "cut -zf1"];
         let operands = ["grep a file", "grep -i a file", "cut -f1 file", "cat - file", "grep $X"];
         let line_ends = [r"tr '\n' ' '", "tr -d a", "tr -cs a-z x", "tr '[:space:]' x"];

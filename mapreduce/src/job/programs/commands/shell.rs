@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn words_lose_their_quotes_and_output_files_are_no_words() {
+    fn words_are_unquoted_and_exclude_the_targets_of_output_redirections() {
         let script = Script::parse(r#"'./my map.sh' a\ "b\"" $x *.txt <in >out 2>>log"#).unwrap();
         let words: Vec<_> = script.words.iter().map(|word| word.literal.as_deref()).collect();
         assert_eq!(words, [Some("./my map.sh"), Some("a b\""), None, None, Some("in")]);

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn no_match_and_a_broken_pipe_are_no_failures() {
+    fn grep_without_a_match_and_a_broken_pipe_are_not_failures() {
         for (text, expected) in [
             ("echo a | grep b", ""),
             ("echo note >&2; echo a | grep b | wc -l", "0\n"),

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_whose_id_the_watchdog_was_never_told_ends_with_the_job() {
+    fn a_command_ends_with_the_job_even_if_the_watchdog_never_got_its_process_id() {
         let mut state = State::default();
         let mut command = Command::new("sleep");
         command.arg("20");
