@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_hangs_has_one_question_of_each_kind_and_is_silent_after_a_second() {
+    fn a_hanging_node_has_one_outstanding_poll_per_topic_and_counts_as_silent_after_a_second() {
         let heartbeat = Heartbeat::new(Peers::new);
         let end = Hanging::default();
         for number in 1..=SILENT_AFTER_BEATS {

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_long_time_without_a_look_is_a_pause() {
+    fn only_a_long_gap_between_two_checks_counts_as_a_process_pause() {
         let pauses = Pauses::default();
         let at = |millis| pauses.started + Duration::from_millis(millis);
 

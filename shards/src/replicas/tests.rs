@@ -235,7 +235,7 @@ fn a_new_group_waits_for_a_silent_node_and_is_then_withdrawn() {
 }
 
 #[test]
-fn a_node_is_not_called_silent_before_the_first_question_to_it_has_ended() {
+fn a_node_is_not_reported_as_unreachable_before_its_first_poll_has_completed() {
     let mut world = World::new("---", 1, 3);
     world.silent.insert(PeerId(3));
     world.reconcile(PlacementStep::Drain([PeerId(2)].into()));
@@ -275,7 +275,7 @@ fn a_group_does_not_shrink_to_replicas_that_are_empty() {
 }
 
 #[test]
-fn a_replica_on_a_dead_node_is_exchanged_in_one_change_so_that_the_sound_ones_stay_a_majority() {
+fn a_replica_on_a_dead_node_is_replaced_in_one_change_so_that_healthy_ones_stay_a_majority() {
     let group = GroupId(2);
     let mut world = World::new("---", 2, 3);
     world.voters = Some([1, 2, 3].map(PeerId).into());
@@ -290,7 +290,7 @@ fn a_replica_on_a_dead_node_is_exchanged_in_one_change_so_that_the_sound_ones_st
 }
 
 #[test]
-fn a_group_gives_up_its_sound_replicas_one_at_a_time() {
+fn a_group_drops_its_healthy_replicas_one_at_a_time() {
     let mut world = World::new("---", 2, 3);
     world.voters = Some([1, 2, 3].map(PeerId).into());
     world.begin(GroupChange::Replicas(Some(1)));
@@ -332,7 +332,7 @@ fn a_dropped_leader_hands_over_to_no_replica_that_is_lost() {
 }
 
 #[test]
-fn the_first_group_discards_what_the_withdrawn_removal_of_the_last_other_has_brought() {
+fn group_one_discards_the_copied_data_when_the_removal_of_the_last_other_group_is_cancelled() {
     let mut world = World::new("---", 2, 3);
     for change in [GroupChange::Remove(GroupId(3)), GroupChange::Replicas(None)] {
         let settled = world.begin(change);

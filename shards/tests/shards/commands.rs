@@ -140,7 +140,7 @@ fn wait_until(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[virtual_time::test]
-fn a_node_needs_room_only_for_the_data_of_its_own_replicas() {
+fn a_node_needs_space_only_for_the_data_of_its_own_replicas() {
     const VALUE_BYTES: u64 = 10_000;
 
     let nodes = Nodes::start();

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_marker_follows_the_sign_of_an_entry_with_too_many_changes() {
+    fn no_permission_marker_is_appended_when_an_entry_changes_too_many_keys_to_list() {
         let mut keyspace = Keyspace::default();
         keyspace.raise_level(Level::HIGHEST);
         keyspace.activity.is_on = true;
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn only_entries_that_may_end_a_wait_are_news() {
+    fn only_entries_that_may_wake_a_listener_are_announced_at_once() {
         let mut keyspace = Keyspace::default();
         keyspace.raise_level(Level::HIGHEST);
         keyspace.activity.is_on = true;

@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn a_question_is_held_until_there_is_news_for_it_or_its_time_is_over() {
+    fn a_long_poll_waits_until_there_are_newer_events_or_it_times_out() {
         let change_feed = ChangeFeed::default();
         let level_reader = follow(&change_feed, 0);
         let reader_ahead = follow(&change_feed, 5);
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn each_reader_is_taken_past_an_entry_without_a_command_at_once() {
+    fn an_entry_without_a_command_advances_the_cursor_of_every_reader_at_once() {
         let change_feed = ChangeFeed::default();
         let early = follow(&change_feed, 0);
         change_feed.pass(1);
@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn the_question_of_a_gateway_waits_for_its_own_keys_and_misses_nothing_by_that() {
+    fn a_gateways_poll_waits_for_events_in_its_filter_and_sees_no_gap() {
         let registry = crate::listeners::interest::InterestRegistry::default();
         registry.start(|| {});
         registry.add_keys([8].into_iter());
@@ -555,7 +555,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn the_cursor_of_a_gateway_follows_the_news_of_others_before_they_are_forgotten() {
+    fn a_gateways_cursor_advances_past_filtered_events_before_they_are_discarded() {
         let change_feed = ChangeFeed::default();
         let (sender, held) = channel();
         change_feed.follow(
@@ -568,7 +568,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn old_news_outlasts_an_outage() {
+    fn old_events_are_retained_after_an_outage_until_readers_can_return() {
         let change_feed = ChangeFeed::default();
         change_feed.append(written(1, 1));
         let end = Instant::now() + 2 * AGE_MAX;
@@ -581,7 +581,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn a_reader_learns_that_news_was_forgotten_or_skipped() {
+    fn a_reader_sees_a_gap_after_events_expire_or_a_snapshot_is_restored() {
         let change_feed = ChangeFeed::default();
         change_feed.append(written(3, 1));
         change_feed.expire(Instant::now() + AGE_MAX);
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn one_message_that_is_longer_than_the_journal_makes_no_gap() {
+    fn one_message_above_the_feeds_size_limit_causes_no_gap() {
         let payload = vec![0; BYTES_MAX + 1].into();
         let long: Arc<[_]> = [Message::new("c".into(), payload)].into();
         let change_feed = ChangeFeed::default();
@@ -608,7 +608,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn a_batch_names_the_changes_of_the_settings_only_from_level_three_on() {
+    fn a_batch_carries_the_settings_version_only_from_level_three_on() {
         type EventsAtLevelTwo = (Index, Vec<Vec<Message>>, Vec<u64>, bool);
 
         let change_feed = ChangeFeed::default();
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn changes_are_noted_on_demand_and_a_reader_learns_which_entries_lack_them() {
+    fn changed_keys_are_recorded_on_demand_and_a_reader_learns_which_entries_lack_them() {
         let change_feed = ChangeFeed::default();
         let now = Instant::now();
         change_feed.append(written(1, 0));
@@ -645,7 +645,7 @@ mod tests {
     }
 
     #[virtual_time::test]
-    fn much_news_comes_in_several_batches_and_takes_bounded_memory() {
+    fn many_events_are_split_into_batches_and_use_bounded_memory() {
         let change_feed = ChangeFeed::default();
         (1..=40).for_each(|index| change_feed.append(written(index, BATCH_BYTES / 8)));
         assert_ne!(change_feed.read(Some(20)).after, 20);

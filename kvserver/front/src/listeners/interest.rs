@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interest_has_every_channel_that_its_pattern_matches() {
+    fn the_filter_accepts_every_channel_that_a_subscribed_pattern_matches() {
         let mut matches = 0;
         for seed in 0..20_000 {
             let mut random = fastrand::Rng::with_seed(seed);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interest_grows_at_once_and_shrinks_when_it_is_renewed() {
+    fn the_filter_grows_at_once_and_shrinks_only_when_it_is_rebuilt() {
         let registry = registry();
         for change in [1, 1, -1] {
             registry.count(|| Mark::from_channel(b"stays"), change);

@@ -20,7 +20,7 @@ fn a_feed_closes_when_its_last_user_leaves() {
 }
 
 #[virtual_time::test]
-fn a_journal_keeps_news_for_a_minute() {
+fn a_change_feed_retains_events_for_a_minute() {
     let change_feed = ChangeFeed::default();
     let before = Instant::now();
     change_feed.append(EntryEvents { index: 1, positions: vec![7], ..EntryEvents::default() });

@@ -64,7 +64,7 @@ fn the_text_has_a_line_for_each_fact_and_member() {
 }
 
 #[test]
-fn leader_that_has_its_majority_is_busy_and_not_missing() {
+fn a_leader_with_a_majority_is_reported_as_busy_rather_than_missing() {
     let second = Duration::from_secs(1);
     let leader = status(NodeRole::Leader, Some(1));
     assert!(leader.is_leader_busy(None, second));

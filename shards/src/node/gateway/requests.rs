@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_may_send_a_group_only_what_a_router_makes_of_commands() {
+    fn a_gateway_may_send_only_requests_that_a_router_builds_from_client_commands() {
         let in_slot =
             |slot, line| ShardCommand::Ops { ops: vec![(slot, command(line))], request_id: None };
         let slot = key_slot(b"k");

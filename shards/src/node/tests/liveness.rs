@@ -19,7 +19,7 @@ fn ask<T: Wire>(node: &Node, method: Method, args: &[u8]) -> T {
 }
 
 #[virtual_time::test]
-fn a_new_group_is_refused_for_a_node_that_is_down_and_not_for_a_link_that_pauses() {
+fn a_new_group_is_refused_if_a_node_is_down_but_not_during_a_reconnect_back_off() {
     let mut nodes = Nodes::start();
     let args = codec::encode(&GroupsCall(Some((1, GroupChange::Add(1))))).unwrap();
 
@@ -34,7 +34,7 @@ fn a_new_group_is_refused_for_a_node_that_is_down_and_not_for_a_link_that_pauses
 }
 
 #[virtual_time::test]
-fn an_overview_does_not_advise_removing_a_node_that_has_started_since_the_last_survey() {
+fn an_overview_does_not_advise_removing_a_node_that_has_started_since_the_last_poll() {
     let mut nodes = Nodes::start();
     nodes.want_second_group(3);
     *nodes.node(3).wire.questions.lock() = Questions::Fail;
@@ -53,7 +53,7 @@ fn an_overview_does_not_advise_removing_a_node_that_has_started_since_the_last_s
 }
 
 #[virtual_time::test]
-fn a_removal_waits_for_the_first_survey_and_is_refused_only_after_it() {
+fn a_node_removal_waits_for_the_first_poll_and_is_refused_only_after_it() {
     let mut nodes = Nodes::start();
     nodes.want_second_group(3);
     let remove_at_leader = |nodes: &mut Nodes, surveys: bool| {

@@ -380,7 +380,7 @@ fn a_move_loses_no_key_to_maxmemory_and_the_new_group_has_its_share_of_it() {
 }
 
 #[test]
-fn a_clerks_request_whose_trial_is_postponed_is_executed_afterwards() {
+fn a_clerks_request_that_exceeds_its_fast_attempt_is_executed_afterwards() {
     let mut machine = new_machine(FIRST);
     machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
 

@@ -88,12 +88,12 @@ fn a_group_that_never_opened_disconnects_no_subscriber() {
 }
 
 #[virtual_time::test]
-fn subscribers_are_told_of_a_group_that_came_and_went_between_two_surveys() {
+fn subscribers_are_disconnected_if_a_group_was_added_and_removed_between_two_polls() {
     assert!(!stays_connected(|node| open(node, 0)));
 }
 
 #[virtual_time::test]
-fn subscribers_are_told_of_a_group_that_opened_and_went_between_two_surveys() {
+fn subscribers_are_disconnected_if_a_group_was_opened_and_removed_between_two_polls() {
     for first_generation in [0, 1] {
         assert!(!stays_connected(|node| {
             node.survey();
@@ -103,7 +103,7 @@ fn subscribers_are_told_of_a_group_that_opened_and_went_between_two_surveys() {
 }
 
 #[virtual_time::test]
-fn no_subscription_begins_with_the_client_of_an_earlier_founding() {
+fn no_subscription_begins_with_the_client_of_a_groups_earlier_bootstrap() {
     let mut nodes = Nodes::with_second_group(1);
     let node = nodes.node(1);
     node.groups.clients.others.write().get_mut(&SECOND).unwrap().first_generation += 1;

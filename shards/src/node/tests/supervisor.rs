@@ -72,7 +72,7 @@ fn a_stored_replica_starts_again_with_its_log() {
 }
 
 #[virtual_time::test]
-fn a_damaged_replica_stops_the_node_for_good_and_names_the_cure() {
+fn a_damaged_replica_stops_the_node_permanently_and_the_error_names_the_fix() {
     let mut nodes = Nodes::with_second_group(1);
     let holder = stop_only_replica(&mut nodes);
     let node = nodes.node(holder);

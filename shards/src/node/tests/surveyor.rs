@@ -23,7 +23,7 @@ fn the_observed_placement_follows_a_node_that_stops_answering_and_comes_back() {
 }
 
 #[virtual_time::test]
-fn a_node_behind_a_link_that_pauses_between_two_dials_is_heard() {
+fn a_node_is_polled_successfully_during_a_reconnect_back_off() {
     let mut nodes = Nodes::start();
     *nodes.node(3).wire.questions.lock() = Questions::FindLinkPaused;
     nodes.node(1).survey();
@@ -31,7 +31,7 @@ fn a_node_behind_a_link_that_pauses_between_two_dials_is_heard() {
 }
 
 #[virtual_time::test]
-fn a_node_that_hangs_has_one_question_at_a_time_and_delays_no_other() {
+fn a_hanging_node_has_one_outstanding_poll_and_delays_no_other_node() {
     let mut nodes = Nodes::start();
     let wire = Arc::clone(&nodes.node(2).wire);
     *wire.questions.lock() = Questions::Hang;

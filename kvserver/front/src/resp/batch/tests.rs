@@ -340,7 +340,7 @@ fn client_in_a_closed_loop_is_expected_until_it_is_late_twice() {
 }
 
 #[virtual_time::test]
-fn reads_wait_for_room_for_their_answers_and_fail_when_the_request_before_them_times_out() {
+fn reads_wait_for_the_result_budget_and_fail_when_the_request_before_them_times_out() {
     let mut fixture = Fixture::new();
     fixture.batches.set_result_budget(30 << 20);
     for token in [1, 2, 3, 5] {

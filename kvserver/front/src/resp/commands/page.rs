@@ -50,7 +50,7 @@ fn the_commands_page_lists_the_commands_of_this_build() {
 }
 
 #[test]
-fn a_missing_command_has_no_row() {
+fn a_command_listed_as_missing_is_not_in_the_command_table() {
     let with_rows: Vec<_> =
         COMMANDS.rows().iter().map(|row| row.name).filter(|name| is_missing(name)).collect();
     assert!(with_rows.is_empty(), "{with_rows:?}");

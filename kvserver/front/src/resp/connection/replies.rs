@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_reply_that_has_begun_is_kept_wherever_the_sending_stopped() {
+    fn dropping_unsent_replies_keeps_only_the_partly_sent_one() {
         let large = format!("${PIECE_BYTES_MIN}\r\n{}\r\n", "\r".repeat(PIECE_BYTES_MIN));
         let small = [
             "+OK\r\n",

@@ -87,7 +87,7 @@ fn a_dead_master_is_replaced_at_once_and_is_not_named_again_when_it_returns() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_does_not_take_the_master_for_dead() {
+fn a_partitioned_leader_does_not_consider_the_master_dead() {
     for third in [Refuses, Hangs] {
         assert_eq!(Scene::with_master(2).round([FIT, Refuses, third]), Some(2));
     }

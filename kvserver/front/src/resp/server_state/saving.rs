@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_the_last_save_stands_still_until_a_save_succeeds() {
+    fn the_last_save_time_changes_only_when_a_save_succeeds() {
         let saving = Saving::default();
         let saved_at_after = |began, has_failed| {
             saving.status.lock().running_since = Some(began);

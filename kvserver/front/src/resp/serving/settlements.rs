@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_confirmation_that_is_sent_again_shares_no_request_with_a_prolongation() {
+    fn a_retried_ack_does_not_share_a_request_with_a_lease_extension() {
         let fields = SeqDeserializer::<_, Error>::new([0_u8; 4].into_iter());
         let receipt = Receipt::deserialize(fields).unwrap();
         let now = Instant::now();

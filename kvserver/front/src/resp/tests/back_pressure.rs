@@ -105,7 +105,7 @@ fn a_write_that_its_client_has_abandoned_in_the_socket_does_not_land_later() {
 }
 
 #[virtual_time::test]
-fn a_killed_client_does_not_stay_in_line_with_its_write() {
+fn the_waiting_write_of_a_killed_client_leaves_the_queue() {
     let port = port_with_eviction_behind(1);
     let mut parked = connect(&port);
     parked.write_all(mset(7, MIB).as_bytes()).unwrap();

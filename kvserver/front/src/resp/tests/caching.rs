@@ -253,7 +253,7 @@ fn a_table_far_above_its_limit_is_dropped_at_once_and_named_afterwards() {
 }
 
 #[virtual_time::test]
-fn a_waiting_tracker_that_does_not_read_is_told_to_drop_all() {
+fn a_waiting_tracking_client_that_does_not_read_gets_a_full_invalidation() {
     let port = Port::at_highest_level(1);
     let [mut tracker, mut writer] = [&port; 2].map(Client::of);
     tracker.ask("HELLO 3; CLIENT TRACKING ON BCAST");

@@ -375,7 +375,7 @@ fn commands_sent_together_with_a_refused_one_are_refused() {
 }
 
 #[virtual_time::test]
-fn protocol_error_ends_the_conversation() {
+fn protocol_error_closes_the_connection() {
     let (reply, flow) = TestClient::new().send(b"PING\r\n*1\r\n+x\r\nPING\r\n");
     assert_eq!(reply, "+PONG\r\n-ERR Protocol error: expected '$', got '+'\r\n");
     assert_eq!(flow, Flow::Close);
@@ -395,7 +395,7 @@ fn many_replies_are_sent_in_parts() {
 
 proptest::proptest! {
     #[virtual_time::test]
-    fn no_input_makes_a_conversation_panic(
+    fn arbitrary_input_never_makes_a_connection_panic(
         pieces in proptest::collection::vec(proptest::prop_oneof![
             proptest::sample::select(vec![
                 &b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n"[..], b"MULTI\r\n", b"EXEC\r\n", b"SET k v\r\n",

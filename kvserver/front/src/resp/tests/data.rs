@@ -36,7 +36,7 @@ fn check(dialogue: &str) {
 }
 
 #[virtual_time::test]
-fn key_lives_for_its_time_and_no_longer() {
+fn key_expires_exactly_when_its_ttl_ends() {
     check(
         "SET k v PX 1500; TTL k; PTTL k; PEXPIRETIME k => +OK :2 :1500 :2000000001500
          1500; GET k; SET k w NX => $1 v $-1
@@ -86,7 +86,7 @@ fn expire_obeys_its_conditions() {
 }
 
 #[virtual_time::test]
-fn read_counts_down_but_only_an_entry_expires_a_key() {
+fn reads_see_the_ttl_decrease_but_only_a_log_entry_expires_a_key() {
     let mut client = TestClient::new();
     client.check_dialogue("SET k v PX 100 => +OK");
     client.store.state.lock().passed = Duration::from_millis(60);

@@ -104,7 +104,7 @@ fn a_worker_in_a_loop_needs_about_one_entry_for_each_job() {
 }
 
 #[virtual_time::test]
-fn the_job_of_a_worker_that_has_left_before_the_reply_returns() {
+fn a_job_is_requeued_if_its_worker_disconnects_before_the_reply() {
     for linger in [None, Some(Duration::ZERO)] {
         let port = port_with(&["job"]);
         let (worker, release) = pop_with_held_answer(&port);
@@ -298,7 +298,7 @@ fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
 }
 
 #[virtual_time::test]
-fn a_reset_with_the_reply_unread_hands_the_job_back() {
+fn a_tcp_reset_with_the_reply_unread_requeues_the_job() {
     for awaits_command in [false, true] {
         let port =
             if awaits_command { port_awaiting_commands(&["job"], 0) } else { port_with(&["job"]) };
@@ -318,7 +318,7 @@ fn a_reset_with_the_reply_unread_hands_the_job_back() {
 }
 
 #[virtual_time::test]
-fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
+fn a_job_is_not_redelivered_forever_if_its_workers_always_close_with_a_tcp_reset() {
     for level in [Level::TWO, Level::THREE] {
         let port = port_at(level, &["job"]);
         let mut runs = 0;
@@ -332,7 +332,7 @@ fn a_job_does_not_go_round_for_ever_if_its_workers_always_close_by_a_reset() {
 }
 
 #[virtual_time::test]
-fn a_job_does_not_go_round_for_ever_if_its_workers_reset_before_a_delayed_acknowledgement() {
+fn a_job_is_not_redelivered_forever_if_its_workers_reset_before_a_delayed_tcp_ack() {
     for len in [3, 1000, 60_000] {
         let job = "j".repeat(len);
         let port = port_at(Level::THREE, &[&job]);
@@ -359,7 +359,7 @@ fn worker_that_resets(port: &Port) -> TcpStream {
 }
 
 #[virtual_time::test]
-fn a_reset_confirms_no_job_merely_because_an_equal_one_has_returned() {
+fn a_tcp_reset_does_not_confirm_a_job_because_an_identical_one_was_requeued() {
     let port = port_at(Level::THREE, &["job", "job"]);
     // On a machine that stalls for the whole hold, the node may rightly have confirmed.
     let returns_to = |workers: usize, expected| {
@@ -379,7 +379,7 @@ fn a_reset_confirms_no_job_merely_because_an_equal_one_has_returned() {
 }
 
 #[virtual_time::test]
-fn a_job_returns_at_a_reset_although_an_equal_one_has_returned_and_was_done() {
+fn a_tcp_reset_requeues_a_job_although_an_identical_one_was_requeued_and_completed() {
     let port = port_with(&["job", "job"]);
     for (is_reset, left) in [(true, 2), (false, 1), (true, 1)] {
         let mut worker = port.connect();
@@ -392,7 +392,7 @@ fn a_job_returns_at_a_reset_although_an_equal_one_has_returned_and_was_done() {
 }
 
 #[virtual_time::test]
-fn a_reset_after_a_further_command_hands_nothing_back() {
+fn a_tcp_reset_after_the_workers_next_command_requeues_nothing() {
     for port in [port_with(&["job"]), port_awaiting_commands(&["job"], 0)] {
         let mut worker = port.connect();
         exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
@@ -439,7 +439,7 @@ fn a_delivery_is_prolonged_until_its_worker_sends_a_command() {
 }
 
 #[virtual_time::test]
-fn a_job_returns_if_no_command_follows_within_the_timeout() {
+fn a_job_is_requeued_if_no_command_follows_within_the_timeout() {
     let port = port_awaiting_commands(&["job"], 1);
     let mut proxy = port.connect();
     let asked = Instant::now();
@@ -449,7 +449,7 @@ fn a_job_returns_if_no_command_follows_within_the_timeout() {
 }
 
 #[virtual_time::test]
-fn a_node_that_lacks_the_settings_confirms_as_the_store_says() {
+fn a_node_with_stale_settings_uses_the_stores_confirmation_mode() {
     for timeout in [0, 1] {
         let port = port_awaiting_commands(&["job"], timeout);
         port.store.state.lock().is_lagging = true;

@@ -332,7 +332,7 @@ fn error_does_not_spread_to_a_command_that_is_sent_after_its_reply() {
 }
 
 #[virtual_time::test]
-fn a_client_that_has_left_a_busy_store_takes_no_turn() {
+fn a_disconnected_client_does_not_take_the_slow_command_slot_of_a_busy_store() {
     let port = Port::open(RespOptions::default(), None);
     let postpone_slowly = || {
         let mut state = port.store.state.lock();

@@ -30,7 +30,7 @@ fn hangs_up(client: &mut TestClient, burst: &str, errors: &[ExecuteError]) -> bo
 }
 
 #[virtual_time::test]
-fn only_a_client_that_may_have_come_by_a_sentinel_is_sent_away() {
+fn only_a_client_that_a_sentinel_may_have_referred_is_disconnected() {
     for (greeting, is_sent_away) in [
         (PYTHON, true),
         ("ROLE", true),
@@ -47,7 +47,7 @@ fn only_a_client_that_may_have_come_by_a_sentinel_is_sent_away() {
 
 #[virtual_time::test]
 #[cfg(feature = "scripts")]
-fn a_write_in_doubt_gets_its_error_unless_a_worker_can_repeat_it_without_harm() {
+fn a_write_with_an_unknown_result_gets_its_error_unless_a_worker_can_safely_repeat_it() {
     for (burst, is_closed) in [
         ("INCR n", false),
         ("INCR rq:count", false),
@@ -77,7 +77,7 @@ fn the_hang_up_waits_for_the_end_of_a_pipeline_whose_beginning_may_be_executed()
 }
 
 #[virtual_time::test]
-fn redis_py_that_comes_back_to_a_former_master_is_sent_away_again() {
+fn redis_py_that_reconnects_to_a_former_master_is_disconnected_again() {
     let returned = || {
         let mut client = TestClient::at_highest_level();
         let long_ago = client.front.started.checked_sub(Duration::from_millis(2500)).unwrap();
@@ -94,7 +94,7 @@ fn redis_py_that_comes_back_to_a_former_master_is_sent_away_again() {
 }
 
 #[virtual_time::test]
-fn a_client_that_names_no_library_is_sent_away_after_its_error_if_sentinels_are_in_use() {
+fn a_client_that_names_no_library_is_disconnected_after_its_error_if_sentinels_are_in_use() {
     for (greeting, flow) in [("SENTINEL MASTERS", Flow::Close), ("PING", Flow::NeedsInput)] {
         let other = client(greeting, true);
         let mut client = TestClient { connection: other.front.connect().unwrap(), ..other };
@@ -107,7 +107,7 @@ fn a_client_that_names_no_library_is_sent_away_after_its_error_if_sentinels_are_
 }
 
 #[virtual_time::test]
-fn a_master_that_is_cut_off_before_it_hears_of_the_first_sentinel_query_sends_its_client_away() {
+fn a_master_partitioned_before_it_learns_of_the_first_sentinel_query_disconnects_its_client() {
     let mut client = client("PING", true);
     client.fail_next(no_leader());
     let error = "-CLUSTERDOWN no leader: cut off\r\n".to_owned();
@@ -124,7 +124,7 @@ fn a_client_stays_after_an_error_at_a_node_that_has_a_leader() {
 }
 
 #[virtual_time::test]
-fn a_worker_gets_no_error_in_doubt_even_if_its_node_has_found_a_leader_again() {
+fn a_worker_gets_no_unknown_result_error_even_if_its_node_has_found_a_leader_again() {
     let mut worker = client(PYTHON, true);
     worker.store.state.lock().has_no_leader = false;
     assert!(hangs_up(&mut worker, "HSET rq:job:1 status started", &[UNKNOWN]));

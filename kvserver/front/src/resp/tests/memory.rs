@@ -174,7 +174,7 @@ fn idle_connections_keep_no_large_buffers() {
 }
 
 #[virtual_time::test]
-fn smaller_replies_to_gateways_do_not_keep_a_discarded_one_out() {
+fn smaller_replies_to_gateways_do_not_starve_a_discarded_large_one() {
     let options = RespOptions { clients_bytes_max: 32 * MIB, ..RespOptions::default() };
     let front = TestClient::with(options).front;
     let meter = front.gateway_meter();
@@ -189,7 +189,7 @@ fn smaller_replies_to_gateways_do_not_keep_a_discarded_one_out() {
 }
 
 #[virtual_time::test]
-fn a_backlog_throttles_only_the_gateways_whose_requests_it_has_turned_back() {
+fn a_backlog_throttles_only_the_gateways_whose_requests_were_rejected() {
     let [slow, healthy] = [Some(1), Some(2)];
     let options = RespOptions { clients_bytes_max: 32 * MIB, ..RespOptions::default() };
     let front = TestClient::with(options).front;

@@ -225,7 +225,7 @@ fn announce_all(announcer: &Announcer, tallies: &Tallies, now: Instant) {
 }
 
 #[virtual_time::test]
-fn tallies_are_right_again_one_renewal_after_any_loss_or_restart() {
+fn subscriber_counts_are_correct_one_renewal_after_any_message_loss_or_restart() {
     const CHANNELS: usize = 3000;
     for seed in 0..10 {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -260,7 +260,7 @@ fn tallies_are_right_again_one_renewal_after_any_loss_or_restart() {
 }
 
 #[virtual_time::test]
-fn a_tally_stays_within_its_memory_and_ends_when_its_node_is_silent() {
+fn a_nodes_subscriber_counts_stay_within_their_memory_and_expire_when_it_is_silent() {
     let now = Instant::now();
     let tallies = Tallies::default();
     let counts = (0..1000).map(|it| (Subject::Channel(it), 1)).collect();
@@ -273,7 +273,7 @@ fn a_tally_stays_within_its_memory_and_ends_when_its_node_is_silent() {
 }
 
 #[virtual_time::test]
-fn a_tally_that_has_left_something_out_asks_for_all_again_only_once_it_has_room() {
+fn incomplete_subscriber_counts_are_requested_again_only_once_memory_is_free() {
     for (bytes_max, asks_again) in [(1000, true), (20, false)] {
         let tallies = Tallies::default();
         let take = |serial, channels, count| {

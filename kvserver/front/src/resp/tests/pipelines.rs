@@ -186,7 +186,7 @@ fn a_long_command_shares_its_time_with_no_later_transaction() {
 }
 
 #[virtual_time::test]
-fn a_refused_turn_fails_the_rest_of_the_pipeline_and_invites_no_repeat_of_a_write() {
+fn a_refused_slow_command_fails_the_rest_of_the_pipeline_without_inviting_a_write_retry() {
     for (executed, code) in [("STRLEN", "-TRYAGAIN"), ("INCR", "-UNKNOWNRESULT")] {
         let (replies, asked) = converse(
             &format!("INCR a\r\n{executed} b\r\nINCR c\r\nPING\r\nINCR d\r\n"),

@@ -181,7 +181,7 @@ fn pipelined_commands_get_the_replies_of_redis() {
 }
 
 #[virtual_time::test]
-fn a_recorded_reply_leaves_open_only_what_it_marks() {
+fn a_recorded_reply_matches_loosely_only_where_it_has_a_wildcard_or_is_unordered() {
     for (recorded, reply, is_allowed) in [
         (r#"*2 $"a b" :1"#, "*2\r\n$3\r\na b\r\n:1\r\n", true),
         (r#"*2 $"a" :1"#, "*2\r\n$1\r\nb\r\n:1\r\n", false),

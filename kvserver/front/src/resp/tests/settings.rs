@@ -117,7 +117,7 @@ fn maxmemory_refuses_a_transaction_whole_or_not_at_all() {
 }
 
 #[virtual_time::test]
-fn a_name_that_is_too_long_is_told_its_limit() {
+fn the_error_for_a_name_that_is_too_long_states_the_limit() {
     let name = "n".repeat(257);
     client().check_dialogue(&format!(
         "CLIENT SETNAME {name} => -ERR Client names cannot exceed 256 bytes"
@@ -222,13 +222,13 @@ mod scripts {
     }
 
     #[virtual_time::test]
-    fn a_command_that_only_the_front_end_knows_yet_is_to_be_tried_again() {
+    fn a_command_that_only_the_front_end_knows_so_far_gets_a_retryable_error() {
         let reply = TestClient::new().send_lines("RPUSH list a");
         assert!(reply.ends_with("group has yet to rise (try again)\r\n"), "{reply}");
     }
 
     #[virtual_time::test]
-    fn a_script_scans_at_a_price_that_fits_a_large_store() {
+    fn scan_in_a_script_costs_few_enough_steps_for_a_large_store() {
         let mut client = client();
         let fill = "for n = 1, 5000 do redis.call('set', 'other:' .. n, 1) end return 1";
         check_script(&mut client, fill, ":1");
@@ -243,7 +243,7 @@ mod scripts {
     }
 
     #[virtual_time::test]
-    fn a_script_changes_one_large_value_often_but_copies_only_so_many() {
+    fn a_script_may_change_a_large_value_often_but_the_number_of_copies_is_limited() {
         let mut client = client();
         let often = "for n = 1, 2000 do redis.call('setbit', 'a', 3e7 + n, 1) end return 1";
         check_script(&mut client, often, ":1");

@@ -112,7 +112,7 @@ fn an_error_that_clients_retry_rejects_the_commands_in_the_backlog_too() {
 }
 
 #[virtual_time::test]
-fn a_pop_makes_no_further_attempt_if_its_user_loses_the_right_during_one() {
+fn a_pop_is_not_retried_if_its_user_loses_the_permission_during_an_attempt() {
     for change in ["ACL DELUSER eve", "ACL SETUSER eve resetkeys"] {
         let mut admin = TestClient::at_highest_level();
         admin.check_dialogue("ACL SETUSER eve on >e ~* +@all; RPUSH q job => +OK :1");

@@ -81,7 +81,7 @@ fn a_pop_that_waits_times_out_during_a_pause_of_writes() {
 }
 
 #[virtual_time::test]
-fn a_monitor_that_loses_its_right_is_disconnected() {
+fn a_monitor_that_loses_its_permission_is_disconnected() {
     let port = port::Port::at_highest_level(1);
     let [mut admin, mut monitor] = [&port; 2].map(Client::of);
     admin.ask("ACL SETUSER ann on >a +monitor");
@@ -91,7 +91,7 @@ fn a_monitor_that_loses_its_right_is_disconnected() {
 }
 
 #[virtual_time::test]
-fn a_tap_reports_lost_lines_and_closes_when_it_is_not_read() {
+fn a_monitor_buffer_reports_overflow_and_is_discarded_when_it_is_not_read() {
     let monitor_buffers = MonitorBuffers::default();
     let now = Instant::now();
     monitor_buffers.read(1, None, now);
@@ -157,7 +157,7 @@ fn a_save_that_fails_says_so_and_keeps_the_order_of_replies() {
 }
 
 #[virtual_time::test]
-fn a_client_that_loses_its_right_during_an_export_gets_no_file() {
+fn a_client_that_loses_its_permission_during_an_export_gets_no_file() {
     struct Slow(Arc<Barrier>);
 
     impl Saver for Slow {

@@ -33,7 +33,7 @@ impl TestClient {
 }
 
 #[virtual_time::test]
-fn a_user_has_its_rights_also_in_transactions() {
+fn a_users_permissions_also_apply_in_transactions() {
     let mut admin = admin();
     admin.check_dialogue("ACL SETUSER app on >a ~app:* +@all -@dangerous; SET secret 1 => +OK +OK");
     admin.beside().check_dialogue(
@@ -61,7 +61,7 @@ fn a_user_has_its_rights_also_in_transactions() {
 
 #[cfg(feature = "scripts")]
 #[virtual_time::test]
-fn a_script_is_restricted_also_if_its_user_loses_a_right_before_exec() {
+fn a_script_is_restricted_even_if_its_user_loses_a_permission_before_exec() {
     let mut admin = admin();
     let mut app = admin.beside();
     admin.check_dialogue("ACL SETUSER app on >a ~* &* +@all => +OK");
@@ -108,7 +108,7 @@ fn a_deleted_user_loses_its_connections_even_if_its_name_is_used_again() {
 }
 
 #[virtual_time::test]
-fn subscribers_and_waiters_get_nothing_that_they_have_lost_the_right_to() {
+fn subscribers_and_blocked_clients_get_nothing_after_their_permission_is_revoked() {
     let port = Port::at_highest_level(2);
     let mut admin = port.connect();
     exchange(&mut admin, "ACL SETUSER app on nopass ~jobs &news +@all\r\n", "+OK\r\n");
@@ -131,7 +131,7 @@ fn subscribers_and_waiters_get_nothing_that_they_have_lost_the_right_to() {
 }
 
 #[virtual_time::test]
-fn a_node_that_has_not_applied_the_users_lets_no_one_in() {
+fn a_node_that_has_not_applied_the_acl_admits_no_client() {
     let mut admin = admin();
     admin.check_dialogue(
         "ACL SETUSER admin on >a ~* +@all; ACL SETUSER default off; SET k v => +OK +OK +OK",
@@ -159,7 +159,7 @@ fn a_node_that_has_not_applied_the_users_lets_no_one_in() {
 }
 
 #[virtual_time::test]
-fn a_follower_that_lags_knows_a_new_password_and_a_new_right_at_once() {
+fn a_lagging_follower_accepts_a_new_password_and_a_new_permission_at_once() {
     let mut admin = admin();
     let lagging = FrontEnd::new(Arc::clone(&admin.store) as _, RespOptions::default());
     let mut app =

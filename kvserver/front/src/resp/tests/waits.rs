@@ -72,7 +72,7 @@ fn a_wait_ends_with_its_time_out_or_an_error_and_never_begins_in_a_transaction()
 }
 
 #[virtual_time::test]
-fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for() {
+fn a_pop_does_not_time_out_while_there_is_an_element_that_no_older_waiter_was_woken_for() {
     let port = Port::at_highest_level(1);
     let _older = port.waiter(1, "BLPOP q 0");
 
@@ -87,7 +87,7 @@ fn a_pop_does_not_time_out_beside_an_element_that_no_older_waiter_was_woken_for(
 }
 
 #[virtual_time::test]
-fn a_pop_that_was_not_woken_looks_once_more_at_its_time_out() {
+fn a_pop_that_was_not_woken_makes_a_last_attempt_when_it_times_out() {
     for (write, expected) in [("RPUSH q a", popped("q", "a")), ("APPEND q a", "*-1\r\n".to_owned())]
     {
         let unseen = Port::at_highest_level(1);
@@ -120,7 +120,7 @@ fn a_pop_that_was_not_woken_looks_once_more_at_its_time_out() {
 }
 
 #[virtual_time::test]
-fn a_waiter_that_takes_nothing_passes_its_turn_on() {
+fn a_woken_waiter_that_takes_nothing_wakes_the_next_one() {
     let port = Port::at_highest_level(2);
     let mut first = port.waiter(1, "BRPOPLPUSH q text 0");
     let mut second = port.waiter(2, "BLPOP q 0");
@@ -162,7 +162,7 @@ fn an_operator_sees_and_unblocks_a_waiter() {
 }
 
 #[virtual_time::test]
-fn a_waiter_finds_what_came_with_a_snapshot() {
+fn a_blocked_client_gets_an_element_that_arrived_in_a_snapshot() {
     let other = Port::at_highest_level(1);
     exchange(&mut other.connect(), "RPUSH q a\r\n", ":1\r\n");
     let snapshot = std::mem::take(&mut other.store.state.lock().machine.keyspace);
@@ -178,7 +178,7 @@ fn a_waiter_finds_what_came_with_a_snapshot() {
 }
 
 #[virtual_time::test]
-fn a_conversation_without_a_socket_waits_too() {
+fn a_blocking_command_also_waits_on_a_connection_without_a_socket() {
     let mut producer = TestClient::new();
     producer.store.state.lock().machine.raise_level(Level::HIGHEST);
     assert_eq!(producer.send_lines("BLPOP q 0.001"), "*-1\r\n");

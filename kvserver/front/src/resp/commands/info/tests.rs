@@ -3,7 +3,7 @@
 use super::human;
 
 #[test]
-fn sizes_for_people() {
+fn sizes_are_formatted_with_human_readable_units() {
     assert_eq!(human(0), "0B");
     assert_eq!(human(1023), "1023B");
     assert_eq!(human(1536), "1.5K");
