@@ -293,7 +293,7 @@ impl Scheduler {
             matches!(error, SubmitError::NotLeader { .. } | SubmitError::Stopped { .. });
         if !is_routine && !self.has_warned {
             self.has_warned = true;
-            log::warn!(target: "JOB", "the job is stalled because its log rejected an entry: {error}");
+            log::warn!(target: "JOB", "the job is stalled: its log rejected an entry: {error}");
         }
         None
     }

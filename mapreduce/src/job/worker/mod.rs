@@ -151,7 +151,7 @@ impl WorkerPool {
     pub(super) fn run(self, count: usize) -> Result<End, WorkError> {
         let (fitting, budget) = TaskBudget::for_workers(count);
         if fitting < count {
-            log::warn!(target: "JOB", "only {fitting} of {count} workers run: there is not enough memory for more");
+            log::warn!(target: "JOB", "only {fitting} of {count} workers run: not enough memory");
         }
 
         let pool = Arc::new(self);

@@ -151,7 +151,8 @@ impl Keys {
         match self {
             Self::Json { .. } => "the JSON value that begins here never ends",
             _ => {
-                "a quote is opened here and never closed; --no-quotes treats quotes as ordinary text"
+                "a quote is opened here and never closed; \
+                 --no-quotes treats quotes as ordinary text"
             }
         }
     }

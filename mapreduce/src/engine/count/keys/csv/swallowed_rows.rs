@@ -12,8 +12,8 @@ const TEXT_AFTER_QUOTE: &str = "a quoted field begins here, spans lines and has 
                                 closing quote; if a quote is missing, the rows inside it were not \
                                 counted; --no-quotes treats quotes as ordinary text";
 const LINES_LIKE_ROWS: &str = "a quoted field begins here whose lines look like rows, and were not \
-                               counted as rows; --no-quotes treats quotes as ordinary text, and --quotes \
-                               confirms that they enclose one value";
+                               counted as rows; --no-quotes treats quotes as ordinary text, \
+                               and --quotes confirms that they enclose one value";
 
 /// The offset of the first such field in `text`, and the warning about it. If the user has
 /// confirmed the quotes, only a malformed field is reported.
