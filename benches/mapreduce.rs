@@ -1,4 +1,5 @@
-//! `oarlock mr count` beside ClickHouse's engine, if Python has `chdb`, and beside GNU `sort`.
+//! `oarlock mr count` compared with ClickHouse's engine, if Python has `chdb`, and with GNU
+//! `sort`.
 //!
 //! `cargo bench --bench mapreduce -- [--write] [--test]`
 //!

@@ -18,11 +18,11 @@ use oarlock_storage::MemoryPersister;
 
 /// The size of a small write to a key-value store.
 const COMMAND_BYTES: usize = 256;
-/// How many commands come together.
+/// How many commands are submitted together.
 const TOGETHER: [u64; 3] = [1, 16, 64];
-/// How much later the next ones come.
+/// The virtual time between two batches of commands.
 const PAUSE: Duration = Duration::from_micros(100);
-/// The log is compacted when it is as long.
+/// The log is compacted when it reaches this length.
 const LOG_BYTES: u64 = 1 << 20;
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -81,7 +81,7 @@ impl Trio {
         let calls = BTreeMap::new();
         let answered = Arc::default();
         let mut trio = Self { peers, now, calls, last_call: 0, answered, longest: None };
-        // Only the first looks at the clock, so no other peer campaigns.
+        // Only the first peer's timers run, so no other peer campaigns.
         let command = encoded();
         while trio.answered.load(Ordering::Relaxed) == 0 {
             trio.now = trio.peers[0].wakes_at().expect("a timer runs");
@@ -158,7 +158,7 @@ impl Trio {
     }
 }
 
-/// How many entries a request brings.
+/// The number of entries in a request.
 fn entries(request: &Request) -> u64 {
     match request.summary() {
         oarlock_raft::simulation::RequestSummary::Append { count, .. } => count,

@@ -1,5 +1,6 @@
-//! House rules that no compiler checks: each file has its purpose on top; one place for the
-//! codec, one for `unsafe`; nothing left to be done later.
+//! Project rules that the compiler does not check: each file begins with a module comment, only
+//! listed files name the codec's library or use `unsafe`, and no reminders of unfinished work
+//! remain.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -71,7 +72,7 @@ fn no_file_contains_a_reminder_of_unfinished_work() {
     });
 }
 
-/// The other halves of the words, so that this file does not hold them.
+/// The words are split in two, so that this file does not contain them.
 fn half_of(first: &str) -> &'static str {
     match first {
         "TO" => "DO",

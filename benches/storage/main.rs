@@ -1,5 +1,5 @@
-//! Benchmarks of the storage engine beside a baseline: one write and one `fdatasync` for each batch,
-//! into a file that was filled with zeros.
+//! Benchmarks of the storage engine compared with a baseline: one write and one `fdatasync` for each batch, into a
+//! file that was filled with zeros.
 //!
 //! `cargo bench --bench storage -- [append|rotation|open|snapshot …] [--mib N] [--write] [--test]`
 //!

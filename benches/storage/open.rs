@@ -1,4 +1,5 @@
-//! Opening a long log in a fresh process, beside reading the same files with one checksum each.
+//! Opening a long log in a fresh process, compared with reading the same files with one checksum
+//! each.
 
 use std::fs::File;
 use std::io::Read;

@@ -1,4 +1,5 @@
-//! Segment rotation: the time of a batch that begins a new segment, beside an ordinary batch.
+//! Segment rotation: the time of a batch that begins a new segment, compared with an ordinary
+//! batch.
 
 use oarlock_storage::DiskOptions;
 

@@ -1,5 +1,5 @@
-//! Writing a snapshot and opening a directory that has one, beside writing and reading the same bytes
-//! as a plain file.
+//! Writing a snapshot and opening a directory that has one, compared with writing and reading the
+//! same bytes as a plain file.
 
 use std::fs::File;
 use std::io::{Read, Write};

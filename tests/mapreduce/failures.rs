@@ -1,5 +1,5 @@
-//! Jobs that fail or are stopped: nothing is lost in silence, finished work is kept while it is
-//! valid, and nothing stays behind.
+//! Jobs that fail or are stopped: no data is lost silently, finished work is kept while it is
+//! valid, and no files or processes are left behind.
 
 use std::fs;
 use std::process::Stdio;

@@ -159,8 +159,8 @@ fn a_limit_on_address_space_is_respected() {
     assert!(error.contains("long, line 1: a record of more than"), "{error}");
 }
 
-/// Checks that counting `text` with `args` draws a `warning`, which names the last of `fix`, and
-/// that `fix` gives the `fixed` result without a word.
+/// Checks that counting `text` with `args` causes a `warning` that mentions the last argument of
+/// `fix`, and that adding `fix` gives the `fixed` result without a warning.
 #[track_caller]
 pub(crate) fn check_warning_and_fix(
     text: &str,
@@ -215,7 +215,7 @@ fn keys_that_differ_only_in_spelling_are_named_and_can_be_merged() {
 
 #[test]
 fn spellings_are_also_found_among_many_keys() {
-    // The keys of digits keep the others away from the beginning of the result.
+    // The numeric keys sort first, and keep the other keys away from the beginning of the result.
     let pair = |number| format!("user{number}\nUSER{number}\n{number}\n");
     let folder = folder_with(&[("in", (0..20_000).map(pair).collect::<String>().as_bytes())]);
     let args = ["count", "--lines", "--threads", "1", "--top", "1", "in"];

@@ -1,4 +1,4 @@
-//! `oarlock mr count` on logs and tables: no record is lost or misread in silence.
+//! `oarlock mr count` on logs and tables: no record is lost or misread without a warning.
 
 use crate::inputs::{check_warning_and_fix, folder_with, printed_and_said};
 use crate::program::{printed, printed_of, refused};

@@ -1,4 +1,4 @@
-//! A node has run alone, and is then listed with two new nodes. No order of their starts splits the cluster in silence.
+//! A node has run alone, and is then listed with two new nodes. No start order may cause an unreported split brain.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

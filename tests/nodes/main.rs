@@ -170,8 +170,8 @@ fn commands_and_reads_wait_for_the_next_leader() {
         drop(cluster.nodes.remove(&leader));
         for id in &others {
             held += 1;
-            // A node that has noticed the loss of its leader does not forward the command, so the
-            // command's result is known.
+            // A node that has noticed the loss of its leader does not forward the command, so the command
+            // is known not to have taken effect.
             let deadline = Instant::now() + LONG;
             while cluster.nodes[id].raft().end_to(leader).is_some_and(|end| end.is_connected()) {
                 assert!(Instant::now() < deadline, "it never notices");

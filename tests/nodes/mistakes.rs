@@ -1,5 +1,5 @@
-//! Mistakes of a program that embeds Oarlock: no call, type or size stops a cluster for good, and
-//! each error says whether the command took effect.
+//! Mistakes of a program that embeds Oarlock: no call, type or size stops a cluster permanently,
+//! and each error says whether the command took effect.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -71,7 +71,7 @@ impl StateMachine for Texts {
     }
 }
 
-/// `Texts` whose snapshot is written while further commands are applied.
+/// `Texts` whose snapshot is written while more commands are applied.
 #[derive(Default)]
 struct Frozenly(Texts);
 

@@ -1,4 +1,4 @@
-//! Backups, restores, and a new cluster from the node that a lost majority has left.
+//! Backups, restores, and recovery of a cluster from the node that survives the loss of a majority.
 
 use std::collections::BTreeMap;
 use std::fs;

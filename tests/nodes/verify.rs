@@ -1,4 +1,4 @@
-//! Nodes compare the states of an embedder's machine, and keep one that has diverged from serving.
+//! Nodes compare the states of an embedder's state machine, and a diverged node stops serving.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use oarlock::{
 
 use crate::{Account, Change, Cluster, LONG};
 
-/// An account that takes part in comparisons. A read can change it, which no sound machine allows.
+/// An account that takes part in comparisons. A read can change it, which no correct state machine
+/// allows.
 #[derive(Default)]
 struct Compared(Cell<u64>);
 

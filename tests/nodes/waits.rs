@@ -8,7 +8,8 @@ use oarlock::{Node, ReadError};
 
 use crate::{Account, Change, Cluster, LONG};
 
-/// Waits at `node` for a balance of at least `wanted`, and calls `act` once the first look has found less.
+/// Waits at `node` for a balance of at least `wanted`, and calls `act` once the first check has found a
+/// lower balance.
 fn wait_while(
     node: &Node<Account>,
     wanted: u64,

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::{RECORD, file, oarlock};
 
-/// The folders of the releases. Each list lacks what an earlier one has.
+/// The folders of the releases. Each list has only what its release added.
 const RELEASES: [&str; 5] = ["0.1.0", "0.1.0-second", "0.2.0", "0.3.0", "0.4.0"];
 
 /// What `--help` lists of `subcommand` and of those below it: `member add`, `member add <ID=…>`,

@@ -1,4 +1,4 @@
-//! A connection to a node that gives the answers as they are on the wire.
+//! A connection to a node that returns replies in their wire format.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -30,7 +30,7 @@ impl Connection {
         answer
     }
 
-    /// Reads one value with all that is in it.
+    /// Reads one value, including all nested values.
     fn read_value(&mut self, answer: &mut Vec<u8>) {
         let from = answer.len();
         self.0.read_until(b'\n', answer).expect("an answer in time");

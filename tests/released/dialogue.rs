@@ -1,5 +1,5 @@
-//! Holds a dialogue with the program: compares what clients and tools get now with what they got when
-//! the program was released.
+//! Runs a recorded dialogue against the program, and compares what clients and tools get now with
+//! what they got from the release.
 
 use std::fs;
 use std::net::TcpStream;
@@ -102,13 +102,14 @@ impl Session<'_> {
     }
 }
 
-/// Holds the dialogue in the file `path` with the `nth` node of `cluster`.
+/// Runs the dialogue in the file `path` against the `nth` node of `cluster`.
 #[track_caller]
 pub(crate) fn hold(path: &Path, cluster: &Cluster, nth: u16) {
     hold_at(path, Some(cluster.first_port + nth));
 }
 
-/// Holds a dialogue with the node at `port`, or without a node. In a recording, fills in its gaps.
+/// Runs a dialogue against the node at `port`, or without a node. When recording, fills in the
+/// missing replies.
 #[track_caller]
 fn hold_at(path: &Path, port: Option<u16>) {
     hold_with_variables(path, port, &[]);

@@ -1,4 +1,4 @@
-//! Directories that a release wrote: every key is there, at every node, and the cluster goes on.
+//! Directories that a release wrote: every key is present at every node, and the cluster keeps working.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ pub(crate) fn unpack(name: &str, dir: &Path) -> PathBuf {
     dir.join(Path::new(name).file_name().expect("a name"))
 }
 
-/// Starts a cluster on the directories twice, and holds the dialogue `contents` with every node.
+/// Starts a cluster on the directories twice, and runs the dialogue `contents` against every node.
 fn check(name: &str, contents: &str) {
     check_nodes(name, contents, 3);
 }
@@ -136,8 +136,8 @@ fn a_slot_move_that_0_4_0_began_under_maxmemory_finishes_without_eviction() {
     check("0.4.0/shares", "0.4.0/shares.txt");
 }
 
-/// Restores the archive of 0.3.0, and holds the dialogue `contents` with the new node. `moment` names the file
-/// that has the value of `--until`.
+/// Restores the archive of 0.3.0, and runs the dialogue `contents` against the new node. `moment` names the file that
+/// has the value of `--until`.
 fn check_restored(moment: Option<&str>, contents: &str) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let unpacked = unpack("0.3.0/archive", dir.path());
@@ -205,7 +205,7 @@ fn the_tools_read_the_bucket_of_0_4_0() {
     dialogue::hold_with_variables(&file("0.4.0/bucket-tools.txt"), None, &variables);
 }
 
-/// One of three directories is lost before the new version has ever run: a new node takes its place, and all is there.
+/// One of three directories is lost before the new version has ever run: a new node replaces it, and no data is lost.
 #[test]
 fn a_directory_that_is_lost_before_the_first_start_is_replaced() {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -219,8 +219,8 @@ fn a_directory_that_is_lost_before_the_first_start_is_replaced() {
     assert!(dir.join("node-4").exists(), "no new node");
 }
 
-/// Two of three directories are lost: the two nodes do not bootstrap an empty cluster beside the
-/// remaining directory.
+/// Two of three directories are lost: the two nodes do not bootstrap an empty cluster while the third directory
+/// survives.
 #[test]
 fn nodes_without_directories_do_not_bootstrap_while_a_released_directory_survives() {
     let dir = tempfile::tempdir().expect("a temporary directory");

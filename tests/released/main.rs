@@ -1,5 +1,6 @@
-//! Released behaviour stays: the command line, the answers to Redis clients, the directories and the public API of
-//! each release, held against the program and the library of this tree. `README.md` here tells how to add to it.
+//! Compatibility tests: the command line, the replies to Redis clients, the directories and the public API of each
+//! release are checked against the current program and library. `README.md` in this folder explains how to add a
+//! release.
 
 mod api;
 mod bucket;
@@ -13,7 +14,7 @@ mod steps;
 
 use std::path::PathBuf;
 
-/// Names the program of a release: the tests then run that program, and write down what the files lack.
+/// Names the program of a release. The tests then run that program, and record the results that the files lack.
 const RECORD: &str = "OARLOCK_RECORD";
 
 /// The program under test, or the one to be recorded.

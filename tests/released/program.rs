@@ -10,12 +10,12 @@ use oarlock_processes::{
     Addrs, Process, Program, Serve, cluster_args, consecutive_ports, wait_for,
 };
 
-/// Holds one message for each cluster that runs, and has room for one cluster per core. Each answer is
-/// compared, and nodes that get no processor for seconds answer with time-outs.
+/// A semaphore that allows one running cluster per core: the channel holds one message for each. Every
+/// reply is compared, and nodes that get no processor for seconds would reply with time-outs.
 static RUNNING: LazyLock<(Sender<()>, Receiver<()>)> =
     LazyLock::new(|| bounded(available_parallelism().map_or(1, usize::from)));
 
-/// The right to run one cluster.
+/// A permit to run one cluster.
 pub(crate) struct Turn(());
 
 impl Turn {

@@ -1,4 +1,5 @@
-//! The text of a dialogue: its steps, and what each of them must get. `README.md` has the format.
+//! The text of a dialogue: its steps, and the expected result of each. `README.md` describes the
+//! format.
 
 /// Stands for an answer that is yet to be recorded.
 const UNRECORDED: &str = "...";
@@ -21,17 +22,18 @@ pub(crate) enum Action<'a> {
     Nothing,
 }
 
-/// One line of a dialogue, with the lines that say what it must get.
+/// One line of a dialogue, with the lines that give its expected result.
 pub(crate) struct Step<'a> {
     pub(crate) line_number: usize,
     pub(crate) line: &'a str,
     pub(crate) action: Action<'a>,
-    /// Whether the step waits for a state: it is repeated until it gets what it must.
+    /// Whether the step waits for a state, in which case it is repeated until it gets the expected
+    /// result.
     pub(crate) waits: bool,
     pub(crate) expected: Vec<&'a str>,
 }
 
-/// What a step has got.
+/// The actual result of a step.
 pub(crate) enum Outcome {
     Nothing,
     /// The bytes on the wire.
@@ -90,7 +92,7 @@ impl Step<'_> {
 }
 
 impl Outcome {
-    /// The lines by which a dialogue expects this outcome.
+    /// This outcome, written as the expected lines of a dialogue.
     pub(crate) fn lines(&self) -> Vec<String> {
         match self {
             Self::Nothing => Vec::new(),

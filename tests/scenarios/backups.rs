@@ -44,7 +44,7 @@ fn a_backup_is_a_consistent_prefix_with_every_write_acknowledged_before_it() {
         over.store(true, Ordering::SeqCst);
         before
     });
-    // It is no node's directory, and not overwritten.
+    // A backup cannot be used as a node's directory, and a second backup does not overwrite it.
     let error = run_err(&["backup", &place(1), "--addr", &nodes.client_addr(1)]);
     assert!(error.contains("is there already"), "{error}");
     let mut args = nodes.serve_args(1);
@@ -94,7 +94,7 @@ fn a_backup_that_was_killed_or_is_late_blocks_nothing_and_one_without_a_group_is
     let error = run_err(&[&command[..], &["--timeout", "0s"]].concat());
     assert!(error.contains("time limit of 0s"), "{error}");
 
-    // This one has the node's state pinned when it is killed, unless it is very fast.
+    // Unless this backup is very fast, it is killed while it has the node's state pinned.
     let mut killed = oarlock(command).spawn().unwrap();
     let data = nodes.path().join("backup.incomplete/data");
     while !data.exists() && killed.try_wait().unwrap().is_none() {
@@ -116,7 +116,7 @@ fn a_backup_that_was_killed_or_is_late_blocks_nothing_and_one_without_a_group_is
     }
 }
 
-/// The paths in the lines of node `id`'s log that tell of a scheduled backup.
+/// The paths of the scheduled backups that the log of node `id` mentions.
 fn made_by(nodes: &Nodes, id: usize) -> Vec<String> {
     let log = fs::read_to_string(nodes.log_of(id)).unwrap();
     let path =
@@ -264,7 +264,7 @@ fn two_machines_have_each_backup_and_another_is_made_when_one_of_them_loses_it()
 
     nodes.kill(2);
     wait_for_holders(&[1, 3]);
-    // The others know its address for clients only if it has led.
+    // The other nodes know this node's client address only if it has been the leader.
     let hints = [nodes.client_addr(2), nodes.peer_addr(2)].map(|it| format!("Node 2 is at {it}."));
     wait_for("its address", || {
         let shown = String::from_utf8(run(&["health", "--addr", &addr]).stdout).unwrap();

@@ -33,7 +33,7 @@ impl Tracker {
         self.pushes.try_iter().flat_map(|push| push.data).collect()
     }
 
-    /// Waits with a command for which the node does not catch up.
+    /// Polls with a command that does not make the node catch up with the leader first.
     fn next_invalidation(&mut self) -> Value {
         wait_for("an invalidation", || self.invalidations_before("ECHO x").pop())
     }

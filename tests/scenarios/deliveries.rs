@@ -13,8 +13,8 @@ use crate::support::processes::{Nodes, info_number, wait_for};
 const WORKERS: usize = 16;
 const RESTARTS: usize = 4;
 
-/// A delivery may be confirmed just before each kill of a run. Then the run proves nothing, and is
-/// followed by another, up to this many.
+/// Every delivery may happen to be confirmed just before each kill. Such a run proves nothing, so it
+/// is repeated, at most this many times.
 const RUNS_MAX: usize = 10;
 
 /// The producer pushes this many jobs at a time, and the workers take as many between two restarts.
@@ -74,25 +74,25 @@ impl Drop for EndOnDrop<'_> {
 
 /// Whether the list is empty and no element can return to it.
 fn is_drained(connection: &mut redis::Connection) -> Option<bool> {
-    // `INFO` shows what the node has applied, so it stands between two linearizable reads.
+    // `INFO` shows only what the node has applied, so it is sent between two linearizable reads.
     let len_before: usize = connection.llen("jobs").ok()?;
     let pending = info_number(connection, "pending_deliveries")?;
     let len_after: usize = connection.llen("jobs").ok()?;
     Some(len_before == 0 && pending == 0 && len_after == 0)
 }
 
-/// What has become of the jobs.
+/// The outcome of a run: which jobs were lost or redelivered.
 struct Outcome {
-    /// The acknowledged jobs that no worker has got.
+    /// The acknowledged jobs that no worker has received.
     lost: Vec<u64>,
-    /// How many jobs came again.
+    /// How many jobs were redelivered.
     repeated: usize,
     /// How many jobs the store has put back into the list, because no node confirmed their delivery.
     returned: u64,
 }
 
-/// Ends the workers' node by `stop` several times, first as the leader. Each time it has just had
-/// deliveries that were not confirmed.
+/// Stops the workers' node with `stop` several times, the first time while it is the leader. Each
+/// stop comes just after the node had unconfirmed deliveries.
 fn work_through_restarts(stop: fn(&mut Nodes, usize)) -> Outcome {
     let mut nodes = Nodes::start();
     let first_leader = nodes.leadership();

@@ -14,7 +14,7 @@ use crate::support::processes::{Nodes, PATIENCE, Start, is_simulated, wait_for};
 
 const LATE_MAX: Duration = Duration::from_secs(1);
 
-/// A write and a read that take longer than this have met an outage, which does not count as lateness.
+/// If a write and a read take longer than this, they ran into an outage, which does not count as late expiry.
 const OUTAGE_MIN: Duration = Duration::from_millis(100);
 
 fn number_from(variable: &str) -> Option<u64> {
@@ -58,7 +58,7 @@ fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() ->
         let answers = clerk.execute_until(gets, began + PATIENCE).unwrap();
         let answered = Instant::now();
         if keys.iter().any(|key| !key.is_gone && began > key.latest + key.outages + LATE_MAX / 2) {
-            // A disk that stalls is an outage, too, but only a write notices it.
+            // A stalled disk is also an outage, but only a write detects it.
             clerk.put("probe", "");
         }
         let took = began.elapsed();
@@ -85,8 +85,8 @@ fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() ->
     println!("{count} keys; the latest was seen {latest:?} after its time, outages included");
 }
 
-/// Takes a lock again and again, and releases it or lets it expire. Returns each fencing number, and from when until when
-/// it was held.
+/// Repeatedly acquires a lock, and releases it or lets it expire. Returns each fencing number with the interval in
+/// which the lock was held.
 fn hold_lock(mut clerk: Clerk, is_over: impl Fn() -> bool) -> Vec<(u64, Instant, Instant)> {
     let mut held = Vec::new();
     while !is_over() {

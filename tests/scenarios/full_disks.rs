@@ -270,7 +270,7 @@ fn fill_and_free_disks() {
     let (disks, mut nodes) = Disks::with_nodes();
     let seen = Seen::default();
     std::thread::scope(|scope| {
-        // Whatever fails here, the writers must end.
+        // The writers must be stopped even if something fails here.
         let _stop = StopAtEnd(&seen.stop);
         for writer in 0..WRITERS {
             let (nodes, seen) = (&nodes, &seen);
@@ -283,7 +283,7 @@ fn fill_and_free_disks() {
         eprintln!("{} writes, {} refused on the way", seen.acknowledged(), seen.refused());
         let cycles =
             std::env::var("OARLOCK_FULL_CYCLES").map_or(2, |n| n.parse().expect("a number"));
-        // With this key the leader appends ticks, which full disks refuse.
+        // Because of this key the leader appends tick entries, which full disks reject.
         wait_for("a write", || nodes.redis(1).set_ex::<_, _, ()>("lease", "1", 100_000).ok());
         for cycle in 1..=cycles {
             fill_up(&disks, &nodes, &seen);
@@ -395,7 +395,7 @@ fn fill_disks_with_queue_and_drain_it() {
         String::from_utf8_lossy(&health.stdout).contains("disk_limit_near").then_some(())
     });
 
-    // Workers that try each job again write the data several times before it shrinks.
+    // Workers that retry each job rewrite the data several times before the queue shrinks.
     for _ in 0..5 * pushed {
         let _: Vec<u8> = redis.rpoplpush("jobs", "jobs").unwrap();
         let () = redis.hset("unacked", "tag", &job).unwrap();

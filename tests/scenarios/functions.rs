@@ -73,7 +73,7 @@ fn all_libraries_that_have_loaded_are_restored_and_their_steps_have_a_limit() {
     redis::cmd("FUNCTION").arg("RESTORE").arg(&dump).exec(redis).unwrap();
     assert_eq!(query(redis, "FUNCTION DUMP"), Ok(dump));
 
-    // The cache makes these loads quick, but their steps count.
+    // The cache makes these loads fast, but their steps are still charged.
     let mut transaction = redis::pipe();
     for _ in 0..600 {
         transaction.atomic().cmd("FUNCTION").arg("RESTORE").arg(&dump_of_first).arg("FLUSH");

@@ -78,7 +78,8 @@ fn scan_keys(redis: &mut Connection, options: &str) -> Vec<String> {
     }
 }
 
-/// Makes the log of the group that owns `a` longer by `entries`, and gives `a` 1000 s to live.
+/// Appends `entries` entries to the log of the group that owns `a`, and gives `a` a time to live of
+/// 1000 s.
 fn lengthen_log(redis: &mut Connection, entries: usize) {
     for _ in 0..entries {
         execute(redis, "SET a 1 EX 1000");
@@ -217,7 +218,7 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     assert_fails_at(nodes, 1, "group remove 1", "stays");
     assert_fails_at(nodes, 1, "group move 5 9", "group 9 is not in the cluster");
 
-    // There is database 0 only.
+    // Only database 0 is available.
     assert_refused(in_database_3, "GET a", "database 0 only");
     assert_refused(redis, "MOVE a 1", "database 0 only");
     assert_refused(redis, "SELECT 1", "database 0 only");
@@ -238,7 +239,7 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     execute(redis, "FLUSHALL");
     assert_eq!(query(redis, "DBSIZE"), Ok(0));
 
-    // A script that `EVAL` has cached in one group follows its hash to another.
+    // A script that `EVAL` has cached in one group can be called by its hash in another group.
     let seven = "bc70ae583496ef68242126e5f723b4224435af02";
     assert_refused(redis, &format!("EVALSHA {seven} 1 b"), "No matching script");
     execute(redis, "EVAL return(7) 1 a");
@@ -264,7 +265,8 @@ fn expiry_watches_and_fencing_numbers_stay_correct_across_a_move() {
     let watcher = &mut nodes.redis(1);
     let other = &mut nodes.redis(2);
 
-    // The new group's log will be shorter, so its indexes alone would be lower fencing numbers.
+    // The new group's log will be shorter, so fencing numbers taken only from its indexes would
+    // decrease.
     lengthen_log(watcher, 200);
     execute(watcher, "SET {a}short 1 PX 3000");
     execute(watcher, "WATCH {a}w");

@@ -67,7 +67,7 @@ fn a_deleted_user_gets_nothing_at_a_node_that_is_cut_off_from_the_first_group() 
     execute(&mut admin, "ACL DELUSER app");
     assert!(app.incr::<_, _, u64>(OF_SECOND, 1).is_err());
 
-    // The node still serves the other group, and asks that one for the users.
+    // The node still serves the other group, and reads the users from that group.
     wait_for("the node serves", || other.get::<_, u64>(OF_SECOND).ok());
     wait_for("the node knows", || {
         let error = query::<()>(&mut nodes.redis(roles.follower), "AUTH app a").err()?;
@@ -178,7 +178,7 @@ fn a_node_that_waits_for_its_first_snapshot_serves_its_workers_and_is_not_ready(
     execute(&mut nodes.redis(leader), "SET raised yes");
     nodes.kill(behind);
 
-    // The others keep no entries for the node once they have been restarted.
+    // After their restart, the other nodes no longer retain log entries for this node.
     let mut producer = nodes.redis(leader);
     for key in 0..8 {
         let () = producer.set(key, vec![b'x'; 64 << 10]).unwrap();

@@ -1,4 +1,4 @@
-//! A write that its client has given up does not land after that client's later writes.
+//! A write that its client has abandoned is not executed after that client's later writes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use redis::Commands as _;
 use crate::links::Links;
 use crate::support::processes::{Nodes, wait_for};
 
-/// Longer than the pauses and silences that a node lets pass.
+/// Longer than the process pauses and network silences that a node tolerates.
 const OUTAGE: Duration = Duration::from_secs(4);
 
 fn write_until_answered(nodes: &Nodes, id: usize, key: &str, value: &str) {
@@ -54,7 +54,8 @@ fn a_long_pipeline_behind_a_blocked_pop_is_executed_only_if_its_client_still_wai
     let [mut leaving, staying] =
         [(); 2].map(|()| TcpStream::connect(nodes.client_addr(leader)).unwrap());
 
-    // The kernel keeps most of the bytes at the client, with the end behind them.
+    // Most of the bytes stay in the client's socket buffer, and the end of the stream is queued
+    // behind them.
     leaving.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
     _ = leaving.write_all(pipeline("left").as_bytes());
     drop(leaving);

@@ -1,5 +1,5 @@
-//! Nodes of mixed levels. A node with `--hold-level 1` stands for one of an earlier release;
-//! `oarlock-chaos upgrade` runs the real one.
+//! Clusters with mixed feature levels. A node with `--hold-level 1` simulates an earlier release;
+//! `oarlock-chaos upgrade` runs the real release.
 
 use oarlock::kvserver::{Level, Op, Request};
 use oarlock::raft::EntryKind;
@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::support::processes::{Nodes, Start, run_err, run_ok, wait_for};
 
-/// A wrapper for a node's command line that adds the hold.
+/// A wrapper for a node's command line that makes the node hold back the feature level.
 fn holding() -> Vec<String> {
     ["sh", "-c", r#"exec "$0" "$@" --hold-level 1"#].map(str::to_owned).to_vec()
 }
@@ -53,7 +53,8 @@ fn one_node_holds_back_the_feature_level_of_all_groups_until_its_hold_is_removed
 fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level() {
     let mut nodes = Nodes::start();
     let addr = nodes.client_addr(1);
-    // The very first command may meet no leader yet, but never a lower level.
+    // The first command may fail because there is no leader yet, but never because the feature
+    // level is too low.
     wait_for("a leader", || match config_set(&nodes, 1) {
         Err(error) if matches!(error.code(), Some("CLUSTERDOWN" | "UNKNOWNRESULT")) => None,
         result => Some(result),

@@ -1,10 +1,10 @@
 //! The usual cluster behind proxies, which cut or slow the link between two nodes.
 //!
-//! A node listens on [`NODE_HOST`], and a proxy of the test listens at its peer address. The proxy
-//! reads the dialer's id and the lane from the hello, so the nodes must have no secret. Clients and
-//! tools reach the nodes directly.
+//! A node listens on [`NODE_HOST`], and a proxy of the test listens at its peer address. The proxy reads the
+//! connecting node's id and the lane from the hello message, so the nodes must have no secret. Clients and tools
+//! reach the nodes directly.
 //!
-//! Bytes that are held back arrive when the link is mended, as TCP's retransmissions would.
+//! Bytes that are held back arrive when the link is healed, as TCP's retransmissions would.
 
 use std::collections::HashMap;
 use std::io::{self, Read as _};
@@ -49,7 +49,7 @@ impl Links {
         (nodes, links)
     }
 
-    /// Puts a proxy before node `id`. A node that joins or moves needs one before it starts.
+    /// Puts a proxy in front of node `id`. A node that joins or moves needs one before it starts.
     pub(crate) fn add_proxy(&mut self, nodes: &Nodes, id: usize) {
         let address: SocketAddr = nodes.peer_addr(id).parse().expect("a numeric address");
         let target = SocketAddr::new(NODE_HOST, address.port());
@@ -107,7 +107,7 @@ impl Flows {
         Arc::clone(self.0.lock().entry((from, to, lane)).or_default())
     }
 
-    /// Reads the hello of a connection to node `to`, which names the dialer and the lane.
+    /// Reads the hello message of a connection to node `to`, which names the connecting node and the lane.
     fn route(&self, mut dialer: &TcpStream, to: usize) -> io::Result<Route> {
         let mut hello = [0; HELLO_LEN];
         dialer.read_exact(&mut hello)?;

@@ -8,7 +8,7 @@ use redis::{Commands as _, Connection, Pipeline};
 use crate::groups::wait_for_keys_per_group;
 use crate::support::processes::{Nodes, info_number, run_ok, wait_for};
 
-/// Increments its key, and takes longer than the trial of a command.
+/// Increments its key, and does more work than the fast attempt at a command allows.
 const LONG_SCRIPT: &str = "local n = redis.call('incr', KEYS[1]) for i = 1, 300000 do end return n";
 
 const ROUNDS: usize = 2;
@@ -24,7 +24,7 @@ fn add_large_commands(pipeline: &mut Pipeline, large: &str) {
     }
 }
 
-/// A transaction that increments `counter` twice, and takes longer than its trial.
+/// A transaction that increments `counter` twice, and does more work than its fast attempt allows.
 fn long_transaction(counter: &str) -> Pipeline {
     let mut transaction = redis::pipe();
     add_long_script(transaction.atomic().incr(counter, 1), counter);

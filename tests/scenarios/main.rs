@@ -7,18 +7,18 @@
 //! - `caching`: clients that cache values, while leaders die and slots move.
 //! - `clients`: what Redis clients and the program's own commands see, at any node.
 //! - `crashes`: `kill -9` of one node or all, with a writer that counts acknowledged writes.
-//! - `deliveries`: workers that block at a node which is killed, or restarted in order.
+//! - `deliveries`: workers that block at a node which is killed, or restarted gracefully.
 //! - `discovery`: nodes with `--members`, and settings from a file or the environment.
 //! - `expiry`: keys and locks that expire while leaders are killed and clocks are wrong.
 //! - `failing_disks`: a sync that fails, and a log that is damaged.
 //! - `full_disks`: file systems of 64 MiB that fill up under load, and are freed again.
 //! - `functions`: libraries in new groups and in dumps.
-//! - `gateways`: clients that notice no failure, the rights of a gateway, and a balancer in its place.
+//! - `gateways`: clients that notice no failure, the permissions of a gateway, and a balancer in its place.
 //! - `groups`: several groups, and slots that move between them.
 //! - `health`: `oarlock health`, the HTTP address, the console, the slow log, and the alert rules.
 //! - `lagging`: a node that is cut off from one of several groups, or waits for a snapshot.
 //! - `late_writes`: writes that a pause or a cut link has held back.
-//! - `levels`: a node holds the level back, and the cluster rises when it lets go.
+//! - `levels`: a node holds the feature level back, and the level rises when the hold is removed.
 //! - `links`: the usual cluster behind proxies, which cut or slow the link between two nodes.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
 //! - `long_commands`: large and long commands of several clients, which share entries of the log.
@@ -29,7 +29,7 @@
 //! - `room`: a store that has reached its memory limit.
 //! - `saving`: `SAVE`, and the RDB file of `redis-cli --rdb`.
 //! - `sentinels`: the named master and its changes, and the Sentinel address.
-//! - `verify`: `oarlock verify`, replicas that differ, and files that rot.
+//! - `verify`: `oarlock verify`, replicas that differ, and corrupt files.
 
 mod backups;
 mod caching;

@@ -58,7 +58,7 @@ fn a_broken_node_is_replaced_by_a_new_one_and_nothing_acknowledged_is_lost() {
     let code = run(&strs(&args(&nodes, 2))).status.code();
     assert_eq!(code, Some(3), "it need not be started again");
 
-    // A writer goes on all the while.
+    // A client keeps writing throughout.
     let over = AtomicBool::new(false);
     let (four, written) = std::thread::scope(|scope| {
         let mut connection = nodes.redis(1);
@@ -189,8 +189,8 @@ fn a_survivor_of_a_lost_cluster_starts_a_new_cluster_with_all_its_data() {
     assert_eq!(after, "1");
 }
 
-/// `docs/operate/deployment.md` advises to start nodes this way, so that an unmounted disk does not
-/// lead to a new node with an old id.
+/// `docs/operate/deployment.md` recommends starting nodes this way, so that an unmounted disk does
+/// not produce a new node with an old id.
 #[virtual_time::test]
 fn initial_nodes_can_restart_with_join_but_not_without_their_directories() {
     let mut nodes = Nodes::start();

@@ -1,4 +1,4 @@
-//! Going back to any moment, as `docs/operate/backups.md` describes it.
+//! Point-in-time recovery, as `docs/operate/backups.md` describes it.
 
 use std::cell::Cell;
 use std::fs;
@@ -27,7 +27,7 @@ use crate::support::processes::{
 /// The simulated host of a tool whose clock is wrong.
 const TOOL_HOST: Host = Host::new(u8::MAX);
 
-/// Three nodes that share the returned directory, once that has their first backup.
+/// Starts three nodes that share the returned backup directory, and waits for their first backup.
 fn archiving_nodes() -> (Nodes, String) {
     let dir = tempfile::tempdir().unwrap();
     let backup_dir = dir.path().join("backups").display().to_string();
@@ -94,7 +94,7 @@ fn point_in_time_recovery_has_exactly_the_writes_acknowledged_by_then_across_lea
     let leader = nodes.leader();
     let addr = nodes.client_addr(leader % 3 + 1);
 
-    // The key N is written between the moments N - 1 and N.
+    // Key N is written between the recorded times N - 1 and N.
     let is_over = Arc::new(AtomicBool::new(false));
     let writer = std::thread::spawn({
         let mut redis = redis_at(&addr);
@@ -158,7 +158,7 @@ fn a_lost_archive_is_a_finding_and_gets_a_new_backup_and_its_time_is_refused() {
     redis.set::<_, _, ()>("key", "v").unwrap();
     let lost_moment = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
 
-    // A node writes its last archived entry and all later ones again, so one that is behind would leave no gap.
+    // A node archives its last archived entry and all later ones again, so a lagging node would leave no gap.
     redis.set::<_, _, ()>("key", "marker").unwrap();
     let archive =
         fs::read_dir(&backup_dir).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
@@ -262,7 +262,7 @@ fn an_incomplete_restore_source_is_not_accepted_as_complete() {
     assert!(said.contains("no archived log was read"), "{said}");
 }
 
-/// The folder of `group` in the archive on the `backup_dir`.
+/// The folder of `group` in the archive in `backup_dir`.
 fn archived(backup_dir: &str, group: u64) -> PathBuf {
     let paths = fs::read_dir(backup_dir).unwrap().map(|entry| entry.unwrap().path());
     paths.min().unwrap().join(format!("group-{group}"))
@@ -292,7 +292,7 @@ impl<F: Fn(String)> Observer for OnProgress<F> {
 #[virtual_time::test]
 fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
     let (mut nodes, backup_dir) = archiving_nodes();
-    // So far the backup alone may have all entries, and a cut would lose none.
+    // At this point the backup alone may contain all entries, so truncating the archive would lose none.
     wait_until_restorable(&backup_dir);
     (1..=3).for_each(|id| nodes.kill(id));
     let files = files_in(&archived(&backup_dir, 1));

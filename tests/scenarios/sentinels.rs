@@ -1,4 +1,5 @@
-//! The named master and its changes, and the Sentinel address. The dialogues are those of real clients.
+//! The named master, its failovers, and the Sentinel address. The command sequences are those of real
+//! clients.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -158,7 +159,7 @@ fn an_outgoing_master_does_nothing_for_clients_that_leave_and_serves_those_that_
     send(&mut go_redis, "INCR abandoned");
     drop(go_redis);
     execute(&mut observer, "RPUSH jobs job");
-    // On a machine that stalls, the write may rightly have been executed.
+    // If the machine stalls, the write may legitimately have been executed.
     let was_quick = asked.elapsed().as_millis() < 400;
 
     let job: Vec<String> = from_redis_value(worker.recv_response().unwrap()).unwrap();

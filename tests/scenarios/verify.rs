@@ -1,4 +1,5 @@
-//! Replicas that differ and files that rot are found, named, and cured as `oarlock health` says.
+//! Diverged replicas and corrupt files are detected, reported, and fixed with the commands that
+//! `oarlock health` suggests.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -33,7 +34,8 @@ fn critical_finding(nodes: &Nodes, id: usize, kind: &str) -> Value {
     finding
 }
 
-/// Starts a new node, and types the command of `finding` with its addresses. Returns the new node.
+/// Starts a new node, and runs the command that `finding` suggests with that node's addresses. Returns
+/// the new node.
 fn apply_fix(nodes: &mut Nodes, healthy: usize, finding: &Value) -> usize {
     nodes.join_by(healthy);
     let new = nodes.start_joining();
@@ -45,7 +47,7 @@ fn apply_fix(nodes: &mut Nodes, healthy: usize, finding: &Value) -> usize {
     new
 }
 
-/// What a backup of node `id` says when it fails, as it must.
+/// Runs a backup of node `id`, which must fail, and returns its error message.
 fn failed_backup(nodes: &Nodes, id: usize) -> String {
     let mut backup = oarlock(["backup", "copy", "--addr", &nodes.client_addr(id)]);
     let backup = backup.current_dir(nodes.path()).output().unwrap();

@@ -1,4 +1,5 @@
-//! The group of a directory of backups reads them if it may read that directory. No other user does.
+//! The Unix group of a backup directory can read the backups if it can read that directory. Other users
+//! cannot.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
@@ -29,7 +30,8 @@ fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-/// `path` and all below it, each with its group and with the rights of that group and of other users.
+/// `path` and everything below it, each with its group and with the permissions of that group and of
+/// other users.
 fn rights_in(path: &Path) -> Vec<(PathBuf, u32, u32)> {
     let Ok(metadata) = path.symlink_metadata() else { return Vec::new() };
     let below = fs::read_dir(path).into_iter().flatten().flatten();
@@ -38,7 +40,7 @@ fn rights_in(path: &Path) -> Vec<(PathBuf, u32, u32)> {
     rights
 }
 
-/// Whether `group` may read `path` and all below it, and no further right is given.
+/// Whether `group` may read `path` and everything below it, and no additional permission is granted.
 fn is_read_by(group: u32, path: &Path) -> bool {
     rights_in(path).iter().all(|(path, found, rights)| {
         *found == group && *rights == if path.is_dir() { 0o50 } else { 0o40 }
@@ -90,7 +92,7 @@ impl Site {
         wait_for("a write", || redis_at(self.addrs.client).set::<_, _, ()>("k", "v").ok());
     }
 
-    /// Starts the node as [`NODE_USER`], who may not reach the program where it was built.
+    /// Starts the node as [`NODE_USER`], who may lack access to the program in its build directory.
     fn start_as_other_user(&mut self, flags: &[&str]) {
         let copy = self.dir.path().join("oarlock");
         let mut copying = std::process::Command::new("install");
@@ -101,7 +103,8 @@ impl Site {
         self.start(&Program::new(copy).through(setpriv), flags);
     }
 
-    /// Waits for so many backups and for a file in the archive, stops the node, and returns their paths.
+    /// Waits for the given number of backups and for a file in the archive, stops the node, and returns
+    /// their paths.
     fn stop_after(&mut self, backups: usize) -> Vec<PathBuf> {
         let mut node = self.node.take().unwrap();
         wait_for("the backups", || {
@@ -142,7 +145,7 @@ fn private_backups_open_to_the_group_once_the_directory_does() {
     let old = site.stop_after(1);
     assert!(old.iter().all(|path| is_private(path)), "{:?}", rights_in(&site.backup_dir()));
 
-    // Neither a file of the operator's nor the target of a link is the node's to open.
+    // The node must not change the permissions of an operator's own file or of the target of a link.
     let foreign = site.backup_dir().join("notes");
     fs::write(&foreign, "").unwrap();
     set_mode(&foreign, 0o600);
@@ -154,7 +157,7 @@ fn private_backups_open_to_the_group_once_the_directory_does() {
     wait_for("the group reads the old backups", || {
         old.iter().all(|path| is_read_by(site.group(), path)).then_some(())
     });
-    // The node ends only after it has gone through the whole directory.
+    // The node exits only after it has processed the whole directory.
     site.stop_after(1);
     assert!(is_private(&foreign));
 }

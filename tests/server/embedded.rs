@@ -242,7 +242,7 @@ fn a_backup_that_is_under_way_at_the_shutdown_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let backups = tempfile::tempdir().unwrap();
 
-    // The verifier makes the file `gate`, and approves of the backup once that file is gone.
+    // The verifier creates the file `gate`, and accepts the backup once that file has been removed.
     let gate = dir.path().join("gate");
     let script =
         format!("#!/bin/sh\n: >{0}\nwhile [ -e {0} ]; do sleep 0.1; done\n", gate.display());

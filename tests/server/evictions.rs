@@ -30,7 +30,8 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
             if let Some(value) = query::<Option<String>>(redis, "GET hot").unwrap() {
                 assert_eq!(value, "stays");
             } else {
-                // Its slot stays in group 1, and a new leader of that knows nothing of the reads.
+                // The key's slot stays in group 1, and a new leader of that group knows nothing about the earlier
+                // reads.
                 let term_of_write = mem::replace(&mut term, nodes.leadership().term);
                 assert!(term > term_of_write, "round {round} has evicted the key that is read");
                 let () = redis.set("hot", "stays").unwrap();
@@ -46,7 +47,7 @@ fn eviction_keeps_the_limit_and_the_keys_that_are_read_and_all_replicas_agree() 
     assert!(info_number(redis, "evicted_keys") > Some(1500));
     assert!(query::<u64>(redis, "DBSIZE").unwrap() > 350);
 
-    // A replay has no reads to go by.
+    // A replay of the log has no information about reads.
     nodes.kill(follower);
     nodes.start_node(follower);
     wait_for("the node serves", || query::<()>(&mut nodes.redis(follower), "DBSIZE").ok());

@@ -19,7 +19,7 @@ const INPUTS: usize = 2000;
 /// allocate gigabytes.
 const RESIDENT_KIB_MAX: u64 = 300 << 10;
 
-/// The first message that a real dialer sends.
+/// The first message that a real node sends on a new connection.
 fn hello(options: impl FnOnce(String) -> EndOptions) -> Vec<u8> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

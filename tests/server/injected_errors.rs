@@ -180,7 +180,7 @@ fn last_index(dir: &Path) -> u64 {
     indexes.flatten().max().expect("a segment says what is before it")
 }
 
-/// What became of the node.
+/// The outcome of an injection for the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     DidNotStart,

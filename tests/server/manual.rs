@@ -1,4 +1,4 @@
-//! Types the `console` blocks of the manual, and compares what they print.
+//! Runs the commands in the manual's `console` blocks, and compares their output with the manual.
 //!
 //! Each page gets a new `oarlock cluster` in a network of its own, so its ports are those of the page. `…` stands for any
 //! text, or alone on a line for any lines. A block that needs other machines or a failure, or whose output depends on timing, is fenced
@@ -49,7 +49,8 @@ fn blocks_of(page: &str) -> Vec<Block> {
     page.split("```console\n").skip(1).map(read).collect()
 }
 
-/// A reader waits for a gateway to listen, and sees what a client in the background prints after the next command.
+/// Like a person who follows the page, the test waits for a gateway to listen, and collects the output of a background
+/// client after the next command.
 fn script_for(blocks: &[Block]) -> String {
     let mut script = PRELUDE.to_owned();
     for block in blocks {
@@ -127,7 +128,7 @@ fn the_examples_print_what_the_pages_show() {
         let printed = run(&script_for(&blocks), &page);
         for (block, printed) in blocks.iter().zip(printed.split(END_OF_BLOCK)) {
             block_count += 1;
-            // A line of its own may also stand for no line.
+            // An ellipsis on a line of its own also matches zero lines.
             let written = block.output.join("\n").replace("\n…\n", "\n…");
             if !fits(&written, printed.trim_end()) {
                 let commands = block.commands.join("\n");

@@ -1,4 +1,4 @@
-//! A node knows its memory, and survives a command that makes more values than that holds.
+//! A node detects its memory limit, and survives a command that creates more data than fits in it.
 
 use std::process::Command;
 

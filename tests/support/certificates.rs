@@ -1,4 +1,4 @@
-//! Authorities and certificates in files.
+//! Certificate authorities and certificates, written to files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ fn save(dir: &Path, name: &str, text: &str) -> String {
 }
 
 impl Authority {
-    /// An authority whose files are in the new directory `name` in `dir`.
+    /// A certificate authority whose files are in the new directory `name` in `dir`.
     pub(crate) fn new(dir: &Path, name: &str) -> Self {
         let mut params = params(name, &[]);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -67,7 +67,7 @@ impl Authority {
         }
     }
 
-    /// The files of a side that trusts this authority.
+    /// The TLS files of a client or server that trusts this certificate authority.
     pub(crate) fn files(&self, own: Option<&Pair>) -> TlsFiles {
         let (cert, key) = own.map(|own| (own.cert.clone().into(), own.key.clone().into())).unzip();
         TlsFiles::new(cert, key, Some(self.file.clone().into()))

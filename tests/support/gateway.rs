@@ -15,7 +15,7 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Starts a gateway with the nodes `join` and further `flags`, and waits until it listens.
+    /// Starts a gateway with the nodes `join` and additional `flags`, and waits until it listens.
     pub(crate) fn start(join: &[String], flags: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (addr, http_addr) = (free_addr(), free_addr());
@@ -30,7 +30,8 @@ impl Gateway {
         Self { process, addr, http_port: http_addr.port(), _dir: dir }
     }
 
-    /// A gateway to the first three `nodes`. It waits as long as a test does, so that a busy machine is no outage.
+    /// A gateway to the first three `nodes`. Its time-out is as long as a test's, so that a busy machine does not
+    /// look like an outage.
     pub(crate) fn to(nodes: &Nodes, flags: &str) -> Self {
         Self::start(&addrs_of(nodes), &format!("--wait {}s {flags}", PATIENCE.as_secs()))
     }

@@ -1,5 +1,5 @@
-//! Gives the machine to one cluster, for the tests that keep its processors busy. Beside eleven other clusters, their
-//! nodes would wait for a processor for longer than an election or a request may take.
+//! Reserves the machine for one cluster, for processor-intensive tests. If they ran alongside eleven other clusters,
+//! their nodes would wait for a processor longer than the election and request time-outs.
 
 use std::thread::{self, ThreadId};
 
@@ -15,10 +15,11 @@ struct Users {
     reserved_by: Option<ThreadId>,
 }
 
-/// The right to run nodes, until it is dropped.
+/// A permit to run nodes, which is held until this value is dropped.
 pub(crate) struct Share(());
 
-/// Waits until no test has nodes, not even the caller's. Then only this thread gets shares, until it has none left.
+/// Waits until no test has running nodes, including the caller's. Afterwards only this thread can acquire shares,
+/// until it has dropped all of them.
 pub(crate) fn reserve() -> Share {
     let mut users = USERS.lock();
     FREED.wait_while(&mut users, |users| users.shares > 0);
@@ -26,7 +27,7 @@ pub(crate) fn reserve() -> Share {
     Share(())
 }
 
-/// This goes before the reservations that wait, because a test may have two clusters.
+/// This takes precedence over waiting reservations, because a test may start a second cluster.
 pub(crate) fn share() -> Share {
     let me = thread::current().id();
     let mut users = USERS.lock();

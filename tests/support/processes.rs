@@ -18,7 +18,7 @@ use super::machine::{self, Share};
 /// How many nodes bootstrap the cluster.
 const INITIAL_NODES: usize = 3;
 
-/// The bootstrap is done with this entry of the log.
+/// The log entry that completes the bootstrap.
 const BOOTSTRAP_ENTRIES: u64 = 2;
 
 /// How long a packet takes in virtual time. Computation takes almost no virtual time, so without latency a client that
@@ -99,7 +99,7 @@ fn free_addrs(listen_host: Option<IpAddr>) -> Addrs {
 pub(crate) struct Start {
     /// For each node, a wrapper command that runs the node's command line; empty for none.
     pub(crate) through: [Vec<String>; INITIAL_NODES],
-    /// Further arguments for all three nodes.
+    /// Additional arguments for all three nodes.
     pub(crate) args: Vec<String>,
     /// For each node, how many seconds its wall clock is ahead.
     pub(crate) clocks_ahead: [i32; INITIAL_NODES],

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Callgrind counts a copy by its bytes, which says nothing about its time.
+/// Callgrind counts a memory copy in proportion to its bytes, which says nothing about its duration.
 const UNCOUNTED: [&str; 3] = ["memcpy", "memmove", "memset"];
 
 /// The instructions of one thread.

@@ -183,7 +183,7 @@ impl Relay {
 
     fn accept(&mut self, route: usize) {
         let Route { listener, target } = &self.routes[route];
-        // If either step fails, the connection is dropped and the node dials again.
+        // If either step fails, the connection is dropped and the node reconnects.
         let Ok((from, _)) = listener.accept() else { return };
         let Ok(to) = TcpStream::connect(("127.0.0.1", *target)) else { return };
         let pair = Pair { sides: [from, to], to: Default::default() };

@@ -17,7 +17,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// A running cluster. Dropping it kills the nodes and removes their directories.
 ///
-/// The methods take the index of a node, which is its id less one.
+/// The methods take the index of a node, which is its id minus one.
 pub(crate) struct Nodes {
     pub(crate) system: System,
     cluster: Cluster,

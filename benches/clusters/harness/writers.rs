@@ -49,7 +49,7 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    /// Those of cluster clients.
+    /// The routes that Redis Cluster clients use.
     pub(crate) fn to_leaders(nodes: &Nodes) -> Self {
         Self { addrs: nodes.addrs().collect(), of_slots: Groups::fetch(nodes).leaders_of_slots() }
     }

@@ -1,4 +1,4 @@
-//! Puts and gets beside etcd and ZooKeeper, for several numbers of clients.
+//! Puts and gets compared with etcd and ZooKeeper, for several numbers of clients.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! Three nodes in three zones: puts, reads and BullMQ's jobs, beside Valkey with `WAITAOF` and beside etcd.
+//! Three nodes in three zones: puts, reads and BullMQ's jobs, compared with Valkey with `WAITAOF` and
+//! compared with etcd.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;

@@ -12,14 +12,14 @@ use oarlock::{Cluster, Configuration, EntryId, Index, Options, PeerId, Peers, Ra
 
 use super::{Outcome, soon};
 
-/// A network of function calls: the end to a peer whose service is there, or not yet.
+/// A network of function calls: the end to a peer whose service may not be registered yet.
 #[derive(Clone, Default)]
 struct Direct(Arc<Mutex<Option<Arc<dyn Service>>>>);
 
 impl End for Direct {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
         let service = self.0.lock().expect("no thread panics").clone();
-        // On a thread of its own, as networks do: the caller may hold a lock.
+        // Runs on a separate thread, as with a real network, because the caller may hold a lock.
         std::thread::spawn(move || match service {
             Some(service) => drop(service.handle(method.name, &args, done)),
             None => done.complete(None),
@@ -97,7 +97,7 @@ pub(crate) fn run(_: &Path) -> Outcome {
         assert!(raft.cond_install_snapshot(term, 1, b"all"));
         assert_eq!(raft.status().first_index, 2);
     }
-    // One that was away gets the snapshot.
+    // A peer that was disconnected receives the snapshot.
     let (raft, _) = peers.pop().expect("three");
     raft.kill();
     assert!(matches!(raft.snapshot(1, b"x"), Err(SnapshotError::Stopped(_))));

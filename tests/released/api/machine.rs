@@ -1,4 +1,4 @@
-//! A state machine with everything that one can have, on one node.
+//! A state machine that uses every optional feature, on one node.
 
 use std::io::{self, Write};
 use std::path::Path;

@@ -23,8 +23,8 @@ fn addresses(ids: std::ops::RangeInclusive<u64>) -> BTreeMap<PeerId, String> {
     ids.map(|id| (PeerId(id), address(id as u16))).collect()
 }
 
-/// Has a follower refuse to hand the leadership over, and the leader do so. Returns the new leader. On a busy
-/// machine an election can come between, and the term then shows it.
+/// Checks that a follower refuses to transfer leadership, and that the leader transfers it. Returns the new leader. On
+/// a busy machine an election can intervene, which shows as a higher term.
 fn hand_over_once<M: StateMachine>(
     nodes: &BTreeMap<PeerId, Node<M>>,
 ) -> Result<PeerId, HandOverError> {
@@ -47,7 +47,7 @@ fn hand_over_once<M: StateMachine>(
     }
 }
 
-/// Who leads, as soon as all know.
+/// Waits until all nodes know the leader, and returns it.
 fn leader_of<M: StateMachine>(nodes: &BTreeMap<PeerId, Node<M>>) -> PeerId {
     let deadline = soon();
     loop {
@@ -79,7 +79,7 @@ pub(crate) fn run(dir: &Path) -> Outcome {
         assert_eq!(node.read(move |machine| machine.state.total)?, 2 * n as u64 + 2);
         assert_eq!(node.read_until(|machine| machine.state.notes.len(), soon())?, 0);
     }
-    // Numbered by hand, at a follower.
+    // A request with a manually assigned sequence number, submitted at a follower.
     let (numbers, node) = (Numbers::default(), &nodes[&follower]);
     let applied = || node.status().last_applied;
     let (number, numbered) = numbers.number(Command::Add(1), applied, soon()).expect("none waits");
@@ -158,7 +158,7 @@ fn a_raft(raft: &Raft) -> Outcome {
     Ok(())
 }
 
-/// A node joins one that is alone, and the first one leaves.
+/// A node joins a single-node cluster, and the first node leaves.
 pub(crate) fn members(dir: &Path) -> Outcome {
     let first = SiteOptions::new(PeerId(1), addresses(1..=1), dir.join("1"));
     let node = Node::start(&first, Machine::default(), options())?;
@@ -181,7 +181,7 @@ pub(crate) fn members(dir: &Path) -> Outcome {
     let moved = Change::default().relocating(PeerId(2), format!("{}/{}", address(2), address(7)));
     node.raft().change_membership(&moved, Duration::from_secs(10))?;
 
-    // A leader that removes itself hears `NotLeader`, or `Stopped`, though it is done.
+    // A leader that removes itself gets `NotLeader` or `Stopped`, although the removal has succeeded.
     assert_eq!(node.raft().hand_over(Duration::from_secs(5))?, PeerId(2));
     let gone =
         other.change_membership(&Change::default().removing(PeerId(1)), Duration::from_secs(10))?;
@@ -198,7 +198,7 @@ pub(crate) fn members(dir: &Path) -> Outcome {
     a_site(&dir.join("site"))
 }
 
-/// Answers that do not travel, and a service of one's own on the same connections.
+/// Results that cannot be sent over the network, and a custom service on the same connections.
 struct Local(Vec<Arc<str>>);
 
 impl StateMachine for Local {

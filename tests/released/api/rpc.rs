@@ -32,7 +32,7 @@ impl Wire for Said {
     }
 }
 
-/// Says again what it is told.
+/// Echoes each request.
 pub(crate) struct Echo;
 
 impl Service for Echo {

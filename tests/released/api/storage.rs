@@ -1,4 +1,4 @@
-//! `oarlock::storage`: a node's directory, and what looks at it.
+//! `oarlock::storage`: a node's directory, and the functions that inspect it.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `oarlock::kvserver`: the store within a program of one's own, with its clerk and its Redis front end.
+//! `oarlock::kvserver`: the store embedded in a user's program, with its clerk and its Redis front end.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -99,7 +99,8 @@ pub(crate) fn run(dir: &Path) -> Outcome {
     let tell = sender.clone();
     client.execute_with(vec![Op::DbSize], move |answers| tell.send(answers).expect("we listen"));
     assert_eq!(told.recv()??.to_vec(), [Answer::Integer(1)]);
-    // Where `Store` is in scope, `client.line()` is its, and takes a box.
+    // Where the trait `Store` is in scope, `client.line()` resolves to the trait's method, which takes
+    // a box.
     kvserver::LocalClient::line(&client)
         .execute_with(vec![Op::DbSize], move |answers| sender.send(answers).expect("we listen"));
     assert_eq!(told.recv()??.to_vec(), [Answer::Integer(1)]);

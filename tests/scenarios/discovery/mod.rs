@@ -94,7 +94,8 @@ fn a_node_whose_disk_was_missing_is_replaced_in_all_groups_and_its_files_are_kep
     let aside: Vec<_> = entries.filter(|path| path.to_string_lossy().contains(&prefix)).collect();
     run_ok(&["log", "verify", aside[0].to_str().unwrap()]);
 
-    // This changes nothing, and ends once all groups have followed. Each then needs the new node.
+    // This command changes nothing, and returns once all groups have applied the membership change.
+    // Each group then needs the new node for its majority.
     machines.ask(0, &["member", "remove", "4"]).unwrap();
     machines.kill(0);
     for key in ["a", "b"] {
@@ -232,7 +233,7 @@ fn copies_that_were_restored_on_each_machine_are_named_and_the_last_never_serves
         let first = format!("1{machine}={}", machines.addrs(machine));
         run_ok(&["log", "new-cluster", &dir, &first]);
 
-        // A node that joins would dial each member that the history names.
+        // A joining node would connect to every member that the membership history names.
         let old_member = peer_addr(&machines, (machine + 1) % 3).into_bytes();
         let salvage = oarlock::storage::inspect::Salvage::read(&machines.dir_of(machine)).unwrap();
         let names_it = |data: &[u8]| data.windows(old_member.len()).any(|it| it == old_member);

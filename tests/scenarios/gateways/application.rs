@@ -1,4 +1,5 @@
-//! Clients that never repeat a command and never connect again, and that check every reply (no tests).
+//! Clients that never retry a command, never reconnect, and check every reply. This module has no
+//! tests.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, ScopedJoinHandle};
@@ -15,7 +16,7 @@ const LONG_REPLY_BYTES: usize = 1_000_000;
 const LONG_REPLY: &str =
     "return {redis.call('INCR', KEYS[1]), string.rep(string.rep('r', 1000), 1000)}";
 
-/// The clients leave the processors to the nodes.
+/// The clients pause, so that the nodes get enough processor time.
 const PACE: Duration = Duration::from_millis(5);
 
 /// One round of a kind of client, with its two connections and the round's number, which begins at 1.
@@ -30,7 +31,8 @@ pub(super) struct Application<'s> {
 }
 
 impl Application<'_> {
-    /// Runs the clients at `gateway` during `scene`. Panics if one has noticed anything but a pause.
+    /// Runs the clients against `gateway` while `scene` runs. Panics if a client has observed
+    /// anything other than a pause.
     pub(super) fn during(gateway: &Gateway, scene: impl FnOnce(&Application<'_>)) {
         let (rounds, is_over) = (&Default::default(), &AtomicBool::new(false));
         thread::scope(|scope| {
@@ -109,7 +111,7 @@ fn pass_message([publisher, subscriber]: &mut [Connection; 2], number: u64) {
     assert_eq!(message.unwrap().2, number);
 }
 
-/// A cache may be told too often, but never too seldom.
+/// A cache may get unnecessary invalidations, but must never miss one.
 fn invalidate([reader, listener]: &mut [Connection; 2], number: u64) {
     if number == 1 {
         let id: u64 = query(listener, "CLIENT ID").unwrap();

@@ -15,14 +15,14 @@ use crate::support::commands::{execute, query, run_at};
 use crate::support::gateway::{Gateway, addrs_of};
 use crate::support::processes::{Nodes, Start, run, wait_for};
 
-/// Waits until any one node may fail.
+/// Waits until the cluster can tolerate the failure of any one node.
 fn wait_until_well(nodes: &Nodes, id: usize, flags: &[&str]) {
     let addr = nodes.client_addr(id);
     let args = [&["health", "--addr", &addr], flags].concat();
     wait_for("all nodes are well", || run(&args).status.success().then_some(()));
 }
 
-/// Kills each node, lets it hang, and stops it in order.
+/// Kills each node in turn, makes it hang, and stops it gracefully.
 fn fail_each_node(nodes: &mut Nodes, application: &Application<'_>, flags: &[&str]) {
     for id in 1..=3 {
         wait_until_well(nodes, id, flags);
@@ -124,7 +124,7 @@ fn a_subscriber_gets_the_messages_of_a_group_that_opens_and_leaves_between_two_r
     }
 }
 
-/// The snapshots end at the entry of an election, which no command follows.
+/// The snapshots end at the entry that a new leader appended, and no command follows that entry.
 #[virtual_time::test]
 fn a_subscriber_stays_while_the_nodes_of_an_idle_cluster_restart_from_snapshots() {
     let mut nodes = Nodes::start();
@@ -161,7 +161,7 @@ fn a_leader_or_a_follower_whose_links_are_cut_goes_unnoticed() {
             });
             application.wait_for_progress();
 
-            // A subscription needs the gateway's home.
+            // A subscription needs the gateway's home node.
             let channel = format!("late{cut_off}");
             let mut subscriber = gateway.redis();
             execute(&mut subscriber, &format!("SUBSCRIBE {channel}"));
@@ -219,7 +219,7 @@ fn a_gateway_keeps_serving_after_a_pause_or_when_it_knows_only_one_node() {
     });
 
     Application::during(&gateway, |application| {
-        // That is longer than a gateway lets a node be silent.
+        // This is longer than the time after which a gateway treats a silent node as failed.
         gateway.process.signal(Signal::STOP);
         thread::sleep(Duration::from_millis(1100));
         gateway.process.signal(Signal::CONT);

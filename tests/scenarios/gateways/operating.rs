@@ -1,4 +1,4 @@
-//! A gateway is run like a node, and the nodes' tools see it and its clients.
+//! A gateway is operated like a node, and the nodes' tools show it and its clients.
 
 use std::net::TcpListener;
 
@@ -65,7 +65,7 @@ fn a_node_counts_monitors_pauses_and_kills_the_clients_of_a_gateway() {
     let [mut client, mut subscriber] = [gateway.redis(), gateway.redis()];
 
     execute(&mut subscriber, "SUBSCRIBE news");
-    // This library adds the nodes' counts up.
+    // This client library sums the counts of all nodes.
     let count_at =
         |id| query::<(String, u64)>(&mut nodes.redis(id), "PUBSUB NUMSUB news").unwrap().1;
     wait_for("the leader counts it", || ((1..=3).map(count_at).sum::<u64>() == 1).then_some(()));

@@ -1,4 +1,4 @@
-//! What a gateway does with a request that its group's leader has not answered.
+//! How a gateway retries a request that the group's leader has not answered.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,6 +1,7 @@
-//! A gateway is not trusted. Its credential gives a program of one's own no more than it gives a Redis client.
+//! Gateways are not trusted. A custom program with a gateway's credential gets no more access than a Redis
+//! client with that credential.
 //!
-//! That program makes the calls of a gateway by hand, so these tests also hold their released bytes.
+//! The tests make a gateway's calls by hand, so they also pin the released wire format of those calls.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::support::commands::{execute, query, run_at};
 use crate::support::gateway::{Gateway, addrs_of};
 use crate::support::processes::{Nodes, redis_at, wait_for};
 
-/// The hash of the password of `admin`. Its bytes are a text, so that a search finds them.
+/// The password hash of `admin`. Its bytes are printable text, so that the tests can search replies for
+/// it.
 const ADMIN_HASH: &[u8; 32] = b"HASH-OF-THE-ADMIN-OF-THIS-STORE!";
 
 /// A program that has the password of `app`.
@@ -57,7 +59,7 @@ impl Impostor {
         })
     }
 
-    /// All news of group 1 after its first entry, by way of the entry `through`.
+    /// All change feed events of group 1 after its first entry, read by way of the entry `through`.
     fn news(&self, through: Option<[u64; 2]>) -> Vec<u8> {
         let through = through
             .map_or(vec![0], |id| [&[1][..], id.map(u64::to_le_bytes).as_flattened()].concat());
@@ -130,7 +132,7 @@ fn a_program_with_the_credential_gets_no_key_channel_or_hash_of_others() {
     }
     assert_eq!(admin.get("secret-key"), Ok("secret-value".to_owned()));
 
-    // The first question makes the node note the keys that change.
+    // The first request makes the node start recording which keys change.
     impostor.news(Some([1, 1]));
     for line in [
         "SET secret-key 2",
@@ -147,7 +149,7 @@ fn a_program_with_the_credential_gets_no_key_channel_or_hash_of_others() {
         news.escape_ascii()
     );
 
-    // An entry that does not exist holds no read up.
+    // Naming an entry that does not exist must not block a read.
     impostor.news(Some([1, u64::MAX]));
     assert_eq!(admin.get("own-key"), Ok(2));
 }

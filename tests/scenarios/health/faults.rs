@@ -1,4 +1,4 @@
-//! A dead node, a wiped node and a lost majority show in every place that tells the health.
+//! A dead node, a wiped node and a lost majority are reported by every interface that shows health.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ fn faults_show_in_the_verdict_the_metrics_the_probes_and_info() {
     wait_for(sound, || (health(&nodes, &[]) == (0, sound.to_owned())).then_some(()));
     let mut client = nodes.redis(1);
 
-    // The verdict does not wait for the finding.
+    // `oarlock health` fails at once, without waiting for the `dead_node` finding.
     nodes.kill(3);
     assert_ne!(health(&nodes, &[]).0, 0);
     shows(ports[1], "dead_node", r#"severity="warning",node="3""#);

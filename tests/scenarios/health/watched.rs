@@ -68,7 +68,7 @@ impl LoneNode {
         Self::start_in(tempfile::tempdir().unwrap(), password, &[])
     }
 
-    /// Starts the node in `dir`, with further `flags`.
+    /// Starts the node in `dir`, with additional `flags`.
     pub(crate) fn start_in(dir: tempfile::TempDir, password: &'static str, flags: &[&str]) -> Self {
         let addrs = Addrs::free();
         let http_addr = free_addr();
@@ -97,7 +97,7 @@ impl LoneNode {
     }
 }
 
-/// The command whose words `line` has, with spaces between them.
+/// Builds a command from the space-separated words of `line`.
 pub(crate) fn command(line: &str) -> redis::Cmd {
     let mut command = redis::Cmd::new();
     command.arg(line.split(' ').collect::<Vec<_>>());

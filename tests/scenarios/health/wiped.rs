@@ -1,4 +1,5 @@
-//! Nodes that have lost their directories wait beside their backups. Clients and operators are told why, and what to type.
+//! Nodes that have lost their directories wait instead of bootstrapping, because backups of their cluster exist.
+//! Clients and operators are told why, and which command to run.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -30,12 +31,13 @@ struct Site {
 }
 
 impl Site {
-    /// Starts `count` nodes, and backs one of two keys up. Then starts them again, the first `wiped` without their directories.
+    /// Starts `count` nodes, and makes a backup that has one of two keys. Then restarts the nodes, the first `wiped` of
+    /// them without their directories.
     fn wiped(wiped: usize, count: usize, membership: Membership) -> Self {
         let addrs = (0..count).map(|_| Addrs::free()).collect();
         let dir = tempfile::tempdir().unwrap();
         let mut site = Self { nodes: Vec::new(), addrs, http_addr: free_addr(), membership, dir };
-        // Without a schedule, whose backup would keep the node from serving this one.
+        // There is no backup schedule, because a scheduled backup would keep the node from serving this one.
         site.start(None);
         fs::create_dir(site.path("backups")).unwrap();
         wait_for("a write", || site.redis().set::<_, _, ()>("key", "old").ok());
@@ -108,7 +110,8 @@ impl Site {
         assert!(!text.contains("majority"), "{text}");
     }
 
-    /// A listed node opens its client address only in a cluster, so that clients turn to other nodes until then.
+    /// A node with a member list opens its client address only once it is in a cluster, so that clients use other nodes
+    /// until then.
     fn assert_probe_and_log_explain(&self) {
         let port = self.http_addr.port();
         let names_backup = |body: &str| body.contains("beside the backup");
@@ -117,7 +120,7 @@ impl Site {
         });
         self.assert_explains(&unready.body);
 
-        // A thread of its own writes the log.
+        // The log is written by a separate thread.
         let line = wait_for("the log names the backup", || {
             self.nodes[0].log().text().lines().find(|line| names_backup(line)).map(str::to_owned)
         });

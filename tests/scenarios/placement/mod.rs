@@ -24,8 +24,8 @@ fn wait_for_holders(nodes: &Nodes, count: usize, group: u64, expected: &[usize])
     wait_for(&what, || (holders(nodes, count, group) == expected).then_some(()));
 }
 
-/// Until `done`, pushes and publishes one number after the other in a transaction, and checks that a
-/// blocked client and a subscriber at the same node get each. Returns how many there were.
+/// Until `done`, pushes and publishes consecutive numbers in transactions, and checks that a blocked
+/// client and a subscriber at the same node receive each one. Returns how many were sent.
 fn pass_numbers(nodes: &Nodes, id: usize, done: &AtomicBool) -> usize {
     let name = format!("numbers {id}");
     let [mut producer, mut worker, mut subscriber] = [id; 3].map(|id| nodes.redis(id));
@@ -36,7 +36,7 @@ fn pass_numbers(nodes: &Nodes, id: usize, done: &AtomicBool) -> usize {
     let pop = redis::cmd("BLPOP").arg(&name).arg(30).get_packed_command();
     let mut pass = |number: usize| {
         worker.send_packed_command(&pop).unwrap();
-        // The worker is asleep once a later read has been answered, more often than not.
+        // By the time a later read has been answered, the worker is usually blocked.
         assert_eq!(producer.llen(&name), Ok(0));
         let mut transaction = redis::pipe();
         transaction
@@ -58,7 +58,7 @@ fn clients_at_every_node_notice_nothing_while_replicas_come_and_go() {
     const BALLAST_BYTES: usize = 9 << 20;
     const BALLAST_KEYS: usize = 72;
 
-    // That much leads to a snapshot.
+    // This much data triggers a snapshot.
     let mut nodes = filled_cluster();
     let mut redis = nodes.redis(nodes.leader());
     for key in 0..BALLAST_KEYS {
@@ -179,7 +179,8 @@ fn a_group_without_a_leader_fails_no_command_for_another_group() {
     run_at(&nodes, 1, "group add");
     assert_eq!([2, 3].map(|group| holders(&nodes, 3, group)), [[1], [2]]);
 
-    // The key `a` is of group 3. Commands of several connections that arrive together share a request.
+    // The key `a` belongs to group 3. Commands of several connections that arrive together share a
+    // request.
     nodes.terminate(2);
     let [mut hopeless, mut hopeful] = [3; 2].map(|id| nodes.redis(id));
     wait_for("node 3 knows", || {
@@ -203,7 +204,7 @@ fn a_removed_node_does_not_stay_for_a_group_that_has_left() {
     run_at(&nodes, 1, "group add");
     let holder = holders(&nodes, 3, 3)[0];
 
-    // The replica runs on for some seconds, and as the only voter it keeps its lead.
+    // The replica keeps running for a few seconds, and stays the leader because it is the only voter.
     run_at(&nodes, 1, "group remove 3");
     run_at(&nodes, 1, &format!("member remove {holder}"));
     wait_for("the removed node exits", || nodes.ended(holder));
@@ -211,7 +212,8 @@ fn a_removed_node_does_not_stay_for_a_group_that_has_left() {
 
 #[virtual_time::test]
 fn a_removed_node_does_not_stay_for_a_leader_that_its_lost_replica_no_longer_hears() {
-    // At level 1 the replica is not made anew. It cannot campaign, and so never forgets its leader.
+    // At feature level 1 the replica is not recreated. It cannot campaign, and so never forgets its
+    // leader.
     let args = ["--hold-level", "1"].map(str::to_owned).to_vec();
     let mut nodes =
         Nodes::start_in(tempfile::tempdir().unwrap(), Start { args, ..Start::default() });

@@ -1,5 +1,5 @@
-//! What the tools say of a node in the moment after its start, when the other nodes have not dialled it
-//! again yet.
+//! What the tools report about a node just after its start, before the other nodes have reconnected to
+//! it.
 
 use crate::support::commands::run_at;
 use crate::support::processes::Nodes;

@@ -88,7 +88,8 @@ fn dir(nodes: &Nodes, id: usize) -> String {
     nodes.dir_of(id).display().to_string()
 }
 
-/// Asks the node `empty`, which has no replica. The `holders` have those of the groups 2 and 3.
+/// Sends the requests to the node `empty`, which has no replica. The `holders` have the replicas of
+/// groups 2 and 3.
 fn check_status_and_health(nodes: &Nodes, empty: usize, holders: [usize; 2]) {
     let status = nodes.full_status(empty).unwrap();
     for (group, holder) in ["2", "3"].into_iter().zip(holders) {

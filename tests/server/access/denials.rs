@@ -1,4 +1,4 @@
-//! A server with a gate, and the clerk of a program that embeds the library.
+//! A server with access control, and the clerk of a program that embeds the library.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ impl Service for EchoOnly {
     }
 }
 
-/// Runs `test` with the address of a server of one connection, at which a client without credentials is
-/// a guest, and only the user `al` is admitted.
+/// Runs `test` with the address of a server that allows one connection. The server treats a client
+/// without credentials as a guest, and admits only the user `al`.
 fn with_server(test: impl FnOnce(&str)) {
     let gate = |caller: &Caller| match caller.credentials.as_ref().map(Credentials::user) {
         None => Ok(Admission::as_guest_to(Arc::new(EchoOnly))),

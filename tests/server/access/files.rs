@@ -1,4 +1,5 @@
-//! The files for TLS: wrong ones, ones as people save them, and renewed ones.
+//! The certificate and key files for TLS: invalid files, common variations of the format, and
+//! renewal.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -81,7 +82,7 @@ fn renewed_certificates_are_reloaded_without_a_restart_unless_the_key_does_not_m
     first.sign("node");
     let renewed = second.sign("node");
 
-    // Kubernetes swaps a link to a directory in this way.
+    // Kubernetes updates mounted secrets in this way, by swapping a symbolic link to a directory.
     let link = dir.path().join("current");
     let swap = |target: &str| {
         symlink(Path::new(target), dir.path().join("new")).unwrap();

@@ -1,4 +1,5 @@
-//! A cluster that is closed from its first moment, logs who changes it, and changes its secret while it serves.
+//! A cluster that requires authentication from its first start, logs who changes it, and rotates its secret while
+//! it serves.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! `oarlock init`: its files close and encrypt a node, and a later run loses no key and no edit.
+//! `oarlock init`: its files enable authentication and encryption on a node, and a later run
+//! preserves keys and manual edits.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! Where passwords and data must not show, and where failed logins must.
+//! Passwords and data must not leak into files and logs, and failed logins must be recorded.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

@@ -20,7 +20,7 @@ fn long_pipelines_and_values_pass_through_tls_in_both_directions() {
     let node = Node::start(dir.path(), &ca.sign("node").flags());
     let mut client = connect(&node.addr, ca.files(None)).unwrap();
 
-    // All is sent before anything is read, so that the node's socket fills up.
+    // Everything is sent before anything is read, so that the node's socket fills up.
     let value: String = (0..1_u32 << 20).map(|at| char::from(b'a' + (at % 23) as u8)).collect();
     let gets = encode(&["GET", "k"]).repeat(12);
     let pipeline = [encode(&["SET", "k", &value]), gets, b"PING\r\n".repeat(5000)].concat();
@@ -58,7 +58,7 @@ fn each_mistake_of_a_client_is_named_at_once() {
     assert_denied(&run_line(&format!("status --addr {by_name} {alice}")), "is for another host");
     node.wait_for_log("it has shown no certificate");
 
-    // An authority of the same name has another key.
+    // This certificate authority has the same name but a different key.
     let impostor = Authority::new(&dir.path().join("second"), "ca").sign("alice");
     assert_denied(&get(&format!("{trust} {}", impostor.flags())), "does not accept the client");
 
@@ -134,8 +134,8 @@ fn a_job_is_confirmed_by_the_encrypted_bytes_that_have_arrived() {
         ask(&mut client, &["LLEN", "q"])
     };
 
-    // The worker has no room for the job. Its short replies have put the count of encrypted bytes
-    // further ahead of the plaintext than the job is long.
+    // The worker's socket has no space for the job. After many short replies, the count of
+    // encrypted bytes exceeds the count of plaintext bytes by more than the job's length.
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     socket.connect(&node.addr.parse::<SocketAddr>().unwrap().into()).unwrap();

@@ -1,4 +1,4 @@
-//! Users on real nodes: the rights of tools, a restart, and a lost password.
+//! Users on real nodes: the permissions of tools, a restart, and a lost password.
 
 use std::fs;
 use std::process::Output;
@@ -70,7 +70,7 @@ fn tools_need_permissions_even_on_the_same_machine_and_no_password_is_stored() {
         assert_done(&tool(&nodes, user, line));
     }
 
-    // A node that starts alone applies no entry, and must know its users all the same.
+    // A node that starts without the others applies no entry, and must still know its users.
     nodes.stop(1);
     (2..=3).for_each(|id| nodes.kill(id));
     nodes.start_node(1);

@@ -1,4 +1,5 @@
-//! What a node says if it is open to strangers, or if its certificate does not suit its clients.
+//! The warnings of a node that is reachable without authentication, or whose certificate does not
+//! suit its clients.
 
 use std::fs;
 

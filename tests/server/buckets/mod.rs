@@ -54,7 +54,8 @@ impl Site {
         [vec!["restore".to_owned(), ADDRESS.to_owned()], flags.into(), server.flags()].concat()
     }
 
-    /// Restores into a new place, which it returns with the number of keys; or else all that the command has said.
+    /// Restores into a new directory, and returns it with the number of keys. If the restore fails, returns the
+    /// command's whole output.
     fn restore(&mut self, flags: &[&str]) -> Result<(usize, usize), String> {
         let id = self.nodes.new_place();
         let output = oarlock(self.restore_args(id)).args(flags).output().unwrap();
@@ -88,7 +89,8 @@ impl Site {
         (1..=3).for_each(|id| self.nodes.kill(id));
     }
 
-    /// Writes a further key, stops the nodes, and deletes the objects that the log has got meanwhile. Returns their names.
+    /// Writes one more key, stops the nodes, and deletes the log objects that were uploaded in the meantime. Returns
+    /// their names.
     fn lose_end_of_log(&mut self) -> Vec<String> {
         let before = self.server.names("/log/");
         self.write_and_wait(1);
@@ -100,7 +102,7 @@ impl Site {
         lost
     }
 
-    /// Writes `count` further keys, and waits until the bucket has an object without writes after them.
+    /// Writes `count` more keys, and waits until the bucket has a later object that contains no writes.
     fn write_and_wait(&self, count: usize) {
         let mut redis = self.nodes.redis(1);
         let first: usize = wait_for("the size", || redis::cmd("DBSIZE").query(&mut redis).ok());
@@ -160,7 +162,7 @@ impl Writer {
         Self { is_over, thread }
     }
 
-    /// When each key was answered.
+    /// When the write of each key was acknowledged.
     fn end(self) -> Vec<SystemTime> {
         self.is_over.store(true, Ordering::SeqCst);
         self.thread.join().unwrap()
@@ -294,7 +296,7 @@ fn an_object_that_is_damaged_or_missing_is_named_and_fails_the_restore() {
     let bucket = site.server.bucket();
     assert_eq!(site.restore(&[]).unwrap().1, 20);
 
-    // Objects overlap, so a restore needs only those that have an entry to themselves.
+    // Objects overlap, so a restore needs only those that contain an entry which no other object has.
     let of_log = site.server.names("/log/");
     let only_one_with = |index| {
         let mut objects = of_log.iter().filter(|name| indexes_in(name).contains(&index));
@@ -410,7 +412,7 @@ fn a_node_that_finds_the_head_of_the_backups_lost_gets_a_new_backup_made() {
     });
     site.server.bucket().delete(&site.server.names("/heads/backups")).unwrap();
 
-    // A node that starts looks at the bucket.
+    // A node checks the bucket when it starts.
     site.nodes.terminate(3);
     site.nodes.start_node(3);
     wait_for("a new head", || site.server.names("/heads/backups").pop());
@@ -467,7 +469,7 @@ fn a_damaged_log_object_with_a_duplicate_restores_all_writes_but_reports_failure
 #[ignore = "needs garage"]
 fn a_lost_head_comes_back_with_the_next_object_and_not_with_a_backup() {
     let mut site = Site::start(Kind::Garage, "--backup-every 2s --backup-keep 1000");
-    // Only an object beyond the first backup stays.
+    // Only an object with entries after the first backup is retained.
     site.write_and_wait(1);
     let newest = || site.server.names("/log/").pop();
     let early = newest();
@@ -520,7 +522,7 @@ fn a_bucket_that_is_too_slow_for_the_promised_lag_is_a_finding() {
 #[ignore = "needs garage"]
 fn a_damaged_backup_that_the_log_covers_restores_all_writes_but_reports_failure() {
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
-    // The log from before the oldest backup is removed, so only a later backup can be done without.
+    // The log from before the oldest backup is deleted, so the log can replace only a later backup.
     sleep(Duration::from_secs(1));
     let by_hand = site.tool(&["backup", ADDRESS, "--addr", &site.nodes.client_addr(1)]);
     assert!(by_hand.status.success(), "{by_hand:?}");
@@ -601,7 +603,7 @@ fn an_idle_cluster_makes_no_requests_and_a_bucket_that_was_emptied_gets_a_backup
         (quiet.1.elapsed() > Duration::from_secs(10)).then_some(())
     });
 
-    // A node that starts looks at the bucket.
+    // A node checks the bucket when it starts.
     site.server.bucket().delete(&site.server.names("")).unwrap();
     site.nodes.terminate(3);
     site.nodes.start_node(3);
@@ -694,7 +696,7 @@ fn nodes_that_were_all_rolled_back_make_a_backup_of_their_new_history() {
     for (from, to, further_keys) in [("node", "copy", 50), ("copy", "node", 100)] {
         site.lose_all_machines();
         copy(&site, from, to);
-        // The new history passes the end of the old one before a node sees the bucket.
+        // The new history grows past the end of the old one before any node checks the bucket.
         site.server.set(Fault::Down);
         (1..=3).for_each(|id| site.nodes.start_node(id));
         site.nodes.leader();

@@ -97,7 +97,7 @@ impl Server {
         ]
     }
 
-    /// What is at [`ADDRESS`], past the link.
+    /// The contents at [`ADDRESS`], accessed directly and not through the faulty link.
     pub(super) fn bucket(&self) -> Bucket {
         let mut options = BucketOptions::default();
         options.endpoint = Some(format!("http://127.0.0.1:{}", self.port));

@@ -8,7 +8,7 @@ use super::servers::{ADDRESS, Fault, Kind};
 use super::{Site, Writer, restored_keys};
 use crate::support::processes::{oarlock, wait_for};
 
-/// Returns the stand-by's place too, once it follows.
+/// Waits until the standby is following, and also returns its location.
 fn follow(site: &mut Site) -> (usize, Process) {
     let id = site.nodes.new_place();
     let log = site.nodes.path().join(format!("standby-{id}.log"));
@@ -17,7 +17,7 @@ fn follow(site: &mut Site) -> (usize, Process) {
     (id, process)
 }
 
-/// Returns its exit code and what it has said.
+/// Returns its exit code and its output.
 fn end(mut standby: Process) -> (Option<i32>, String) {
     standby.signal(Signal::TERM);
     (standby.wait_within(PATIENCE).and_then(|status| status.code()), standby.log().text())
@@ -29,7 +29,7 @@ fn a_standby_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_ever
     let mut site = Site::start(Kind::Garage, "--backup-every 365d");
     site.write_and_wait(1);
     let (id, steady) = follow(&mut site);
-    // This one gets all moves at once.
+    // This standby receives all slot moves at once.
     let (_, paused) = follow(&mut site);
     paused.signal(Signal::STOP);
 
@@ -45,7 +45,7 @@ fn a_standby_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_ever
     site.write_and_wait(1);
     site.lose_all_machines();
 
-    // Its last look is its first at the new groups.
+    // It sees the new groups for the first time in its final poll.
     paused.signal(Signal::TERM);
     paused.signal(Signal::CONT);
     for standby in [paused, steady] {
@@ -83,7 +83,7 @@ fn a_standby_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_no
     let (code, said) = end(early);
     assert!(code == Some(1) && said.contains("later writes may be missing"), "{said}");
 
-    // A node that starts looks at the bucket.
+    // A node checks the bucket when it starts.
     (1..=3).for_each(|id| site.nodes.start_node(id));
     wait_for("a second backup", || (site.server.names("/backups/").len() > 1).then_some(()));
     late.signal(Signal::CONT);
@@ -120,7 +120,7 @@ fn a_standby_fails_if_a_group_that_is_newer_than_its_backup_has_lost_log_and_hea
     site.write_and_wait(1);
     (1..=3).for_each(|id| site.nodes.terminate(id));
 
-    // The early one has read the logs once it says that they go on.
+    // The earlier standby has read the logs once it reports that they continue.
     site.server.set(Fault::Down);
     early.log().wait_for("breaks off: cannot");
     site.server.set(Fault::None);

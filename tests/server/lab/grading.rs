@@ -17,7 +17,7 @@ impl Playground {
         fs::read_to_string(self.path("out.xml")).unwrap()
     }
 
-    /// Grades a submission whose library is `library`, and whose other files are all spoilt.
+    /// Grades a submission whose library is `library`, and whose other files are all invalid.
     fn grade(&self, library: &str, points: &str, flags: &[&str]) -> Output {
         for folder in ["alice/src", "alice/tests"] {
             fs::create_dir_all(self.path(folder)).unwrap();

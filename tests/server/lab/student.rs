@@ -107,7 +107,7 @@ fn every_test_of_a_new_crate_says_what_is_missing_and_the_answer_has_a_page() {
     assert!(lab(dir, "answer 2A").status.success());
     fs::remove_dir_all(dir.join("src/raft")).unwrap();
     fs::rename(dir.join("answers/raft"), dir.join("src/raft")).unwrap();
-    // Written anew, so that cargo sees a source that is younger than its build.
+    // The file is rewritten, so that cargo sees a source that is newer than its build.
     fs::write(dir.join("src/lib.rs"), fs::read(dir.join("src/lib.rs")).unwrap()).unwrap();
     let output = lab(dir, "show re_election --seed 7");
     check_has(&stdout(&output), &["re_election_2a passed", "lab-logs/re_election_2a-7.html"]);

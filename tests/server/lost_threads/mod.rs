@@ -1,7 +1,7 @@
-//! A node that loses a needed thread ends, and names the thread.
+//! A node that loses a required thread exits, and names the thread.
 //!
-//! `sync/src/threads/faults.rs` describes the files by which a test makes a thread panic. Only a program
-//! with debug assertions heeds them.
+//! `sync/src/threads/faults.rs` describes the files with which a test makes a thread panic. They take
+//! effect only in a build with debug assertions.
 
 mod embedded;
 #[cfg(debug_assertions)]

@@ -18,11 +18,12 @@ use crate::support::processes::oarlock;
 /// How a test brings a thread to its checkpoint.
 #[derive(Clone, Copy, PartialEq)]
 enum Cue {
-    /// The thread halts there when it starts. The node serves nevertheless, if only `PING`.
+    /// The thread halts at its checkpoint when it starts. The node still serves, though perhaps
+    /// only `PING`.
     Start,
-    /// Like `Start`, at a node that dials a peer which is down.
+    /// Like `Start`, at a node that is connecting to a peer which is down.
     StartWithPeer,
-    /// The thread passes there again and again.
+    /// The thread passes its checkpoint repeatedly.
     Time,
     Write,
     ClientConnection,
@@ -74,7 +75,7 @@ const NEEDED_THREADS: &[(&str, Cue)] = &[
     ("tls", Cue::Time),
 ];
 
-/// A node with all that a node can have.
+/// A node with every optional feature enabled.
 struct Node {
     process: Process,
     addrs: Addrs,
@@ -141,7 +142,7 @@ impl Node {
         wait_for("a write", || redis::cmd("INCR").arg("writes").exec(&mut self.redis()?).ok());
     }
 
-    /// Gives `cue`, without waiting for an answer: the thread that would give it may halt.
+    /// Triggers `cue` without waiting for a reply, because the thread that would reply may halt.
     fn give(&mut self, cue: Cue) {
         let connect = |addr| TcpStream::connect(addr).expect("the node listens");
         match cue {

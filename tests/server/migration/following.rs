@@ -15,7 +15,7 @@ use super::running::Redis;
 use super::{import_at, outcome, query};
 use crate::support::processes::{Nodes, free_ports, oarlock, run_ok, wait_for};
 
-/// One step of an application. Applying any of these twice, or not at all, would show.
+/// One step of a sample application. The test would detect any of these commands being applied twice or skipped.
 const STEP: &str = "local n = redis.call('INCR', 'steps')
     redis.call('RPUSH', 'jobs', n, -n) redis.call('LPOP', 'jobs') redis.call('LMOVE', 'jobs', 'jobs', 'LEFT', 'RIGHT')
     redis.call('HINCRBY', 'session:' .. n % 50, 'hits', 1) redis.call('EXPIRE', 'session:' .. n % 50, 1000)
@@ -387,8 +387,9 @@ fn a_transaction_that_the_cluster_refuses_is_not_taken_for_another_client() {
     assert_eq!(contents(&mut nodes.redis(1)), contents(&mut theirs));
 }
 
-/// Passes bytes on until the connection ends. The first one with the command `SET k stall` passes on no more. The value
-/// alone may come first on the connection of the comparison.
+/// Forwards bytes until the connection ends. The first connection that carries the command `SET k stall` stops
+/// forwarding. Matching only the value would not do, because it may appear first on the connection that compares the
+/// data.
 fn relay(mut from: TcpStream, mut to: TcpStream, has_stalled: &AtomicBool) {
     let mut buffer = [0; 4096];
     while let Ok(len @ 1..) = from.read(&mut buffer) {

@@ -161,7 +161,8 @@ fn a_failover_by_sentinel_ends_the_import_unless_it_has_the_name_of_the_master()
         import.signal(Signal::INT);
     }
 
-    // The deposed master plays its part for some seconds more, and has no replica left that a view could name.
+    // The old master keeps acting as a master for a few more seconds, and has no replica left that it could
+    // report.
     let mut command = import_at(&too_late, 1, format!("redis://127.0.0.1:{}", source.port));
     let mut late =
         Process::start(command.arg("--follow"), too_late.path().join("import.log")).unwrap();

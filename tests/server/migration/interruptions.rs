@@ -33,7 +33,7 @@ fn file() -> Vec<u8> {
     file
 }
 
-/// Passes the replies of `node` on to `tool`, but not that to the second piece. Then reports the `stall`.
+/// Forwards the replies of `node` to `tool`, except the reply to the second piece. Then reports the `stall`.
 fn withhold_a_reply(node: &TcpStream, mut tool: &TcpStream, stall: &Sender<()>) -> io::Result<()> {
     // The transaction that first deletes the key has such a reply too.
     const REPLY_TO_PIECE: &[u8] = b"*1\r\n:";

@@ -1,6 +1,7 @@
 //! `oarlock import` and `oarlock export`, as `docs/use/migrating.md` describes them.
 //!
-//! The servers after which the RDB files in `files` are named have written them, by `files/make`.
+//! Each RDB file in `files` was written by the server that it is named after. `files/make`
+//! generates them.
 
 mod following;
 mod forms;

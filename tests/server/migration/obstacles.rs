@@ -1,4 +1,4 @@
-//! An import for which the cluster has no room, and an export while nodes are down.
+//! An import that does not fit into the cluster, and an export while nodes are down.
 
 use std::process::Stdio;
 
@@ -72,11 +72,12 @@ fn a_check_predicts_whether_the_data_fits_maxmemory_and_each_groups_share() {
     let (code, said) = check_with("210k");
     assert!(code == 0 && said.contains("They may not fit"), "{said}");
 
-    // An import that has filled the cluster is repeated. It must not deny the keys that it has written.
+    // An import that has filled the cluster is repeated. Its error must say that the import has
+    // begun and can be resumed.
     query::<()>(&mut redis, "FLUSHALL");
     query::<()>(&mut redis, "CONFIG SET maxmemory 1");
     assert_eq!(outcome(&mut import_at(&nodes, 1, "keys.rdb")).0, 1);
-    // This fills the other group too, in which the import probes its rights.
+    // This also fills the other group, in which the import tests its permissions.
     query::<()>(&mut redis, "SET {oarlock-import}filler x");
     let (code, said) = outcome(&mut import_at(&nodes, 1, "keys.rdb"));
     assert!(code == 1 && said.contains("CONFIG SET maxmemory"), "{said}");

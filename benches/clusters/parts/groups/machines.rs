@@ -1,4 +1,5 @@
-//! What more machines buy: the processor time that the busiest node needs for a put of the whole cluster.
+//! How the cluster scales with more machines: the processor time that the busiest node spends for each
+//! put of the whole cluster.
 
 use std::fmt::Write as _;
 use std::thread;

@@ -1,4 +1,4 @@
-//! The puts of four groups on three nodes, beside those of one group.
+//! The puts of four groups on three nodes, compared with those of one group.
 
 use std::fmt::Write as _;
 
@@ -9,10 +9,10 @@ use crate::harness::nodes::Nodes;
 use crate::harness::writers::{DEPTH, put_at_leaders};
 use crate::plan::Plan;
 
-/// As many as [`closed_loop`] has.
+/// The same number as [`closed_loop`] uses.
 const KEYS: usize = 1000;
 
-/// The name of a load, and the function that measures its puts a second.
+/// The name of a load, and the function that measures its puts per second.
 type Load<'a> = (&'a str, &'a dyn Fn(&Nodes) -> f64);
 
 /// Returns a row for clients that stay at one node, and two for cluster clients.

@@ -1,4 +1,4 @@
-//! The jobs that BullMQ completes on three nodes, beside one Redis with `appendfsync always`.
+//! The jobs that BullMQ completes on three nodes, compared with one Redis with `appendfsync always`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -42,8 +42,8 @@ fn packages() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("applications/node_modules")
 }
 
-/// Returns the completed jobs a second, and the milliseconds that the slowest hundredth took to be added. If the
-/// producer `waits_for_replica`, it sends `WAITAOF` after each job.
+/// Returns the completed jobs per second, and the 99th percentile of the time to add a job, in milliseconds. If
+/// the producer `waits_for_replica`, it sends `WAITAOF` after each job.
 pub(crate) fn run(addr: &str, jobs: usize, waits_for_replica: bool) -> [f64; 2] {
     let mut command = Command::new("node");
     command.args([LOAD, addr, &jobs.to_string()]).args(waits_for_replica.then_some("waitaof"));

@@ -1,6 +1,6 @@
-//! The instructions that one node needs for a command, by thread, beside those of one Redis or Valkey.
+//! The instructions that one node needs for a command, by thread, compared with those of one Redis or Valkey.
 //!
-//! Unlike a rate, these counts repeat on a busy machine. They leave out the kernel, and the copying of bytes.
+//! Unlike a rate, these counts are reproducible on a busy machine. They exclude the kernel and memory copies.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! One node beside one Redis or Valkey, and three nodes beside one with two replicas. All sync every write.
+//! One node compared with one Redis or Valkey, and three nodes compared with one with two replicas. All
+//! sync every write.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Write as _};

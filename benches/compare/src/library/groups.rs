@@ -1,4 +1,5 @@
-//! The total rate of several independent groups in one process, beside the rate of one group.
+//! The total rate of several independent groups in one process, compared with the rate of one
+//! group.
 //!
 //! The groups share only the processors, the allocator and the disk.
 

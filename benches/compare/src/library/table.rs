@@ -54,8 +54,8 @@ pub fn failover(plan: Plan) -> String {
     text
 }
 
-/// Returns a table of commands a second, and of the ratios of the first side (Oarlock) to each other
-/// side within a round. All figures are medians of the rounds.
+/// Returns a table of commands per second, and of the ratios of the first side (Oarlock) to each
+/// other side within a round. All figures are medians of the rounds.
 fn table(plan: Plan, parent: &Path, sides: &[(&str, Start)]) -> String {
     let mut text = String::new();
     say(&mut text, &machine());

@@ -53,7 +53,7 @@ impl Contender {
         Self { system: Arc::new(system), given: 0 }
     }
 
-    /// Runs one turn, and returns the commands a second.
+    /// Runs one turn, and returns the commands per second.
     pub fn turn(&mut self, load: Load, turn: Duration) -> f64 {
         let (given, elapsed) = match load {
             Load::Callers(callers) => closed_loop(&self.system, callers, turn),

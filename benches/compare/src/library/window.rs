@@ -18,7 +18,7 @@ struct State {
     next: u64,
     /// The count of applied commands in the latest answer.
     count: u64,
-    /// The room that the submitting thread waits for, if it sleeps.
+    /// The free capacity that the submitting thread waits for, if it is blocked.
     sleeps_below: Option<u64>,
 }
 
@@ -30,7 +30,7 @@ impl Window {
         Self { state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// Waits until there is room for `least` commands, then takes all the room.
+    /// Waits until there is capacity for `least` commands, then takes all the free capacity.
     pub fn take(&self, least: u64) -> u64 {
         let mut state = self.state.lock();
         while state.room < least {
@@ -47,7 +47,7 @@ impl Window {
         self.take(all);
     }
 
-    /// Checks the answers, and frees their room.
+    /// Checks the results, and releases their capacity.
     ///
     /// # Panics
     /// If an answer is out of order, or its count has not grown.
