@@ -69,7 +69,7 @@ mistakes! {
     InstallsTwice,
     /// A group executes a step of an earlier configuration.
     ObeysOldSteps,
-    /// A new migrator has released slots deleted before the new group has installed them.
+    /// A new migrator makes the old group delete released slots before the new group has installed them.
     DeletesTooEarly,
     /// A late report from an old migrator settles a later configuration.
     SettlesAnyConfig,
@@ -89,13 +89,13 @@ mistakes! {
     LeavesChunks,
     /// The new group ignores the deliveries that come with a page.
     LeavesDeliveries,
-    /// The new group gives numbers to collections and deliveries that the old group has given.
+    /// The new group reuses numbers that the old group has already assigned to collections and leases.
     ReusesNumbers,
     /// A group expires collections and returns deliveries in slots of which it has only a part.
     ChangesForeignSlots,
 
     // The bugs from here on are in the placing of replicas, and in withdrawals.
-    /// The planner never begins a bootstrap again that a node has failed.
+    /// The planner never restarts a group's bootstrap after a node has failed during it.
     NeverBootstrapsAgain,
     /// A new group gets slots as soon as it has a leader.
     OpensBeforeAllVote,

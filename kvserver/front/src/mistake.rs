@@ -21,33 +21,34 @@ macro_rules! mistakes {
 }
 
 mistakes! {
-    /// A node makes its requests for the level of its own state, and so may ask for no delivery.
+    /// A node builds its requests for the feature level of its own, possibly stale, replica. So a pop may take no
+    /// lease.
     GoesByOwnLevel,
-    /// A node that gets no entries does not let its waiters ask the leader.
+    /// A node that receives no log entries does not make its blocked clients poll the leader.
     WaitersStayBlind,
-    /// A node that gets no entries takes itself to be in step.
+    /// A node that receives no log entries still considers itself in step.
     InvitesWhileStalled,
-    /// A job counts as read although its worker's connection is reset right after the reply.
+    /// A job is acknowledged although its worker's connection is reset right after the reply.
     ConfirmsAtReset,
     /// A request does not name its callers, so the store cannot check them.
     TrustsOwnUsers,
-    /// A change of users or settings succeeds although a group has not taken it.
+    /// A change of users or settings succeeds although a group has not applied it.
     DropsErrorsOfSettings,
-    /// A node that gets no entries keeps its subscribers.
+    /// A node that receives no log entries does not disconnect its subscribers.
     KeepsBlindSubscribers,
-    /// A node forgets a group that has left without getting its last messages.
+    /// A node forgets a removed group without reading its last pub/sub messages.
     ClosesGroupWithoutGap,
-    /// A subscription begins while the last messages of a group that has left are still to come.
+    /// A subscription begins while the last messages of a removed group have yet to be delivered.
     SubscribesBeforeDrain,
-    /// A group goes by the wall clocks of its own voters, and so a new one by that of its founder.
+    /// A group uses only the wall clocks of its own voters, so a new group trusts the node that bootstraps it.
     TrustsFoundersClock,
-    /// Of wall clocks that disagree, the latest counts.
+    /// If the nodes' wall clocks disagree, the one that is furthest ahead is used.
     LaterClockWins,
     /// A group goes on expiring the keys of slots that it has released.
     ExpiresAtBothGroups,
     /// An entry has a result that depends on the machine that applies it.
     DependsOnTheMachine,
-    /// A group that fails takes the answers of the other groups in its request with it.
+    /// If one group fails, the results of the other groups in the same request are discarded.
     FailsWholeBatch,
     /// The steps of a move reach a group only through the migrator's own node.
     RelaysNoStep,
@@ -55,33 +56,33 @@ mistakes! {
     RejoinsAfterRemoval,
     /// A new node does not replace a voter at whose address another node answers.
     KeepsDisplacedVoter,
-    /// A backup copies each group as it is at a moment of its own.
+    /// A backup copies each group at a different point in time.
     BacksUpGroupByGroup,
-    /// A node that may miss changes sends its trackers null in place of the names of their keys.
+    /// A node that may miss changes sends its tracking clients a null invalidation instead of their key names.
     InvalidatesWithoutNames,
     /// The reply to a write waits for its invalidations only if the writer has a cache itself.
     FencesOnlyForOwnCache,
-    /// A relay encodes its question as another type, which fails while its thread restores a snapshot.
+    /// A feed reader encodes its poll as another type, which fails while its thread restores a snapshot.
     EncodesQuestionAsState,
-    /// A node that wakes from a pause executes the writes that departed clients have left in its sockets.
+    /// A node that wakes from a pause executes the writes that disconnected clients have left in its sockets.
     WritesForDepartedClients,
     /// A node that wakes from a pause sends the writes that it had read before the pause.
     SendsWritesFromBeforePause,
-    /// A subscription asks the leader for the users, and gets the error of a node that reaches none.
+    /// A subscription reads the ACL from the leader, and so fails at a node that cannot reach one.
     RefusesSubscriptions,
     /// All commands that a killed client has sent are executed.
     KilledClientsGoOn,
     /// The reply to `CLIENT KILL` does not wait for the killed client's request in flight.
     AnswersKillAtOnce,
-    /// A replica drops the answers for which their session has no room.
+    /// A replica drops the results that do not fit into their session.
     ForgetsLongReplies,
-    /// The commands behind a long script go into its entry, and so get the time from before it.
+    /// The commands after a slow script share its log entry, and so see the time from before it ran.
     SharesTurnWithPipeline,
     /// A node does not check the operations of a gateway.
     TrustsGateways,
-    /// A gateway takes news that a node has selected before a client subscribed.
+    /// A gateway accepts feed events that a node has filtered before a new subscription was added to the filter.
     TakesNewsOfOldInterest,
-    /// A gateway keeps its connection to a node that answers no beat.
+    /// A gateway keeps its connection to a node that does not reply to heartbeats.
     WaitsForSilentNode,
 }
 

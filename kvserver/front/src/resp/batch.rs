@@ -279,7 +279,7 @@ struct DueRequest {
     batch: Batch,
     parts: Vec<BatchPart>,
     callers: Callers,
-    /// The room that is set aside for it. `None` if it has waited for room in vain, and fails.
+    /// The memory that is reserved for it. `None` if it has waited for the result budget without success, and fails.
     charge: Option<Charge>,
 }
 

@@ -47,13 +47,13 @@ pub(super) struct Events {
 /// The kind of address at which a connection has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AddressKind {
-    /// The client address. It takes plaintext, and TLS too if the node has a certificate.
+    /// The client address. It accepts plaintext, and TLS too if the node has a certificate.
     Open,
-    /// The client address, which takes only TLS.
+    /// The client address, which accepts only TLS.
     OnlyTls,
-    /// A second address, which takes only TLS.
+    /// A second address, which accepts only TLS.
     SecondForTls,
-    /// The Sentinel address, which takes what the client address takes.
+    /// The Sentinel address, which accepts the same as the client address.
     Sentinel { requires_tls: bool },
 }
 
@@ -83,11 +83,11 @@ pub(super) struct Published {
     pub(super) entries: VecDeque<Arc<[Message]>>,
     /// About how much memory they take. It is in the account of the clients' memory.
     pub(super) bytes: usize,
-    /// Those of them that do not count for the limit of the queue.
+    /// The part of `bytes` that does not count towards the queue's limit.
     pub(super) exempt_bytes: usize,
     /// Why messages are missing after these, if they are.
     pub(super) gap: Option<&'static str>,
-    /// They come after the messages that the node had to catch up with.
+    /// The completed catch-ups. They are handled after `entries`, the messages that the node had to catch up with.
     pub(super) caught_up: Vec<CatchUpResult>,
 }
 
@@ -104,7 +104,7 @@ pub(super) struct AnsweredBatch {
     pub(super) kind: RequestKind,
     pub(super) group: Destination,
     pub(super) submitted_at: Instant,
-    /// The room that was set aside for the answers, in bytes.
+    /// The memory that was reserved for the request's results.
     pub(super) charge: Charge,
     /// Identifies the write in the timings that the feature `stages` records.
     pub(super) write: stages::Answering,

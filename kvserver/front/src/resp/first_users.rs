@@ -27,7 +27,7 @@ const MADE_IN_FIRST_GROUP: &str = "UNKNOWNRESULT the change is made";
 pub struct FirstUsers {
     /// Gives the default user the hash [`UNFINISHED`].
     closing: Op,
-    /// One for each user, with its name. The last is for the default user, and takes that hash away.
+    /// One call for each user, with the user's name. The last is for the default user, and removes that hash.
     users: Vec<(String, Op)>,
 }
 
@@ -109,7 +109,7 @@ impl FirstUsers {
         Ok(Self { closing, users })
     }
 
-    /// Whether a store with these `users` has none yet, or only some of the first ones.
+    /// Whether the initial users still have to be created: `users` is empty, or their creation was interrupted.
     pub fn are_missing_in(users: &Users) -> bool {
         let hashes = users.get(DEFAULT_USER.as_bytes()).and_then(|user| user.passwords());
         users.is_empty() || hashes.into_iter().flatten().any(|hash| hash.to_string() == UNFINISHED)

@@ -80,7 +80,7 @@ const NEEDS: &[(Need, &[NamePrefix])] = &[
 /// A message on this channel makes StackExchange.Redis ask all nodes for their roles.
 pub(super) const ROLE_CHANGE_CHANNEL: &[u8] = b"__Booksleeve_MasterChanged";
 
-/// Tells whether a key or a channel is meant.
+/// Tests whether a row applies to a key or channel name.
 type KeyTest = fn(&[u8]) -> bool;
 
 /// The writes of RQ and Celery workers. These workers exit on an error, so they are disconnected
@@ -91,7 +91,7 @@ type KeyTest = fn(&[u8]) -> bool;
 const WRITES_OF_WORKERS: &[(&[&str], KeyTest)] = &[
     // RQ fetches a job.
     (&["blmove", "lmove", "lpop"], |key| key.starts_with(b"rq:queue:")),
-    // RQ notes the states of jobs and workers.
+    // RQ records the states of jobs and workers.
     (&["del", "expire", "hdel", "hmset", "hset", "lrem", "persist", "sadd", "set"], is_rq_key),
     (&["srem", "zrem", "zremrangebyscore"], is_rq_key),
     (&["zadd"], |key| is_rq_key(key) && !key.starts_with(b"rq:scheduled:")),
@@ -100,7 +100,7 @@ const WRITES_OF_WORKERS: &[(&[&str], KeyTest)] = &[
     (&["evalsha"], |key| key.starts_with(b"rq:scheduler-lock:")),
     // Celery fetches a job. These two bytes stand between the name of a queue and a priority.
     (&["brpop"], |key| contains(key, b"\x06\x16")),
-    // Celery notes the jobs in progress, its queues and its events. It may put a prefix before these names.
+    // Celery records the jobs in progress, its queues and its events. It may put a prefix before these names.
     (&["hset", "hdel"], |key| key.ends_with(b"unacked")),
     (&["zadd", "zrem"], |key| key.ends_with(b"unacked_index")),
     (&["set", "evalsha"], |key| key.ends_with(b"unacked_mutex")),
@@ -133,7 +133,7 @@ pub(super) fn is_write_of_worker<H>(command: &Spec<H>, arguments: &[Bytes]) -> b
     WRITES_OF_WORKERS.iter().any(|(names, is_meant)| names.contains(&command.name) && is_meant(key))
 }
 
-/// The key or channel by which the workers' commands are known.
+/// The key or channel by which a command is recognised as a worker's.
 fn identifying_key<'a, H>(command: &Spec<H>, arguments: &'a [Bytes]) -> &'a [u8] {
     let position = match command.name {
         "brpop" => arguments.len() - 2,

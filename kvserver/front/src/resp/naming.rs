@@ -170,7 +170,7 @@ impl MasterNaming {
         self.front.master.notice(&status, chooser.decision(), chooser.fit_nodes())
     }
 
-    /// Takes the reply of `node` to a notice of the leader of `term`.
+    /// Handles the reply of `node` to a notice that this node sent as the leader of `term`.
     fn take_reply(&self, term: Term, node: PeerId, candidacy: Option<Candidacy>) {
         let mut chooser = self.chooser.lock();
         let Some(chooser) = chooser.as_mut().filter(|chooser| chooser.term == term) else { return };

@@ -62,7 +62,7 @@ pub enum NotAllowed {
     NoRight(String),
 }
 
-/// The login of one connection that is no Redis client. Its methods may block while the node asks its leader.
+/// The login of one connection that is not a Redis client. Its methods may block while the node asks its leader.
 #[doc(hidden)]
 pub struct Guest {
     front: Arc<FrontEnd>,
@@ -96,7 +96,7 @@ impl Guest {
         self.login(Some(Instant::now() + LOGIN_WAIT_MAX)).map(drop)
     }
 
-    /// Fails unless the visitor's user has `right`.
+    /// Fails unless the visitor's user has the admin permission `right`.
     pub fn check(&self, right: AdminRight) -> Result<(), NotAllowed> {
         if self.front.store.may_lag() {
             self.read_users(Some(Instant::now() + LOGIN_WAIT_MAX));

@@ -1,4 +1,4 @@
-//! Which connection a node's read of a further group takes.
+//! Whether a read from a group other than group 1 uses the urgent or the bulk connection.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};

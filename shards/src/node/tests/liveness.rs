@@ -1,4 +1,4 @@
-//! What the tools are told of a node that is up, but that the asked node has not heard yet.
+//! What tools are told about a node that is up, but from which the queried node has no report yet.
 
 use std::sync::Arc;
 

@@ -97,7 +97,7 @@ impl TwoGroups {
         if id == FIRST { &mut self.first } else { &mut self.second }
     }
 
-    /// Applies `ops` as one log entry, with a stamp.
+    /// Applies `ops` as one log entry, with a timestamp.
     fn apply(&mut self, group: GroupId, ops: Vec<Op>) -> Answers {
         let index = self.index + 1;
         let client = ClientId { born: 0, nonce: 1 };
@@ -384,7 +384,7 @@ fn a_clerks_request_that_exceeds_its_fast_attempt_is_executed_afterwards() {
     let mut machine = new_machine(FIRST);
     machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
 
-    // Parsing these patterns takes more steps than a trial has.
+    // Parsing these patterns takes more steps than a fast attempt allows.
     let mut ops = vec![(0, increment("n"))];
     ops.extend(vec![(0, Op::Keys { pattern: vec![b'x'; 1000].into() }); 110]);
     let command = ShardCommand::Ops { ops, request_id: Some(Numbering::new(7).next(1)) };

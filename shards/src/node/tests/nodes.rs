@@ -39,7 +39,7 @@ pub(super) const SECOND: GroupId = GroupId(2);
 
 const REPORT: &str = "Census.Report";
 
-/// What becomes of the questions for a node's status and report. All other calls arrive.
+/// What happens to the polls for a node's status and report. All other calls arrive.
 #[derive(Clone, Copy, Default)]
 pub(super) enum Questions {
     #[default]
@@ -49,11 +49,11 @@ pub(super) enum Questions {
     /// Those for the report fail, as they did just before the node came up.
     FailForReports,
     Fail,
-    /// They get no outcome.
+    /// The polls neither succeed nor fail.
     Hang,
 }
 
-/// The way to one node.
+/// The simulated connection to one node.
 #[derive(Default)]
 pub(super) struct Wire {
     services: Mutex<Option<Arc<Router>>>,

@@ -266,7 +266,7 @@ impl Run {
         self.mark_if("a page of a scan", matches!(output.answers(), [Answer::Page { .. }]));
     }
 
-    /// Sends a clerk's request twice, first as a trial. It also asks for its fencing number.
+    /// Sends a clerk's request twice, first as a fast attempt. It also asks for its fencing number.
     fn send_as_clerk(&mut self, group: GroupId) {
         let ops = vec![(tag_slot(), increment(TAG)), (tag_slot(), Op::Index)];
         let request_id = Some(self.numbering.next(self.now.as_micros() as u64));
@@ -278,7 +278,7 @@ impl Run {
         self.mark_if("a clerk's duplicate", is_executed && first == second);
     }
 
-    /// Sends more work than a trial may do: as a clerk's request, and as a transaction in a batch.
+    /// Sends more work than a fast attempt allows: as a clerk's request, and as a transaction in a batch.
     fn send_long_work(&mut self, group: GroupId) {
         let mut ops = vec![(tag_slot(), increment(TAG))];
         ops.extend(vec![(tag_slot(), Op::Keys { pattern: vec![b'x'; 1000].into() }); 110]);

@@ -1,4 +1,4 @@
-//! The surveyor: which nodes it hears, and what it tells this node's clients of the groups.
+//! The surveyor: which nodes' reports it gets, and what it passes on to this node's group clients.
 
 use std::sync::{Arc, mpsc};
 

@@ -36,7 +36,7 @@ struct Worker {
     stage: Stage,
 }
 
-/// The bell of a worker is its number.
+/// Each worker's wake-up handle is its number.
 #[derive(Default)]
 struct Model {
     waiters: Waiters<usize>,

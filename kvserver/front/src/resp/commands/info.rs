@@ -159,7 +159,8 @@ fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
         "used_memory_rss": resident_bytes(),
         "used_memory_rss_human": human(resident_bytes() as u64),
         "used_memory_dataset": status.data_bytes,
-        // Without `maxmemory`, dashboards take this for the capacity. In a container that is not the whole machine's.
+        // Without `maxmemory`, dashboards show this as the capacity. In a container it is less than the machine's
+        // memory.
         "total_system_memory": memory::limit().bytes,
         "total_system_memory_human": human(memory::limit().bytes),
         "memory_limit": memory::limit().bytes,

@@ -26,7 +26,7 @@ use crate::status::NodeStatus;
 /// the gateway retries it.
 const COMMANDS_MAX: usize = 64;
 
-/// A command, with the login that executes it, the gateway that has sent it, and the slot for its reply.
+/// A command, with the login that executes it, the gateway that sent it, and the slot for its reply.
 type QueuedCommand = (ForwardedCommand, Login, Weak<Presence>, ReplySlot);
 
 /// The node's side of one connection.

@@ -1,13 +1,14 @@
-//! The front end's two parts in a *gateway*, a front end that runs beside an application and has no replica.
+//! The front end's support for *gateways*, both at the gateway and at the node that serves it. A gateway is a front end
+//! that runs next to an application and has no replica.
 //!
 //! A gateway serves its clients with the same code as a node. It is not trusted: it acts as one user, and the node that
-//! takes one of its calls checks that call as it would check a client's command.
+//! receives one of its calls checks that call as it would check a client's command.
 //!
 //! | module | where it runs | job |
 //! |---|---|---|
 //! | `link` | at a node | one connection of a gateway: its login, its entry in the client list, and its commands |
 //! | `memory` | at a node | keeps the calls and replies of gateways within the clients' memory |
-//! | `permissions` | at a node | what the gateway's user may send and hear |
+//! | `permissions` | at a node | checks what the gateway's user may send and receive |
 //! | `role` | at the gateway | how its front end differs from that of a node |
 //! | `own_clients` | at the gateway | announces, wakes and kills its clients |
 

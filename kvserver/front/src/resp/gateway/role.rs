@@ -54,7 +54,7 @@ impl Wire for ForwardedCommand {
     const MAX_BYTES: usize = 2 << 20;
 }
 
-/// Takes the encoded reply to a [`ForwardedCommand`], and must not block.
+/// Receives the encoded reply to a [`ForwardedCommand`], and must not block.
 type OnForwardedReply = Box<dyn FnOnce(Result<Vec<u8>, ExecuteError>) + Send>;
 
 /// The role of a gateway's front end. `F` forwards a command to the coordinator.

@@ -150,7 +150,7 @@ pub(super) fn waits_through(
     may_repeat && !front.role.has_alternatives() && front.store.is_current()
 }
 
-/// Until when a blocked command takes nothing, because its client may be leaving for the next master.
+/// Until when a blocked command must not pop an element, because its client may be leaving for the next master.
 pub(super) fn jobs_withheld_until(front: &FrontEnd, now: Instant) -> Option<Instant> {
     Some(front.master.ousted_at()? + JOBS_WITHHELD).filter(|until| now < *until)
 }

@@ -72,7 +72,7 @@ pub(in crate::resp) struct ClusterQuery {
 struct Progress {
     /// The number of calls in flight; `None` until they are sent.
     awaited: Option<usize>,
-    /// For each question.
+    /// The combined results so far, one for each question.
     findings: Vec<Findings>,
     bytes: usize,
 }

@@ -23,7 +23,7 @@ pub(in crate::resp) enum DropReason {
     Memory,
     /// The client did not read its replies in time.
     Timeout,
-    /// The client sent something that is no command.
+    /// The client sent something that is not a valid command.
     Protocol,
     /// Another client ran `CLIENT KILL`, deleted the user, or revoked its permissions.
     Killed,
@@ -39,7 +39,7 @@ pub(in crate::resp) enum DropReason {
     Gap,
     /// A system call of this node failed.
     Error,
-    /// The handshake of TLS failed, or only one side uses TLS.
+    /// The TLS handshake failed, or only one side uses TLS.
     Tls,
 }
 

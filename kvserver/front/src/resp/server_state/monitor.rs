@@ -21,7 +21,7 @@ pub(in crate::resp) struct Monitor {
     waker: Waker,
     monitor_buffers: Arc<MonitorBuffers>,
     cluster_query: Option<Arc<ClusterQuery>>,
-    /// When the cluster query fails, or the next one begins.
+    /// When the current cluster query times out, or else when the next one begins.
     pub(in crate::resp) due_at: Instant,
 }
 
@@ -36,7 +36,8 @@ impl Monitor {
         Self { id: client.id, waker, monitor_buffers, cluster_query: None, due_at: now }
     }
 
-    /// The new lines; `None` if a node has had no room for some. There are no `cluster_queries` without other nodes.
+    /// Returns the new lines, or `None` if a node's buffer has overflowed. `cluster_queries` is `None` if there are no
+    /// other nodes.
     pub(in crate::resp) fn fetch(
         &mut self,
         cluster_queries: Option<&ClusterQueries>,

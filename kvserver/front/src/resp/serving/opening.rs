@@ -17,7 +17,7 @@ use crate::resp::server_state::drops::DropReason;
 /// How long a connection beyond the limit on clients may take to send its first byte.
 const DETECTING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the handshake of TLS may take, and how many bytes the client may send in it.
+/// How long the TLS handshake may take, and how many bytes the client may send in it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_BYTES_MAX: u64 = 64 << 10;
 
@@ -28,11 +28,11 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_millis(2);
 /// The type of a handshake's record and the major version, with which every TLS client begins.
 const TLS_BEGINNING: [u8; 2] = [0x16, 3];
 
-/// A TLS library takes this for a "wrong version number", its usual words for a plain server.
+/// A TLS library reports this as a "wrong version number", its usual error for a plaintext server.
 const NO_TLS: &str = "-ERR this address does not speak TLS\r\n";
 
 impl Driver {
-    /// Sets the time by which a connection that has not told its protocol yet must get further.
+    /// Sets the deadline for a connection whose protocol is not known yet.
     pub(in crate::resp) fn set_opening_deadline(&self, socket: &mut ClientSocket) {
         socket.deadline = Some(match socket.phase {
             Phase::Detecting { is_over_limit: true } => self.now + DETECTING_TIMEOUT,

@@ -1,4 +1,4 @@
-//! Expiry, databases, `WATCH` and the commands on strings and keys, as dialogues in stated time.
+//! Expiry, databases, `WATCH` and the commands on strings and keys, as dialogues on a simulated clock.
 
 use oarlock_keyspace::Answer;
 

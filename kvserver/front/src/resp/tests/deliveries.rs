@@ -1,5 +1,5 @@
-//! Deliveries on real sockets. The store's clock moves only by milliseconds here, so an element that
-//! returns has been handed back.
+//! Leases on popped elements, on real sockets. The store's clock moves only by milliseconds here, so an element that
+//! is requeued was nacked by the front end; its lease cannot have expired.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -1,4 +1,4 @@
-//! Which clients of a master that has lost its leader get a hang-up, and which get the error.
+//! Which clients are disconnected when their Sentinel master loses its Raft leader, and which get an error.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn client(greeting: &str, was_master: bool) -> TestClient {
     client
 }
 
-/// Whether the client gets a hang-up and no error.
+/// Whether the client is disconnected without an error.
 fn hangs_up(client: &mut TestClient, burst: &str, errors: &[ExecuteError]) -> bool {
     client.store.state.lock().failures.extend(errors.iter().cloned());
     let (replies, flow) = client.send(format!("{}\r\n", burst.replace("; ", "\r\n")).as_bytes());

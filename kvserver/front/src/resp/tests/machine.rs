@@ -1,4 +1,4 @@
-//! The least that a store needs around a keyspace: a clock, expiry, and an audience. It has no sessions and no log.
+//! A minimal state machine around a keyspace, with a clock, expiry and listeners. It has no sessions and no log.
 
 use std::time::Duration;
 

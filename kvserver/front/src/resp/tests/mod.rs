@@ -56,7 +56,7 @@ struct TestState {
     requests: Vec<usize>,
     /// The errors with which the next requests fail.
     failures: VecDeque<ExecuteError>,
-    /// Whether the next request, which has one operation, is told that it needs a turn.
+    /// Whether the next request, which has one operation, is told that it needs the slow-command slot.
     needs_turn: bool,
     /// Delays the answer to every request.
     delay: Option<Duration>,
@@ -80,7 +80,7 @@ struct TestState {
     pause_end: Option<Instant>,
     /// Whether a request keeps its batch, as in a real store of level 2.
     keeps_batches: bool,
-    /// What keeps the store at its level.
+    /// The reason why the store cannot raise its feature level.
     level_obstacle: Option<String>,
 }
 

@@ -104,7 +104,7 @@ proptest! {
 #[derive(Default)]
 struct PreparedStore {
     results: Mutex<VecDeque<Result<Vec<Answer>, ExecuteError>>>,
-    /// For each request: its keys, and whether it took a turn.
+    /// For each request: its keys, and whether it used the slow-command slot.
     asked: Mutex<Vec<(String, bool)>>,
 }
 

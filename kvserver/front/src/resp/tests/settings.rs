@@ -233,7 +233,7 @@ mod scripts {
         let fill = "for n = 1, 5000 do redis.call('set', 'other:' .. n, 1) end return 1";
         check_script(&mut client, fill, ":1");
 
-        // At this price the default steps are enough for half a million keys.
+        // At this cost the default steps are enough for half a million keys.
         let scan = "local began, at = os.clock(), '0'
             repeat at = redis.call('scan', at, 'match', 'mine:*')[1] until at == '0'
             return (os.clock() - began) * 25e6 / 5000";

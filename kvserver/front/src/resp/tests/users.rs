@@ -1,11 +1,11 @@
-//! Users: their passwords and rights, and a node whose users lag behind.
+//! Users, their passwords and permissions, and a node whose copy of the ACL is stale.
 
 use super::port::{Port, exchange, read_all};
 use super::*;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
-/// A client of a store at the highest level, with all rights.
+/// A client of a store at the highest level, with all permissions.
 fn admin_with(options: RespOptions) -> TestClient {
     TestClient::with(options).raised()
 }
@@ -140,7 +140,7 @@ fn a_node_that_has_not_applied_the_acl_admits_no_client() {
     assert_eq!(admin.of_restarted_node().send_lines("GET k\nCLIENT LIST"), NOAUTH.repeat(2));
     admin.of_restarted_node().check_dialogue("AUTH admin a; GET k => +OK $1 v");
 
-    // Without a leader a right password is not called wrong, and no command on data is let through.
+    // Without a leader a correct password is not reported as wrong, and no command on data is let through.
     let mut client = admin.of_restarted_node();
     admin.store.state.lock().has_no_leader = true;
     admin.requests();

@@ -1,4 +1,4 @@
-//! The rounds of one request, with a stated view and stated answers of the groups.
+//! The rounds of one request, with a cluster view and group replies that the test supplies.
 
 use std::sync::{Arc, mpsc};
 

@@ -1,4 +1,4 @@
-//! Sizes as people read them.
+//! The formatting of sizes with human-readable units.
 
 use super::human;
 
