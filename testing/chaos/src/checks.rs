@@ -22,7 +22,8 @@ pub(crate) struct HistoryFindings {
     pub(crate) is_undecided: bool,
 }
 
-/// Checks the history for linearizability. Unless it passes, it is drawn in `dir` under `title`.
+/// Checks the history for linearizability. If the check does not pass, writes a diagram of the
+/// history with this `title` to `dir`.
 pub(crate) fn check_history(
     record: &Observations,
     dir: &Path,

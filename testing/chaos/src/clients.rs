@@ -1,5 +1,5 @@
-//! The clients. Half of them speak RESP to one node at a time; the others are clerks that know all
-//! nodes.
+//! The clients. Half of them speak RESP to one node at a time; the others are clerks (native Rust
+//! clients) that know all nodes.
 //!
 //! A client makes one call at a time. It uses one of a few shared keys, or writes a new key that is
 //! never written again.
@@ -18,7 +18,7 @@ use oarlock_rpc::tcp::{Credentials, EndOptions, TcpEnd, TlsConnector};
 
 use crate::record::{CallResult, Record};
 
-/// How long a client waits for an answer.
+/// How long a client waits for a reply.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many keys the clients share.
@@ -36,7 +36,7 @@ pub(crate) trait Client: Send {
     fn append(&mut self, key: &str, value: &str) -> CallResult<()>;
 }
 
-/// How a client gets in. Only clerks speak TLS.
+/// The credentials and TLS settings of a client. Only clerks use TLS.
 #[derive(Clone, Default)]
 pub(crate) struct Login {
     pub(crate) password: Option<String>,
@@ -44,7 +44,7 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// Connects a Redis client to `node`, and gives the password.
+    /// Connects a Redis client to `node`, and authenticates if there is a password.
     pub(crate) fn connect(&self, node: SocketAddr) -> redis::RedisResult<redis::Connection> {
         let mut connection = connect(node)?;
         if let Some(password) = &self.password {
@@ -161,7 +161,8 @@ impl RespClient {
         match command.query(connection) {
             Ok(answer) => CallResult::Answered(answer),
             Err(error) => {
-                // Another node may do better, and this connection may be in the middle of a reply.
+                // Another node may be healthier, and this connection may be in the middle of a
+                // reply.
                 self.connection = None;
                 result_of_error(&error)
             }
@@ -169,7 +170,7 @@ impl RespClient {
     }
 }
 
-/// What an error reply, or a connection that fails, says about a command.
+/// Classifies an error reply or a connection failure by whether the command may have taken effect.
 pub(crate) fn result_of_error<T>(error: &redis::RedisError) -> CallResult<T> {
     match error.code() {
         Some("CLUSTERDOWN" | "TRYAGAIN" | "MISCONF") => CallResult::Refused,
@@ -192,7 +193,7 @@ impl Client for RespClient {
     }
 }
 
-/// Connects to `node`, with time-outs for every call.
+/// Connects to `node`, with timeouts for every call.
 pub(crate) fn connect(node: SocketAddr) -> redis::RedisResult<redis::Connection> {
     let client = redis::Client::open(format!("redis://{node}/"))?;
     let connection = client.get_connection_with_timeout(CONNECT_TIMEOUT)?;

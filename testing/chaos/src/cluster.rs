@@ -16,14 +16,14 @@ use crate::network::{Links, Network};
 /// If a round's directory has this file, its nodes use it as their shared secret.
 pub(crate) const SECRET_FILE: &str = "secret";
 
-/// The time limit for each thing that is demanded of a healed cluster.
+/// The timeout for each condition that a cluster must reach after the faults have ended.
 pub(crate) const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
 /// The nodes' `--replace-after`. The longer cuts and pauses exceed it.
 const REPLACE_AFTER: &str = "3s";
 const ZONES: usize = 3;
 
-/// Whether a node stopped cleanly after SIGTERM. A node that has only just started may die of the
-/// signal, because it has no handler yet.
+/// Whether a node stopped cleanly after SIGTERM. A node that has only just started may be killed by
+/// the signal, because it has not installed its handler yet.
 pub(crate) fn stopped_cleanly(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
@@ -37,7 +37,7 @@ pub(crate) struct Layout {
     pub(crate) spares: usize,
     /// Whether each node gets its own small file system.
     pub(crate) small_disks: bool,
-    /// Whether the groups will be placed on some of the nodes.
+    /// Whether each group has replicas on only some of the nodes.
     pub(crate) is_placed: bool,
     pub(crate) has_zones: bool,
 }
@@ -102,12 +102,12 @@ impl Cluster {
         self.nodes.ids().into_iter().find(|id| !self.used_ids.contains(id))
     }
 
-    /// From now on `id` is a member.
+    /// Records that node `id` has become a member.
     pub(crate) fn add_member(&mut self, id: usize) {
         self.members.push(id);
     }
 
-    /// From now on `id` is no member any more.
+    /// Records that node `id` is no longer a member.
     pub(crate) fn remove_member(&mut self, id: usize) {
         self.members.retain(|&member| member != id);
     }
@@ -153,7 +153,7 @@ impl Cluster {
         self.nodes.start(id, serve.command(self.links.launch(id, &self.binary)))
     }
 
-    /// The nodes that have exited since the last look.
+    /// The nodes that have exited since the last check.
     pub(crate) fn exited_nodes(&mut self) -> Vec<usize> {
         self.nodes.running().into_iter().filter(|&id| self.nodes.has_exited(id)).collect()
     }

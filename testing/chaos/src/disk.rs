@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 
-/// Room for a few segments of the log and a snapshot.
+/// The size of each file system. It is enough for a few log segments and a snapshot.
 const MIB: u32 = 96;
 
 /// A tmpfs mount. Dropping it unmounts it and discards its contents.
@@ -49,7 +49,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: a process may still have a file open there.
+        // Unmount lazily, because a process may still have a file open there.
         let umount = Command::new("umount").arg("-l").arg(&self.0).status();
         if !umount.is_ok_and(|status| status.success()) {
             eprintln!("cannot unmount {}", self.0.display());

@@ -1,4 +1,4 @@
-//! Injects a sequence of faults that follows from a seed.
+//! Injects a sequence of faults that is determined by a seed.
 
 mod directories;
 mod members;
@@ -116,12 +116,12 @@ impl FaultKind {
         )
     }
 
-    /// Whether a new node joins.
+    /// Whether the fault makes a new node join the cluster.
     pub(crate) fn needs_new_node(self) -> bool {
         matches!(self, Self::Members | Self::Lose | Self::SetBack)
     }
 
-    /// Whether a node's replicas may be lost for good.
+    /// Whether a node's replicas may be lost permanently.
     pub(crate) fn destroys_data(self) -> bool {
         matches!(self, Self::Lose | Self::SetBack | Self::LoseGroup | Self::Vanish)
     }
@@ -131,8 +131,8 @@ impl FaultKind {
         match self {
             Self::Sync => find_program("strace").is_some(),
             Self::Full => can_mount(dir),
-            // Proxies cannot do these. A new member's address spreads through the cluster's
-            // configuration, and clients connect directly, so both bypass the proxies.
+            // Proxies cannot inject these faults. Nodes learn a new member's address from the
+            // cluster's configuration, and clients connect directly, so both bypass the proxies.
             Self::Members | Self::Unplug | Self::Lose | Self::SetBack => {
                 *network == Network::Namespaces
             }
@@ -153,7 +153,7 @@ pub(crate) struct Faults<'a> {
 }
 
 impl Faults<'_> {
-    /// Injects one fault after the other, and heals each, until `deadline`.
+    /// Injects and heals one fault at a time, until `deadline`.
     pub(crate) fn run(&mut self, deadline: Instant) -> anyhow::Result<()> {
         while Instant::now() < deadline && !self.kinds.is_empty() {
             self.sleep_millis(200, 1500);
@@ -203,8 +203,8 @@ impl Faults<'_> {
         thread::sleep(Duration::from_millis(self.rng.u64(from_ms..=to_ms)));
     }
 
-    /// Waits while links are cut: one time in eight, long enough for the nodes to give up their
-    /// connections.
+    /// Waits while links are cut. One wait in eight is long enough for the nodes' connections to
+    /// time out.
     fn wait_while_cut(&mut self) {
         if self.rng.u32(..8) == 0 {
             self.sleep_millis(5000, 9000);
@@ -218,7 +218,8 @@ impl Faults<'_> {
         ids[self.rng.usize(..ids.len())]
     }
 
-    /// One node often, a majority sometimes, all of them now and then.
+    /// Chooses the victims of a fault: usually one node, sometimes a majority, and rarely all
+    /// nodes.
     fn random_nodes(&mut self) -> Vec<usize> {
         let mut ids: Vec<usize> = self.cluster.ids().collect();
         self.rng.shuffle(&mut ids);
@@ -357,7 +358,7 @@ impl Faults<'_> {
                 self.failures.push(format!("node {id} exited with 0 although its syncs failed"));
             }
             Some(_) => {}
-            // A node that had nothing to write has not synced.
+            // The node may have had nothing to write, and so never synced.
             None => self.cluster.nodes.kill(id),
         }
         self.sleep_millis(0, 1000);
@@ -365,7 +366,7 @@ impl Faults<'_> {
     }
 }
 
-/// The links between the nodes of each pair.
+/// Returns the links in both directions for each pair of nodes.
 fn both_ways(pairs: impl IntoIterator<Item = (usize, usize)>) -> Vec<(usize, usize)> {
     pairs.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]).collect()
 }

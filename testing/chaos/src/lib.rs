@@ -16,10 +16,11 @@
 //! traffic between nodes passes through proxies (`network/proxies.rs`). Both can cut a link in one
 //! direction or in both, and slow it down.
 //!
-//! A round is one of four scenarios, which one runner plays (`scenario.rs`). The others have no faults
-//! of the network:
+//! A round is one of four scenarios, which share the runner in `scenario.rs`. The other three
+//! inject no network faults:
 //! - [`Upgrade`]: a rolling upgrade from an earlier release.
-//! - [`Lifecycle`]: nodes with one command line bootstrap, replace, grow and shrink.
+//! - [`Lifecycle`]: nodes with identical command lines bootstrap a cluster, replace a node, and
+//!   grow and shrink the cluster.
 //! - [`Overload`]: nodes with little memory get more data and work than they can hold.
 
 mod checks;
@@ -58,16 +59,16 @@ pub struct Campaign {
     pub binary: PathBuf,
     /// The directory for the rounds' clusters. The files of a failed round stay there.
     pub dir: PathBuf,
-    /// The seed of the first round; each round after it has the next one.
+    /// The seed of the first round. Each later round adds 1 to it.
     pub seed: u64,
-    /// How many nodes a cluster has; `None` lets each round's seed choose three or five, and with
-    /// `replicas` five or six.
+    /// The number of nodes. With `None`, each round's seed chooses three or five, or five or six if
+    /// `replicas` is set.
     pub nodes: Option<usize>,
-    /// How long faults go on in a round.
+    /// How long faults are injected in a round.
     pub round: Duration,
-    /// No round begins after this.
+    /// No new round starts after the campaign has run for this long.
     pub duration: Duration,
-    /// The faults to choose from; those that this machine cannot make are left out.
+    /// The faults to choose from; those that this machine cannot inject are left out.
     pub kinds: Vec<FaultKind>,
     /// Whether groups are added and removed during the faults.
     pub groups: bool,

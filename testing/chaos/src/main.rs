@@ -1,4 +1,4 @@
-//! `oarlock-chaos`: a campaign, or another scenario, from the command line.
+//! `oarlock-chaos`: runs a campaign or another scenario from the command line.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};

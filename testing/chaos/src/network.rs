@@ -1,7 +1,7 @@
 //! The network between the nodes: network namespaces with real links, or proxies.
 //!
-//! In both, each direction of a link fails on its own. Namespaces are more realistic, because
-//! packets vanish, TCP's acknowledgements among them. Proxies work on every machine.
+//! In both, each direction of a link fails on its own. Namespaces are more realistic, because they
+//! drop packets, including TCP acknowledgements. Proxies work on every machine.
 
 mod choose;
 mod links;

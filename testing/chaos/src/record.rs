@@ -31,7 +31,7 @@ pub(crate) struct Observations {
 /// How calls ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CallCounts {
-    /// With an answer.
+    /// Calls that succeeded.
     pub(crate) answered: u64,
     /// Calls that may or may not have taken effect.
     pub(crate) unknown: u64,
@@ -42,7 +42,7 @@ pub(crate) struct CallCounts {
 /// How a call ended.
 #[derive(Clone, Debug)]
 pub(crate) enum CallResult<T> {
-    /// With an answer.
+    /// The call succeeded with this result.
     Answered(T),
     /// The call may have taken effect, or may still do so.
     Unknown,
@@ -53,7 +53,7 @@ pub(crate) enum CallResult<T> {
 }
 
 impl<T> CallResult<T> {
-    /// Converts the answer, if there is one.
+    /// Converts the result, if there is one.
     pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> CallResult<U> {
         match self {
             Self::Answered(answer) => CallResult::Answered(convert(answer)),
@@ -88,7 +88,8 @@ impl Record {
         state.count(result, returned);
         let returned = match result {
             CallResult::Answered(()) => Some(returned),
-            // A read without an answer says nothing.
+            // A read without a reply reveals nothing, so only writes with an unknown outcome are
+            // recorded.
             CallResult::Unknown if !matches!(action, Action::Get { .. }) => None,
             _ => return,
         };

@@ -67,7 +67,7 @@ impl Scenario for Round<'_> {
     }
 }
 
-/// Runs the round of `seed`, in place of what an earlier run of that seed has left.
+/// Runs the round of `seed`. Any files from an earlier run of that seed are deleted first.
 pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport> {
     let dir = campaign.dir.join(format!("round-{seed}"));
     if dir.exists() {
@@ -151,7 +151,8 @@ fn choose_layout(campaign: &Campaign, rng: &mut Rng) -> (Layout, Vec<FaultKind>)
     (Layout { initial_voters: nodes, spares, small_disks, is_placed, has_zones }, kinds)
 }
 
-/// Places the groups if the campaign asks for that, and starts the thread that changes them.
+/// Sets the number of replicas if the campaign specifies one, and starts the thread that keeps
+/// changing the groups.
 fn start_churn(
     campaign: &Campaign,
     cluster: &Cluster,
@@ -190,7 +191,7 @@ fn check_and_stop(
     Ok(observations)
 }
 
-/// In every second round, the nodes authenticate each other with a shared secret.
+/// In half of the rounds, the nodes authenticate each other with a shared secret.
 fn write_secret_sometimes(dir: &Path, rng: &mut Rng) -> anyhow::Result<()> {
     if rng.bool() {
         let secret = format!("{:032x}{:032x}", rng.u128(..), rng.u128(..));
@@ -226,7 +227,7 @@ fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<Faul
     kinds.retain(|&kind| campaign.replicas.is_some() || kind != FaultKind::Vanish);
     let replicas = campaign.replicas.map_or(nodes, |replicas| nodes.min(replicas.into()));
     kinds.retain(|kind| !campaign.groups || replicas >= REPLICAS_MIN || !kind.destroys_data());
-    // The small disks have room for the segments of one group.
+    // The small disks have space for the log segments of only one group.
     let small_disks = !campaign.groups && rng.u32(..3) == 0 && kinds.contains(&FaultKind::Full);
     // A small disk is a mount point, which cannot be renamed for a swap.
     kinds.retain(|&kind| kind != if small_disks { FaultKind::Swap } else { FaultKind::Full });

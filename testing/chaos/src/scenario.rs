@@ -1,29 +1,29 @@
-//! The one runner: it gives a scenario a new directory, and keeps the directory if the scenario fails.
+//! Runs a scenario in a new directory, and keeps the directory if the scenario fails.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 
-/// Something that happens to one cluster, from its start to the check of what its clients saw.
+/// A test of one cluster, from starting its nodes to checking what its clients observed.
 pub(crate) trait Scenario {
-    /// What a run has to tell.
+    /// The result of a run.
     type Report;
 
-    /// What the message of a failure calls this run.
+    /// The name of this run in failure messages.
     fn name(&self) -> String;
 
-    /// Starts the nodes with their files in the empty directory `dir`, and plays the scenario. The
-    /// nodes are dead when this returns.
+    /// Starts the nodes with their files in the empty directory `dir`, and runs the scenario. The
+    /// nodes have been stopped when this returns.
     fn play(&self, dir: &Path) -> anyhow::Result<Self::Report>;
 
-    /// Whether the report tells of a failure. By default only an error does.
+    /// Whether `report` describes a failure. By default, a run fails only by returning an error.
     fn has_failed(_report: &Self::Report) -> bool {
         false
     }
 }
 
-/// Plays `scenario` in the new directory `dir`, and removes the directory after a success.
+/// Runs `scenario` in the new directory `dir`, and removes the directory after a success.
 pub(crate) fn run<S: Scenario>(scenario: &S, dir: &Path) -> anyhow::Result<S::Report> {
     let shown = dir.display();
     ensure!(!dir.exists(), "{shown} exists; remove it, or name another --dir");
@@ -37,7 +37,8 @@ pub(crate) fn run<S: Scenario>(scenario: &S, dir: &Path) -> anyhow::Result<S::Re
     Ok(report)
 }
 
-/// The absolute path of the program under test: the `named` one, or `oarlock` beside this program.
+/// The absolute path of the program under test: the `named` one, or `oarlock` in the same directory
+/// as this program.
 pub fn find_binary(named: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     let binary = match named {
         Some(binary) => binary,

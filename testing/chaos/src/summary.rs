@@ -17,9 +17,9 @@ pub struct Summary {
     pub network: String,
     /// Rounds run.
     pub rounds: u64,
-    /// The seeds of those that failed.
+    /// The seeds of the rounds that failed.
     pub failed: Vec<u64>,
-    /// Rounds whose history was not decided in time; they count as failed.
+    /// The number of rounds whose linearizability check timed out. They count as failed.
     pub undecided: u64,
     /// How long it all took.
     pub took: Duration,

@@ -1,4 +1,4 @@
-//! The record of jobs, and its checks: no job is lost, and none is invented.
+//! Records what happens to jobs, and checks that no job is lost or invented.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -18,9 +18,10 @@ pub struct Jobs<J, P = ()> {
     received: BTreeMap<J, usize>,
     /// The jobs that the store has deleted because a worker had finished them.
     done: BTreeSet<J>,
-    /// The jobs that the store listed as taken but unfinished, when it was last asked.
+    /// The jobs that the store listed as in progress (taken but unfinished) when it was last
+    /// queried.
     held: BTreeSet<J>,
-    /// The jobs that the store held after they were done.
+    /// The jobs that the store still listed as in progress after they were done.
     revived: BTreeSet<J>,
 }
 
@@ -77,7 +78,8 @@ impl<J: Clone + Display + Ord, P> Jobs<J, P> {
         self.done.clone()
     }
 
-    /// Records the taken jobs that the store holds. The jobs in `done` were done before it was asked.
+    /// Records the jobs that the store lists as in progress. `done` must contain only jobs that
+    /// were done before the store was queried.
     pub fn record_held(&mut self, held: BTreeSet<J>, done: &BTreeSet<J>) {
         self.revived.extend(held.intersection(done).cloned());
         self.held = held;
@@ -98,7 +100,8 @@ impl<J: Clone + Display + Ord, P> Jobs<J, P> {
         self.acknowledged_count
     }
 
-    /// The acknowledged jobs that no worker has received, and that no library could recover.
+    /// The acknowledged jobs that no worker has received. This excludes jobs that the store lists
+    /// as in progress, because a queue library could still recover those.
     pub fn missing(&self) -> impl Iterator<Item = (&J, &P)> {
         self.outstanding.iter().filter(|(job, _)| !self.held.contains(*job))
     }

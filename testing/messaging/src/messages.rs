@@ -1,4 +1,5 @@
-//! The record of published messages, and its checks: subscribers see one order, and no silent gap.
+//! Records published messages, and checks that all subscribers see the same order and that no
+//! connected subscriber misses a message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -74,8 +75,8 @@ impl Messages {
         Ok(())
     }
 
-    /// `subscription` must have every message that was sent after its confirmation and acknowledged
-    /// before `time`.
+    /// Checks that `subscription` has received every message that was sent after the subscription
+    /// was confirmed, and acknowledged before `time`.
     pub fn check_no_gap(&self, subscription: &Subscription, time: Duration) -> Result<(), String> {
         let since = subscription.confirmed_at;
         for (number, message) in self.0.iter().enumerate() {
@@ -105,8 +106,8 @@ impl Messages {
         numbers.iter().try_for_each(|&number| self.check_received(&mut subscription, number))?;
         let Some(order) = order else { return self.check_no_gap(&subscription, pinged_at) };
 
-        // No message may follow one that was sent after its acknowledgement. So a received message
-        // proves, as a `PING` does, that all earlier messages were due.
+        // If message A was acknowledged before message B was sent, A must arrive first. Receiving B
+        // therefore proves, like the reply to a `PING`, that every such A should have arrived.
         let mut newest = subscription.requested_at;
         for &number in numbers {
             let message = self.0[number];
@@ -153,8 +154,9 @@ impl MessageOrder {
 mod tests {
     use super::*;
 
-    /// The first word of the verdict on subscribers that began at second 5, pinged at `pinged`, and
-    /// received the messages that the letters of `received` name.
+    /// Checks subscribers that subscribed at second 5 and sent a `PING` at second `pinged`. Each
+    /// string in `received` lists one subscriber's messages, one letter per message. Returns the
+    /// first word of the violation, or an empty string.
     fn verdict(received: &[&str], pinged: u64, is_ordered: bool) -> String {
         let at = Duration::from_secs;
         let mut messages = Messages::default();

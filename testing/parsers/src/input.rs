@@ -1,8 +1,9 @@
-//! Divides an input into pieces, and hands bytes out in short reads.
+//! Splits a fuzzer input into pieces, and provides a fake socket that returns short reads.
 
 use std::io::{self, Read, Write};
 
-/// Stands between two pieces. Unlike a length, it stays right when the fuzzer inserts or removes bytes.
+/// Separates two pieces of an input. Unlike a length prefix, a separator stays valid when the
+/// fuzzer inserts or removes bytes.
 const SEPARATOR: &[u8] = b"\xfe|\xfd";
 
 /// The pieces of `input`. There is at least one.
@@ -17,18 +18,19 @@ pub(crate) fn pieces(input: &[u8]) -> Vec<&[u8]> {
     pieces
 }
 
-/// An input that begins with the bytes `choices`, by which its target chooses what to do with `pieces`.
+/// Builds an input from the selector bytes `choices`, which tell the target what to do, followed by
+/// `pieces`.
 pub(crate) fn joined(choices: &[u8], pieces: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let pieces: Vec<&[u8]> = pieces.iter().map(AsRef::as_ref).collect();
     [choices, &pieces.join(SEPARATOR)].concat()
 }
 
-/// The element of `choices` that `byte` stands for.
+/// The element of `choices` that `byte` selects.
 pub(crate) fn choose<T>(choices: &[T], byte: u8) -> &T {
     &choices[usize::from(byte) % choices.len()]
 }
 
-/// A connection whose reads have a limited length.
+/// A fake connection that returns at most `read_bytes_max` bytes per read.
 pub(crate) struct Socket<'a> {
     unread: &'a [u8],
     read_bytes_max: usize,
@@ -58,7 +60,7 @@ impl Write for Socket<'_> {
     }
 }
 
-/// A command as a client library sends it.
+/// Encodes a command as a RESP array, as a client library does.
 pub(crate) fn resp_array(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words.iter().map(AsRef::as_ref) {

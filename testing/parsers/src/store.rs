@@ -29,7 +29,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Raises the new `machine` to `level`.
+    /// Raises the feature level of the new `machine` to `level`.
     pub(crate) fn new(mut machine: KvMachine, level: Level) -> Self {
         if level > machine.level() {
             machine.apply_at(1, Request::raise_level(level)).expect("a raise is not refused");
@@ -37,13 +37,14 @@ impl Replica {
         Self { machine, index: 1 }
     }
 
-    /// The leader's time, which depends on the index alone.
+    /// The leader's timestamp for the next entry. It depends only on the index.
     fn stamp(&self) -> Stamp {
         let passed = ENTRY_INTERVAL * self.index as u32;
         NodeClock::default().stamp(1, Now { monotonic: passed, wall: START + passed })
     }
 
-    /// Stamps `request`, and applies it as the next entry. Fails if a leader would not append it.
+    /// Timestamps `request`, and applies it as the next entry. Fails if a leader would not append
+    /// it.
     pub(crate) fn apply(&mut self, mut request: Request) -> Result<ApplyResult, CodecError> {
         request.stamp(self.stamp());
         let entry = codec::encode(&request)?;
@@ -62,7 +63,8 @@ impl Replica {
         self.machine.read_at(ops, &self.stamp())
     }
 
-    /// Checks the collections, and that a snapshot gives the state back. Returns the restored state.
+    /// Checks that the collections are consistent, and that restoring a snapshot reproduces the
+    /// state. Returns the restored state.
     pub(crate) fn check(&self) -> KvMachine {
         assert_eq!(self.machine.keyspace().check_chunks(), Ok(()));
 
@@ -79,15 +81,16 @@ pub(crate) fn op_of(line: &str) -> Op {
     Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words: words_of(line).to_vec() }
 }
 
-/// Whether a store executes the commands that exceed their trial of about 5 ms.
+/// Whether a store executes slow commands, which are those that do not finish within their fast
+/// attempt of about 5 ms.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turns {
     Given,
-    /// It answers as a busy leader does. So no input takes long.
+    /// The store rejects slow commands as a busy leader does, so no input takes long to run.
     Refused,
 }
 
-/// A store of one replica. It has no listeners, so no command waits.
+/// A store with a single replica. It has no listeners, so blocking commands never block.
 pub(crate) struct LoneStore {
     pub(crate) replica: Mutex<Replica>,
     turns: Turns,
@@ -98,7 +101,7 @@ impl LoneStore {
         Arc::new(Self { replica: Mutex::new(Replica::new(KvMachine::default(), level)), turns })
     }
 
-    /// Executes a command on data. Its reply must be RESP, but may be an error.
+    /// Executes a data command. The reply must be valid RESP, but may be an error.
     pub(crate) fn ask(&self, words: &[impl AsRef<[u8]>]) -> Result<Value, Error> {
         let reply = <dyn Store>::command(self, words);
         assert!(!matches!(reply, Err(Error::UnexpectedReply { .. })), "{reply:?}");

@@ -1,17 +1,18 @@
-//! Reads the data of the repository's tests, from which seeds are made.
+//! Reads the repository's test data, from which the seeds are built. A *dialogue* is a recorded
+//! sequence of commands and their replies.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use oarlock_kvserver::resp::{ParseLimits, Parser, Words};
 
-/// A longer line of a dialogue fills a collection, and would make its seed slow.
+/// Longer lines in the dialogues fill large collections, and would make a seed slow.
 const LINE_BYTES_MAX: usize = 200;
 
 /// A seed has this many commands of a dialogue.
 const COMMANDS_PER_SEED: usize = 16;
 
-/// Gives the keys of the dialogues with Redis their types.
+/// Creates the keys that the recorded Redis dialogues use, with the types that they expect.
 const PRELUDE: [&str; 7] = [
     "SET t1 10 EX 1",
     "RPUSH l1 a b 3",
@@ -22,7 +23,7 @@ const PRELUDE: [&str; 7] = [
     "XGROUP CREATE x1 g1 0",
 ];
 
-/// Where `path` of the repository is.
+/// Resolves `path` relative to the root of the repository.
 pub(crate) fn path_of(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
@@ -35,10 +36,10 @@ pub(crate) fn text_of(path: &str) -> String {
     String::from_utf8(bytes_of(path)).expect("the file has text")
 }
 
-/// Short sequences of inline commands on data, from the dialogues that were recorded from Redis.
+/// Short sequences of inline data commands, from the dialogues that were recorded from Redis.
 pub(crate) fn data_dialogues() -> Vec<Vec<String>> {
     let recording = text_of("kvserver/front/testdata/redis-dialogues.txt");
-    // Each section follows once more in RESP3.
+    // The recording repeats each section in RESP3. Skip those copies.
     let lines = recording.split("\n[").filter(|it| it.starts_with("RESP2]")).flat_map(str::lines);
     let commands = lines.filter_map(|line| Some(line.split_once(" => ")?.0));
     let commands: Vec<&str> = commands.filter(|line| line.len() <= LINE_BYTES_MAX).collect();
@@ -48,7 +49,8 @@ pub(crate) fn data_dialogues() -> Vec<Vec<String>> {
     commands.chunks(COMMANDS_PER_SEED).map(with_prelude).collect()
 }
 
-/// Short sequences of inline commands of all kinds, from the dialogues with the releases.
+/// Short sequences of inline commands of all kinds, from the dialogues that were recorded from
+/// earlier releases.
 pub(crate) fn release_dialogues() -> Vec<Vec<String>> {
     let mut commands = Vec::new();
     for release in ["0.1.0", "0.1.0-second", "0.2.0"] {

@@ -1,4 +1,4 @@
-//! Numbered nodes on this machine, each with its addresses, its directory and its log.
+//! A cluster of numbered nodes on this machine, each with its own addresses, directory and log.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,9 +21,9 @@ use crate::wait::wait_for;
 
 /// The nodes of a test. Dropping this value kills them.
 ///
-/// A node is *up* from [`start`](Self::start) until a method here ends it or reports its exit.
+/// A node is *up* from [`start`](Self::start) until a method here stops it or reports its exit.
 pub struct Cluster {
-    /// The program whose tools ask the nodes.
+    /// The program whose subcommands are used to query the nodes.
     pub program: Program,
     dir: PathBuf,
     /// What a node is called in messages and in the names of its files.
@@ -34,7 +34,7 @@ pub struct Cluster {
     temp_dir: Option<TempDir>,
 }
 
-/// What a node keeps from one life to the next.
+/// The addresses and the log file of a node, which stay the same across restarts.
 struct Place {
     addrs: Addrs,
     log: Log,
@@ -61,14 +61,15 @@ impl Cluster {
         cluster
     }
 
-    /// Calls the nodes machines. This is for nodes that choose their own ids, so that the numbers here
-    /// are those of their machines. Call it before any node has addresses.
+    /// Uses the word "machine" instead of "node" in messages and file names. This is for nodes that
+    /// choose their own ids, where the numbers here identify only their machines. Call it before
+    /// assigning any addresses.
     #[must_use]
     pub fn numbered_by_machine(self) -> Self {
         Self { noun: "machine", ..self }
     }
 
-    /// Gives node `id` its addresses, or new ones for its next start.
+    /// Assigns the addresses that node `id` uses from its next start on.
     pub fn place(&mut self, id: usize, addrs: Addrs) {
         let log = Log::new(self.dir_of(id).with_extension("log"));
         self.places.insert(id, Place { addrs, log });
@@ -117,7 +118,7 @@ impl Cluster {
         format!("{id}={}", self.addrs(id))
     }
 
-    /// The log of all lives of node `id`.
+    /// The log of node `id`, including the output from before any restarts.
     pub fn log(&self, id: usize) -> &Log {
         &self.places[&id].log
     }
@@ -142,7 +143,8 @@ impl Cluster {
         self.up.get(&id)
     }
 
-    /// A [field of the kernel's status](Process::status_field) of node `id`, if the node is up.
+    /// Reads a [field of the process status](Process::status_field) of node `id`, if the node is
+    /// up.
     pub fn status_field(&self, id: usize, name: &str) -> Option<u64> {
         self.process(id)?.status_field(name)
     }
@@ -172,14 +174,14 @@ impl Cluster {
         }
     }
 
-    /// Sends `signal` to node `id`, and waits for its end. Fails if the node is down.
+    /// Sends `signal` to node `id`, and waits until it exits. Fails if the node is down.
     pub fn signal_and_wait(&mut self, id: usize, signal: Signal) -> anyhow::Result<ExitStatus> {
         let Some(mut process) = self.up.remove(&id) else { bail!("{} {id} is down", self.noun) };
         process.signal(signal);
         Ok(process.wait())
     }
 
-    /// Sends node `id` a SIGTERM, and waits for its end. Fails unless it exits with 0.
+    /// Sends node `id` a SIGTERM, and waits until it exits. Fails unless it exits with 0.
     pub fn terminate(&mut self, id: usize) -> anyhow::Result<()> {
         let status = self.signal_and_wait(id, Signal::TERM)?;
         ensure!(status.success(), "{} {id} has stopped with {status}", self.noun);
@@ -212,7 +214,7 @@ impl Cluster {
         matches!(self.wait_for_exit(id, Duration::ZERO), Ok(Some(_)))
     }
 
-    /// Fails if a node has exited by itself.
+    /// Fails if a node has exited unexpectedly.
     pub fn check_running(&mut self) -> anyhow::Result<()> {
         for id in self.running() {
             if let Some(status) = self.wait_for_exit(id, Duration::ZERO)? {
@@ -223,7 +225,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs a tool against node `id`, and returns what it prints. Fails unless it exits with 0.
+    /// Runs a subcommand against node `id`, and returns what it prints. Fails unless it exits with
+    /// 0.
     pub fn ask(&self, id: usize, args: &[&str]) -> anyhow::Result<String> {
         self.program.ask(self.client_addr(id), args)
     }

@@ -15,7 +15,7 @@ pub struct Serve {
 }
 
 impl Serve {
-    /// Node `id`, with its data in `dir`. Without peers it is a cluster of its own.
+    /// Node `id`, with its data in `dir`. Without peers it forms a single-node cluster.
     pub fn new(id: usize, dir: &Path, addrs: Addrs) -> Self {
         Self { id: Some(id), ..Self::without_id(dir, addrs) }
     }
@@ -28,8 +28,8 @@ impl Serve {
             .flag("--peer-addr", addrs.peer)
     }
 
-    /// Adds a `--peer` for each of the nodes 1 to `count` but this one. `address_of` tells where this
-    /// node reaches another.
+    /// Adds a `--peer` flag for each of the nodes 1 to `count`, except this one. `address_of`
+    /// returns the address at which this node reaches another node.
     pub fn peers<A: Display>(self, count: usize, address_of: impl Fn(usize) -> A) -> Self {
         let own = self.id;
         let others = (1..=count).filter(|&id| Some(id) != own);
@@ -41,7 +41,7 @@ impl Serve {
         self.flags([name, &value.to_string()])
     }
 
-    /// Adds further arguments.
+    /// Appends more arguments.
     pub fn flags<S: AsRef<str>>(mut self, args: impl IntoIterator<Item = S>) -> Self {
         self.flags.extend(args.into_iter().map(|arg| arg.as_ref().to_owned()));
         self
@@ -63,7 +63,7 @@ impl Serve {
 }
 
 /// The arguments of `oarlock cluster`. Each port is the first of a
-/// [row](crate::consecutive_ports), with one port for each node.
+/// [range](crate::consecutive_ports), with one port for each node.
 pub fn cluster_args(dir: &Path, client_port: u16, peer_port: u16) -> Vec<String> {
     let dir = dir.display().to_string();
     let [clients, peers] = [client_port, peer_port].map(|port| port.to_string());

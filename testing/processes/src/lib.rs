@@ -1,17 +1,17 @@
-//! Starts, kills and asks real nodes, for tests and benches.
+//! Starts, kills and queries real nodes, for tests and benchmarks.
 //!
 //! | to | use |
 //! |---|---|
 //! | reserve ports | [`Addrs::free`], [`free_ports`], [`consecutive_ports`] |
 //! | build a node's command line | [`Serve`], [`cluster_args`] |
-//! | run a tool, and read its answer | [`Program`], [`Leader`], [`member_status`] |
+//! | run a subcommand, and read its output | [`Program`], [`Leader`], [`member_status`] |
 //! | run one process | [`Process`], [`Log`] |
 //! | run numbered nodes | [`Cluster`] |
 //! | cut, slow down or filter TCP connections | [`Proxy`], [`Route`], [`Link`] |
 //! | wait | [`wait_for`], [`Polling`] |
 //!
-//! A process is killed when its value is dropped, and a test that fails prints the logs. A node also
-//! stops when its standard input closes, so it does not outlive a test that is killed itself.
+//! A process is killed when its value is dropped, and a test that fails prints the logs. A node
+//! also stops when its standard input closes, so it does not outlive a test that is killed itself.
 
 mod cluster;
 mod command_line;

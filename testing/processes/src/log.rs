@@ -1,4 +1,4 @@
-//! The file that keeps what a process prints.
+//! The file that captures the output of a process.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -9,7 +9,8 @@ use anyhow::Context as _;
 
 use crate::wait::wait_for;
 
-/// A log file. It is printed if the value is dropped by a panic, so drop it before its directory.
+/// A log file. Its contents are printed if this value is dropped during a panic, so drop it before
+/// its directory is removed.
 pub struct Log(PathBuf);
 
 impl Log {
@@ -23,13 +24,13 @@ impl Log {
         &self.0
     }
 
-    /// Opens the file for appending, so that it holds all lives of a node.
+    /// Opens the file for appending, so that a restart keeps the earlier output.
     pub fn open(&self) -> anyhow::Result<File> {
         let file = OpenOptions::new().create(true).append(true).open(&self.0);
         file.with_context(|| format!("cannot open {}", self.0.display()))
     }
 
-    /// Sends both outputs of `command` to the file.
+    /// Redirects the standard output and standard error of `command` to the file.
     pub(crate) fn capture(&self, command: &mut Command) -> anyhow::Result<()> {
         command.stdout(self.open()?).stderr(self.open()?);
         Ok(())

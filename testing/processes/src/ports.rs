@@ -1,9 +1,9 @@
 //! Ports for nodes that are started, killed and started again while other tests do the same.
 //!
-//! A process reserves a port by binding a UDP socket to the same number, and keeps that socket until
-//! it ends. The kernel gives the socket to one process only, so test executables may run side by
-//! side. The ports lie below the ephemeral range, from which Linux serves outgoing connections and
-//! listeners on port 0.
+//! A process reserves a port by binding a UDP socket to the same number, and keeps that socket
+//! until it exits. The kernel gives the socket to one process only, so test executables may run
+//! concurrently. The ports lie below the ephemeral range, from which Linux assigns ports to
+//! outgoing connections and listeners on port 0.
 
 use std::fmt;
 use std::io;
@@ -52,7 +52,7 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     (0..count).map(|_| consecutive_ports(1)).collect()
 }
 
-/// Reserves `count` ports in a row, and returns the first.
+/// Reserves `count` consecutive ports, and returns the first.
 pub fn consecutive_ports(count: u16) -> u16 {
     loop {
         let first = fastrand::u16(PORTS.start..=PORTS.end - count);
@@ -72,8 +72,9 @@ pub fn consecutive_ports(count: u16) -> u16 {
 pub(crate) fn reserve(port: u16) -> io::Result<UdpSocket> {
     let reservation = UdpSocket::bind(loopback(port))?;
 
-    // The probe does not listen. A child that another thread starts just now holds a copy of it until
-    // its `exec`, and a listening copy would keep the node from the port.
+    // The probe only binds, and does not listen. A child process that another thread is starting
+    // right now holds a copy of the socket until its `exec`. If that copy were listening, the node
+    // could not bind the port.
     let probe = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     probe.set_reuse_address(true)?;
     probe.bind(&loopback(port).into())?;

@@ -1,4 +1,4 @@
-//! One child process: its start, its signals and its end.
+//! Starts one child process, sends signals to it, and waits for it to exit.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ const IS_OUR_CHILD: &str = "a process may signal its child and wait for it";
 /// A child process. Dropping this value kills it.
 pub struct Process {
     child: Child,
-    /// Kept outside `child`, whose `wait` would close it and thereby stop a node.
+    /// This is kept outside `child`, because `Child::wait` would close it, which stops a node.
     input: Option<ChildStdin>,
     /// Set once the exit has been seen. The process id may then belong to another process.
     status: Option<ExitStatus>,
@@ -59,8 +59,8 @@ impl Process {
         self.child.id()
     }
 
-    /// The number in the field `name` of the kernel's status of the process, such as `VmRSS` in KiB.
-    /// A process that has exited lacks the fields for memory.
+    /// Reads the numeric field `name` from `/proc/PID/status`, such as `VmRSS` in KiB. A process
+    /// that has exited has no memory fields.
     pub fn status_field(&self, name: &str) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
         let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
@@ -90,20 +90,20 @@ impl Process {
         Polling::within(limit).find(|| self.ended())
     }
 
-    /// Closes the standard input, and waits for the end. That stops a node in order, also behind a
-    /// wrapper that passes no signal on.
+    /// Closes the standard input, and waits for the process to exit. This shuts a node down
+    /// cleanly, even if it runs under a wrapper that does not forward signals.
     pub fn stop(&mut self) -> ExitStatus {
         self.input = None;
         self.wait()
     }
 
-    /// Sends SIGTERM, and waits for the end.
+    /// Sends SIGTERM, and waits for the process to exit.
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.wait()
     }
 
-    /// Sends SIGKILL, and waits for the end.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub fn kill(&mut self) -> ExitStatus {
         self.signal(Signal::KILL);
         self.stop()

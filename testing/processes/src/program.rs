@@ -1,4 +1,4 @@
-//! The `oarlock` program under test, and its tools that ask a node.
+//! Runs the `oarlock` program under test, including the subcommands that query a node.
 
 use std::ffi::{OsStr, OsString};
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use crate::status::request_status;
 /// How to run one build of `oarlock`.
 #[derive(Clone, Debug)]
 pub struct Program {
-    /// The words of a wrapper, if there is one, and then the program's path.
+    /// The command line of the wrapper, if there is one, followed by the program's path.
     words: Vec<OsString>,
     variables: Vec<(String, String)>,
 }
@@ -45,13 +45,13 @@ impl Program {
         command
     }
 
-    /// Runs the program to its end.
+    /// Runs the program to completion.
     pub fn run(&self, args: &[&str]) -> anyhow::Result<Output> {
         let mut command = self.command();
         command.args(args).output().with_context(|| format!("cannot start {command:?}"))
     }
 
-    /// Runs the program to its end, and returns what it prints. Fails unless it exits with 0.
+    /// Runs the program to completion, and returns what it prints. Fails unless it exits with 0.
     pub fn run_ok(&self, args: &[&str]) -> anyhow::Result<String> {
         let Output { status, stdout, stderr } = self.run(args)?;
         let error = String::from_utf8_lossy(&stderr);
@@ -59,7 +59,8 @@ impl Program {
         Ok(String::from_utf8(stdout)?)
     }
 
-    /// Like [`run_ok`](Self::run_ok), for a tool that asks the node at the client address `node`.
+    /// Like [`run_ok`](Self::run_ok), for a subcommand that queries the node at the client address
+    /// `node`.
     pub fn ask(&self, node: SocketAddr, args: &[&str]) -> anyhow::Result<String> {
         self.run_ok(&[args, &["--addr", &node.to_string()]].concat())
     }

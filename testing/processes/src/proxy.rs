@@ -16,12 +16,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// How long a proxy tries to reach a target that does not answer.
+/// The timeout for connecting to the target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const READ_BYTES_MAX: usize = 64 << 10;
 
-/// One direction between two nodes. Any number of connections may share it.
+/// One direction of the network path between two nodes. Any number of connections may share it.
 #[derive(Default)]
 pub struct Link {
     state: Mutex<LinkState>,
@@ -37,7 +37,8 @@ struct LinkState {
 }
 
 impl Link {
-    /// Holds back all bytes, new connections, and the ends of streams.
+    /// Holds back all data, new connections and end-of-stream notifications until the link is
+    /// healed.
     pub fn cut(&self) {
         self.update(|state| state.is_cut = true);
     }
@@ -115,7 +116,8 @@ impl Route {
         Self { preamble: Vec::new(), requests: Box::new(filter), replies: Box::new(|_, _| true) }
     }
 
-    /// First sends the target these bytes, which were read from the client to choose the route.
+    /// Sends `bytes` to the target first. Use this for data that was already read from the client
+    /// in order to choose the route.
     pub fn with_preamble(self, bytes: &[u8]) -> Self {
         Self { preamble: bytes.to_vec(), ..self }
     }

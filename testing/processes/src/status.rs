@@ -118,7 +118,7 @@ impl Leader {
     }
 }
 
-/// What node `id` has said of itself in `status`. It is null if the node was not reached.
+/// The status that node `id` reported about itself in `status`, or null if it was unreachable.
 pub fn member_status(status: &Value, id: usize) -> &Value {
     let member = members(status).iter().find(|member| member["id"] == id);
     member.map_or(&Value::Null, |member| &member["status"])

@@ -1,5 +1,5 @@
-//! The promises that tests rely on without looking: reserved ports, no process left behind, and
-//! faults that affect only their own direction.
+//! Tests the properties that other tests silently rely on: ports are reserved, no process is left
+//! behind, and a link fault affects only its own direction.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Waits for something in another process, by looking again and again until a time limit.
+//! Waits for a condition in another process by polling it until a timeout.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use anyhow::Context as _;
 /// A time limit far longer than any step of a test takes, on any machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// For how long and how often a wait looks. It always looks at least once.
+/// The timeout and the interval of a polling loop. The condition is always checked at least once.
 #[derive(Clone, Copy, Debug)]
 pub struct Polling {
     limit: Duration,
@@ -16,12 +16,12 @@ pub struct Polling {
 }
 
 impl Polling {
-    /// Looks every 20 ms until `limit` is over.
+    /// Polls every 20 ms, for at most `limit`.
     pub const fn within(limit: Duration) -> Self {
         Self { limit, interval: Duration::from_millis(20) }
     }
 
-    /// Pauses for `interval` between two looks.
+    /// Sets the pause between two attempts.
     #[must_use]
     pub const fn every(self, interval: Duration) -> Self {
         Self { interval, ..self }
@@ -48,7 +48,8 @@ impl Polling {
     }
 }
 
-/// Returns the first value that `look` finds. Panics after [`PATIENCE`], and names `what`.
+/// Polls `look`, and returns the first value that it finds. After [`PATIENCE`], panics with a
+/// message that includes `what`.
 #[track_caller]
 pub fn wait_for<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     let Some(found) = Polling::within(PATIENCE).find(look) else {

@@ -13,7 +13,7 @@ use crate::reduction::{Case, Symptom, reduce};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How many empty cells are named. The tables show all.
+/// How many empty cells of the coverage tables are listed by name. The tables show all of them.
 const EMPTY_CELLS_SHOWN: usize = 10;
 
 #[derive(clap::Args)]
@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
     reduce_seconds: u32,
 }
 
-/// The runs that have failed in one way.
+/// A group of runs that failed in the same way.
 struct Finding {
     symptom: Symptom,
     /// The violation of the first such run.
@@ -82,7 +82,7 @@ pub(crate) fn run(arguments: &Arguments) -> bool {
     campaign.failures.is_empty() && is_covered && unchecked.is_empty()
 }
 
-/// Prints each violation that no earlier run has had.
+/// Adds the violations of a failed run to `findings`, and prints those that are new.
 fn add_findings(findings: &mut Vec<Finding>, failed: &FailedRun, found_after: Duration) {
     for violation in &failed.violations {
         let symptom = Symptom::of(violation);

@@ -24,11 +24,12 @@ use crate::placement::world::World;
 pub enum Subject {
     /// One Raft cluster with its disks and the key-value service.
     Cluster,
-    /// The same cluster, whose nodes are upgraded and set back until its level is raised.
+    /// The same cluster, whose nodes are upgraded and downgraded until its feature level is raised.
     Upgrade,
-    /// Nodes that come and go, on which the controller places groups and moves slots between them.
+    /// A cluster with several groups, in which nodes join and leave while the controller places
+    /// replicas and migrates slots.
     Placement,
-    /// Whole nodes as they ship, with Redis clients. Each run has a process of its own.
+    /// Complete, unmodified nodes with Redis clients. Each run has its own process.
     Nodes,
 }
 
@@ -58,14 +59,14 @@ impl Subject {
     }
 }
 
-/// Everything about a run but its seed.
+/// All parameters of a run except its seed.
 #[derive(Clone, Copy, Debug)]
 pub struct RunOptions {
     /// The system to simulate.
     pub subject: Subject,
     /// The bug to switch on.
     pub mutant: Option<Mutant>,
-    /// For whole nodes, the features that replace those which the seed draws.
+    /// For [`Subject::Nodes`], the features to use instead of the ones that the seed selects.
     pub features: Option<Features>,
     /// Whether to print every event on standard output.
     pub show: bool,
@@ -106,7 +107,7 @@ pub struct PassedRun {
 pub struct FailedRun {
     /// The seed that replays the failure.
     pub seed: u64,
-    /// Only a run of whole nodes can have more than one.
+    /// The violations. Only a run of [`Subject::Nodes`] can have more than one.
     pub violations: Vec<Violation>,
     /// For whole nodes, which features were active together.
     pub coverage: Coverage,
@@ -138,7 +139,7 @@ pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> 
         Some(Mutant::Service(mutant)) => Some(mutant),
         _ => None,
     };
-    // The switch belongs to the thread, so every run sets it or clears it.
+    // The active mutant is thread-local, so every run must set or clear it.
     #[cfg(feature = "mistakes")]
     oarlock_shards::Mistake::make(match options.mutant {
         Some(Mutant::Shards(mutant)) => Some(mutant),
@@ -234,7 +235,7 @@ pub struct Campaign {
     pub coverage: Coverage,
     /// The runs that failed unexpectedly, in the order of their seeds.
     pub failures: Vec<FailedRun>,
-    /// The runs that failed only by known bugs.
+    /// The runs that failed only because of known bugs.
     pub expected_failures: Vec<FailedRun>,
 }
 
@@ -267,8 +268,8 @@ impl Campaign {
     }
 }
 
-/// Runs `seeds` on `threads` threads. After each run it calls `go_on` with the results so far, and with that run if it
-/// has failed. No more seeds begin once `go_on` has returned false.
+/// Runs `seeds` on `threads` threads. After each run, calls `go_on` with the results so far, and
+/// with that run if it failed. Once `go_on` returns false, no more seeds are started.
 pub fn run_seeds(
     seeds: Range<u64>,
     options: RunOptions,

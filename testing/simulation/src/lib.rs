@@ -4,10 +4,11 @@
 //! clients are simulated, and every random choice follows from one seed. A run that fails can
 //! therefore be replayed event by event.
 //!
-//! [`Subject`] names the simulations. All but `nodes` run in one thread, on one engine. Imports run downwards:
+//! [`Subject`] names the simulations. All except `nodes` run in one thread, on the same engine.
+//! Each module depends only on those listed below it:
 //! - `driver`: runs one seed ([`run_seed`]) or many ([`run_seeds`]).
-//! - `cluster`: one Raft cluster with its disks and the key-value service, under random faults.
-//!   A [`Scene`] is the same cluster under the control of a test.
+//! - `cluster`: one Raft cluster with its disks and the key-value service, under random faults. A
+//!   [`Scene`] is the same cluster under the control of a test.
 //! - `placement`: nodes on which the controller places groups, each on real Raft, and moves slots.
 //! - `nodes`: whole nodes with their threads, on a simulated operating system.
 //! - `queues`: job queues, as a workload and a reference model for `cluster` and `placement`.

@@ -1,7 +1,8 @@
 //! Mutants: bugs that can be switched on, to show that the simulations find them.
 //!
-//! The mutants of Raft's rules, of the shards and of whole nodes are planted in the product, behind the
-//! feature `mistakes`. The mutants of storage and of the key-value service are made by the simulation.
+//! The mutants of Raft's rules, of the shards and of whole nodes are planted in the product, behind
+//! the feature `mistakes`. The mutants of storage and of the key-value service are implemented in
+//! the simulation itself.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +11,7 @@ use oarlock_storage::SimUnmade;
 
 use crate::nodes::features::Features;
 
-/// A bug that a run has on purpose.
+/// A bug that is deliberately enabled for a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// A bug in Raft's rules. It is active only in a process that was started with
@@ -19,10 +20,10 @@ pub enum Mutant {
     Raft(oarlock_raft::Mistake),
     /// A bug in storage or in the key-value service.
     Service(ServiceMutant),
-    /// A bug in the migration of slots, or in the placing of replicas.
+    /// A bug in the migration of slots, or in the placement of replicas.
     #[cfg(feature = "mistakes")]
     Shards(oarlock_shards::Mistake),
-    /// A bug in what a node does around its replicas.
+    /// A bug in the parts of a node outside its replicas, such as the front end.
     #[cfg(feature = "mistakes")]
     Node(oarlock_kvserver::NodeMistake),
 }
@@ -58,7 +59,7 @@ impl Mutant {
         }
     }
 
-    /// The features with which a mutant of whole nodes is sought.
+    /// The features that are used to search for a mutant of the `nodes` simulation.
     pub(crate) fn features(self) -> Option<Features> {
         match self {
             #[cfg(feature = "mistakes")]
@@ -131,30 +132,30 @@ pub enum ServiceMutant {
     ReadsFromAnyPeer,
     /// A leader measures times to live by its wall clock.
     ExpiresByWallClock,
-    /// A leader takes its own wall clock for that of the majority.
+    /// A leader uses its own wall clock as if the majority had confirmed it.
     TrustsOwnClock,
-    /// A leader raises the level without the answers of the learners.
+    /// A leader raises the feature level without the answers of the learners.
     RaisesWithoutLearners,
     /// A leader counts a member's answer to an earlier round.
     RaisesByOldAnswers,
-    /// A new build sends batches before the level is raised.
+    /// A new build sends batches before the feature level is raised.
     BatchesBeforeRaise,
-    /// A node that starts again replays its log by the highest level that it knows.
+    /// A restarted node replays its log at the highest feature level that it supports.
     ReplaysByHighestLevel,
-    /// Snapshots do not record the level.
+    /// Snapshots do not record the feature level.
     SnapshotWithoutLevel,
-    /// A pop notes no delivery.
+    /// A pop creates no lease.
     PopsWithoutDelivery,
-    /// A waiter joins its line only after its first probe has found nothing.
+    /// A blocked client joins the wait queue only after its first probe has found nothing.
     JoinsAfterProbe,
-    /// A waiter that gives up during an attempt does not pass its turn on.
+    /// A blocked client that gives up during an attempt does not wake the next one.
     LeavesWithItsTurn,
-    /// A waiter sends its pop through the log in place of a probe.
+    /// A blocked client sends its pop through the log instead of a read-only probe.
     ProbesByWriting,
 }
 
 impl ServiceMutant {
-    /// All of them. They need no cargo feature.
+    /// All variants. They need no Cargo feature.
     pub const ALL: [Self; 18] = [
         Self::NoDirectorySync,
         Self::NoLogSync,

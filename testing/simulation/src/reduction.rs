@@ -76,7 +76,8 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Returns `case` with as few features as attempts within `time` have found to give the `symptom`.
+/// Returns `case` with the smallest set of features that is found within `time` and still produces
+/// `symptom`.
 pub(crate) fn reduce(case: Case, symptom: &Symptom, time: Duration, threads: usize) -> Case {
     let deadline = Instant::now() + time;
     let fails = |features| {

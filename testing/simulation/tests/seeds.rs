@@ -1,4 +1,5 @@
-//! A slice of each simulation: some seeds, all invariants, and the same run each time.
+//! Runs a sample of seeds of each simulation. The tests check that all invariants are exercised and
+//! hold, and that runs are reproducible.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ fn with_features(names: &str) -> RunOptions {
     RunOptions { features: Some(names.parse().unwrap()), ..RunOptions::new(Subject::Nodes) }
 }
 
-/// Runs `seeds`. None may fail, except by a known bug.
+/// Runs `seeds`. None may fail, except because of a known bug.
 fn run_passing_seeds(seeds: Range<u64>, options: RunOptions) -> Campaign {
     let flags = match (options.subject, options.features) {
         (Subject::Cluster, _) => String::new(),
@@ -41,7 +42,8 @@ fn run_passing_seeds(seeds: Range<u64>, options: RunOptions) -> Campaign {
     campaign
 }
 
-/// Runs [so many](seed_count) seeds. All must pass, and every invariant of its own must have been checked.
+/// Runs [`seed_count`] seeds. All must pass, and every invariant that is specific to `subject` must
+/// have been checked.
 fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
     run_clean_seeds_until(subject, default_count, &[])
 }
@@ -52,7 +54,8 @@ fn run_clean_seeds_until(subject: Subject, default_count: u64, rare: &[Counter])
     let run = |seeds| run_passing_seeds(seeds, RunOptions::new(subject));
     let campaign = run(1..count + 1);
 
-    // An upgrade shares the cluster's invariants, whose rare checks take the cluster's many seeds.
+    // The upgrade simulation also checks the cluster's invariants, but runs too few seeds to reach
+    // the rare ones. The cluster's own test covers those.
     let shared = if subject == Subject::Upgrade { Subject::Cluster.invariants() } else { &[] };
     let mut unchecked = subject.invariants().to_vec();
     unchecked.retain(|it| !shared.contains(it) && campaign.checks.of(*it) == 0);
@@ -60,7 +63,8 @@ fn run_clean_seeds_until(subject: Subject, default_count: u64, rare: &[Counter])
     let mut unseen = rare.to_vec();
     unseen.retain(|it| campaign.counters.get(*it) == 0);
 
-    // Each change of the code gives a seed another run, so a rare check or event may come only with a later seed.
+    // Any code change alters what a seed does, so a rare check or event may occur only with a later
+    // seed.
     let mut further = (count + 1..8 * count).step_by(THREADS);
     while !unchecked.is_empty() || !unseen.is_empty() {
         let first =
@@ -115,7 +119,7 @@ fn every_invariant_of_a_cluster_holds_under_faults() {
     assert_more_than(seeds / 10, &counters, &changes);
     assert_more_than(seeds, &counters, &[Counter::Elections]);
 
-    // Some snapshots are overtaken before they are published.
+    // Some snapshots are superseded before they are published.
     let published = counters.get(Counter::SnapshotsPublished);
     assert_more_than(published, &counters, &[Counter::SnapshotsFrozen]);
 }
@@ -168,7 +172,7 @@ fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
     ];
     assert_more_than(10, &counters, &of_queues);
 
-    // Most runs must reach the demands for progress.
+    // Most runs must keep their majorities, so that they reach the liveness checks.
     let lost = counters.get(Counter::MajoritiesLost);
     assert_more_than(4 * lost, &counters, &[Counter::Seeds]);
 }
@@ -179,7 +183,8 @@ fn every_promise_holds_at_whole_nodes_with_the_features_that_the_seeds_draw() {
     assert_more_than(0, &campaign.counters, &[Counter::Seeds]);
 }
 
-/// Random seeds would need minutes to reach the invariants that take a certain workload and a certain fault.
+/// Random seeds would need minutes to reach the invariants that need a specific workload and a
+/// specific fault.
 #[test]
 fn every_invariant_of_whole_nodes_is_checked_and_holds() {
     const SEEDS_MAX: u64 = 20;
@@ -206,7 +211,8 @@ fn every_invariant_of_whole_nodes_is_checked_and_holds() {
     assert_eq!(unchecked, []);
 }
 
-/// Each of these runs combines the features between which the simulation has found a bug.
+/// Regression tests. Each run has a combination of features with which the simulation has found a
+/// bug.
 #[test]
 fn the_runs_that_have_found_bugs_pass() {
     let runs = [
@@ -230,10 +236,10 @@ fn the_runs_that_have_found_bugs_pass() {
     }
 }
 
-/// A fixed bug must leave the list, because its entry would hide other bugs.
+/// A fixed bug must be removed from the list, because its entry would hide other bugs.
 #[test]
 fn each_known_bug_is_found() {
-    // Each change of the code gives a seed another run, so the example may need a later seed.
+    // Any code change alters what a seed does, so the example may need a later seed.
     const SEEDS_MAX: u64 = 40;
 
     for bug in KnownBug::ALL {

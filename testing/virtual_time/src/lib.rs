@@ -47,7 +47,7 @@ pub const DEFAULT_SEED: u64 = 1;
 /// The environment variable that chooses between `virtual` and `real` time.
 pub const TIME_VARIABLE: &str = "OARLOCK_TIME";
 
-/// How long a sync takes in a test that has the attribute.
+/// The duration of a disk sync in a test that uses the attribute.
 const FAST_SYNC: Range<Duration> = Duration::from_micros(100)..Duration::from_millis(1);
 
 /// Whether tests run in virtual time.

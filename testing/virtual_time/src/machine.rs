@@ -6,8 +6,9 @@ use std::time::Duration;
 use oarlock_kernel::Host;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// A thread that spins without a system call stops the virtual clock, so no timeout would end the test. This limit
-/// does, with `SIGXCPU`. It counts processor time, which does not grow with the load of the machine.
+/// A thread that spins without a system call stops the virtual clock, so no timeout would end the
+/// test. This limit ends it with `SIGXCPU` instead. It counts CPU time, which does not depend on
+/// the load of the machine.
 const CPU_SECONDS_MAX: u64 = 300;
 
 /// Linux lets a socket's send buffer grow to this size by default (`net.ipv4.tcp_wmem`).

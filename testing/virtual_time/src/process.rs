@@ -29,7 +29,7 @@ pub fn is_own_process() -> bool {
     EXACTLY.iter().all(is_given) && filters == [test_name()]
 }
 
-/// The command that runs the test of `executable` that has the name of the current test.
+/// Builds the command that runs the current test, selected by its name, in `executable`.
 pub fn command_for(executable: &Path) -> Command {
     let mut command = Command::new(executable);
     command.args(EXACTLY).args(["--include-ignored", "--nocapture"]).arg(test_name());
@@ -38,8 +38,9 @@ pub fn command_for(executable: &Path) -> Command {
 
 /// Runs a command from [`command_for`], and prints its output. Panics unless the test passes there.
 pub fn run(mut command: Command) {
-    // Simulations with the same seed draw the same names for temporary files. A private directory keeps them apart,
-    // and also removes the files of threads that were still running when the test ended.
+    // Simulations with the same seed generate the same names for temporary files, so each process
+    // gets a private directory. Deleting that directory also removes the files of threads that were
+    // still running when the test ended.
     let temporary = tempfile::TempDir::with_prefix("oarlock-");
     let temporary = temporary.expect("a temporary directory can be created");
     let output = command.env("TMPDIR", temporary.path()).output().expect("the executable starts");

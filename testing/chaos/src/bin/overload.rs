@@ -1,4 +1,4 @@
-//! `oarlock-overload`: the scenario `oarlock-chaos overload` under a name of its own.
+//! `oarlock-overload`: a separate program that does the same as `oarlock-chaos overload`.
 
 use std::path::PathBuf;
 

@@ -19,11 +19,11 @@ use crate::faults::{Faults, STOPS_WITHIN};
 
 /// Part of the health issue of a node whose directory was lost or rolled back.
 const DATA_LOST_MESSAGE: &str = "has lost what it had";
-/// Part of the error of such a node if it was started with `--join`.
+/// Part of the error that such a node reports if it was started with `--join`.
 const REJOIN_REFUSED_MESSAGE: &str = "A node that has lost its directory must not come back";
 /// Part of the error about another node's directory.
 const FOREIGN_DIRECTORY_MESSAGE: &str = "use the directory that was made for this node";
-/// A copy may hold this many entries that no node had applied yet.
+/// The copy of a directory may contain up to this many entries that no node had applied yet.
 const IN_FLIGHT: u64 = 50;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -115,7 +115,8 @@ impl Faults<'_> {
         false
     }
 
-    /// Changes a setting a few times. The first group may have no slots, and so no client's writes.
+    /// Changes a setting a few times, to add entries to the first group's log. That group may own
+    /// no slots, and then receives no client writes.
     fn write_to_first_group(&self, id: usize) {
         let mut pipeline = redis::pipe();
         for micros in 1_000_000..1_000_010 {
@@ -131,7 +132,7 @@ impl Faults<'_> {
         self.cluster.start_node(victim)?;
         let deadline = Instant::now() + RECOVERS_WITHIN;
         while !self.reports_data_loss(victim) {
-            // A node that once joined asks a member first, and does not even start.
+            // A node that was started with `--join` first asks a member, and then refuses to start.
             if self.cluster.nodes.has_exited(victim) {
                 if self.log_contains(victim, REJOIN_REFUSED_MESSAGE) {
                     break;

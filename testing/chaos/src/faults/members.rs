@@ -1,4 +1,4 @@
-//! Membership changes by `oarlock member`, with another fault during each change.
+//! Makes membership changes with `oarlock member`, and injects another fault during each change.
 
 use std::process::{Child, Stdio};
 use std::thread;
@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use crate::cluster::RECOVERS_WITHIN;
 use crate::faults::{Faults, both_ways};
 
-/// The pause before a command that failed is given again.
+/// The pause before a failed command is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The `--timeout` of each command.
 const TIMEOUT_SECONDS: &str = "10";
@@ -17,7 +17,7 @@ const TIMEOUT_SECONDS: &str = "10";
 const REMOVED_MESSAGE: &str = "removed from its cluster";
 
 impl Faults<'_> {
-    /// A new node joins and another leaves: in one step, or in two.
+    /// Adds a new node and removes another, either with one `replace` command or with two commands.
     pub(super) fn change_members(&mut self) -> anyhow::Result<()> {
         let Some(new) = self.cluster.unused_id() else { return Ok(()) };
         self.cluster.start_node(new)?;

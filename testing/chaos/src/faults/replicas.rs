@@ -1,5 +1,5 @@
-//! Faults after which the cluster must make replicas anew by itself: a node loses folders of groups, or
-//! stays away.
+//! Faults after which the cluster must rebuild replicas automatically: a node loses the directories
+//! of some groups, or stays down.
 
 use std::fs;
 
@@ -8,12 +8,14 @@ use oarlock_shards::node::group_dirs;
 use crate::faults::Faults;
 use crate::groups::{await_replacement, await_sound_groups};
 
-/// A node is removed only from a cluster with more nodes than this, so that one stays to spare.
+/// A node is removed only if at least this many other nodes remain, so that there is still a spare
+/// node.
 const NODES_MIN: usize = 4;
 
 impl Faults<'_> {
-    /// Waits until the earlier losses are made good, so that no group loses its majority for ever.
-    /// Returns `false` if they are not; the round has then failed, and destroys no more data.
+    /// Waits until earlier data losses have been repaired, so that no group permanently loses its
+    /// majority. Returns `false` if they are not repaired in time. The round has then failed, and
+    /// destroys no more data.
     pub(super) fn may_destroy_data(&mut self) -> bool {
         let Err(failure) = await_sound_groups(self.cluster) else { return true };
         self.failures.push(failure);
@@ -21,7 +23,7 @@ impl Faults<'_> {
         false
     }
 
-    /// A node starts without the folders of some of its further groups.
+    /// Restarts a node without the directories of some groups other than the first.
     pub(super) fn lose_groups(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
         self.cluster.nodes.kill(victim);
@@ -34,7 +36,7 @@ impl Faults<'_> {
         self.sleep_millis(0, 1500);
         self.cluster.start_node(victim)?;
 
-        // The node may be killed again while its replicas are made anew.
+        // The node may be killed again while its replicas are being rebuilt.
         if self.rng.bool() {
             self.sleep_millis(0, 1500);
             self.kill()?;
@@ -42,7 +44,8 @@ impl Faults<'_> {
         Ok(())
     }
 
-    /// A node stays away until others have its replicas. Then it is removed or replaced, or it returns.
+    /// Keeps a node down until its replicas have been rebuilt on other nodes. The node is then
+    /// removed, replaced or restarted.
     pub(super) fn vanish(&mut self) -> anyhow::Result<()> {
         let victim = self.random_node();
         self.cluster.nodes.kill(victim);

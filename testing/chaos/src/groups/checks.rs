@@ -1,5 +1,5 @@
-//! What the groups must reach by themselves: before data is destroyed, after a node has vanished, and
-//! after the faults.
+//! The conditions that the groups must reach without an operator's help. They are checked before
+//! data is destroyed, while a node stays down, and after the faults have ended.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,8 +35,8 @@ fn state_at(operator: Operator<'_>) -> Result<(Report, Overview), String> {
     operator.state().ok_or_else(|| format!("{} does not list the groups", operator.node))
 }
 
-/// Waits until every node finds that every group has three voters or more, and that all of them are
-/// sound. Any one node may then lose its data.
+/// Waits until every node reports that each group has at least three voters, all of them healthy.
+/// The cluster can then tolerate the loss of any one node's data.
 pub(crate) fn await_sound_groups(cluster: &Cluster) -> Result<(), String> {
     let are_sound = |id| {
         let health = operator_at(cluster, id).health();
@@ -50,15 +50,17 @@ pub(crate) fn await_sound_groups(cluster: &Cluster) -> Result<(), String> {
         .map_err(|why| format!("UNHEALTHY: a group was not repaired: {why}"))
 }
 
-/// The nodes that vote in a group of `oarlock health`; `None` if one of them is not sound.
+/// Returns the nodes that vote in `group`, an item in the output of `oarlock health`. Returns
+/// `None` if one of them is unhealthy.
 fn sound_voters(group: &Value) -> Option<BTreeSet<u64>> {
     let members = group["members"].as_array()?;
     let voters = members.iter().filter(|member| member["role"] != "Learner");
     voters.map(|voter| voter["node"].as_u64().filter(|_| voter["state"] == "sound")).collect()
 }
 
-/// Waits until no further group has a replica on the node `gone`, unless no node is to spare. The
-/// cluster must not count that node among its members.
+/// Waits until only the first group still has a replica on the node `gone`. Nothing is required if
+/// there is no spare node. The caller must already have removed `gone` from the members of
+/// `cluster`.
 pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), String> {
     eventually(|| {
         let (_, overview) = state_at(any_operator(cluster))?;
@@ -75,8 +77,8 @@ pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), St
     })
 }
 
-/// Checks that every change ends, that further changes work, and that each group then has `replicas`,
-/// or else one on every node.
+/// Checks that all pending changes finish, and that new changes work. Each group must then have
+/// `replicas` replicas, or one on every node if that is `None`.
 pub(crate) fn check_healed(cluster: &Cluster, replicas: Option<u8>) -> Result<(), String> {
     let operator = any_operator(cluster);
     let stuck = |why| format!("STUCK: after the faults ended: {why}");
@@ -105,7 +107,8 @@ fn at_rest(operator: Operator<'_>) -> Result<(Report, Overview), String> {
     Ok((report, overview))
 }
 
-/// Each group has the right number of voters, which are sound and are the wanted ones.
+/// Checks that each group has the right number of voters, that they are healthy, and that they
+/// match the desired placement.
 fn check_voters(
     cluster: &Cluster,
     overview: &Overview,
@@ -128,7 +131,8 @@ fn check_voters(
     require(further == overview.nodes_of.len(), || format!("{further} groups, but {overview:?}"))
 }
 
-/// Each group is in as many zones as it can be. Without zones, the nodes differ by one replica at most.
+/// Checks that each group spans as many zones as possible. Without zones, the nodes' replica counts
+/// may differ by at most one.
 fn check_spread(cluster: &Cluster, overview: &Overview) -> Result<(), String> {
     let zones: BTreeSet<_> = cluster.ids().filter_map(|id| cluster.zone_of(id)).collect();
     for (group, nodes) in &overview.nodes_of {
@@ -145,7 +149,7 @@ fn check_spread(cluster: &Cluster, overview: &Overview) -> Result<(), String> {
     require(is_even, || format!("the replicas are uneven: {overview:?}"))
 }
 
-/// Node `id` has a folder for each of its replicas, and no other.
+/// Checks that node `id` has a directory for each of its replicas, and for no other group.
 fn check_folders(cluster: &Cluster, id: usize, overview: &Overview) -> Result<(), String> {
     let found: Vec<_> = group_dirs(&cluster.dir_of(id)).into_keys().collect();
     let held = overview.nodes_of.iter().filter(|(_, on)| on.iter().any(|it| it.0 == id as u64));

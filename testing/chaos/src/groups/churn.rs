@@ -1,5 +1,5 @@
-//! Changes the groups during the faults, so that faults hit migrations, bootstraps and copies at every
-//! step. A change may be refused or withdrawn.
+//! Changes the groups during the faults, so that faults hit migrations, bootstraps and replica
+//! copies at every step. A change may be refused or withdrawn.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -23,9 +23,10 @@ const CHANGES_PER_CANCEL: u32 = 4;
 /// One change in this many gives the groups another number of replicas.
 const CHANGES_PER_RESIZE: u32 = 6;
 
-/// Gives a new cluster two groups for its slots, each with `replicas`.
+/// Sets the number of replicas per group in a new cluster, and distributes its slots over two
+/// groups.
 pub(crate) fn place(operator: Operator<'_>, replicas: u8) -> Result<(), String> {
-    // A new cluster refuses this until it has reached level 2.
+    // A new cluster refuses this until it has reached feature level 2.
     eventually(|| operator.group(&format!("replicas {replicas}")))?;
     operator.group("add")
 }
@@ -59,7 +60,8 @@ pub(crate) fn churn(
     Ok(counts)
 }
 
-/// The arguments of the next change. No group ever gets fewer than `replicas`.
+/// Chooses the arguments of the next `oarlock group` command. It never sets fewer than `replicas`
+/// replicas.
 fn choose(report: &Report, overview: &Overview, replicas: Option<u8>, rng: &mut Rng) -> String {
     if let Some(count) = replicas {
         if overview.replicas != replicas && rng.bool() {

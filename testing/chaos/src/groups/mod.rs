@@ -1,4 +1,5 @@
-//! Rounds with several groups: changes of the groups during the faults, and the checks that they end.
+//! Support for rounds with several groups: changes the groups during the faults, and checks that
+//! those changes finish.
 
 mod checks;
 mod churn;

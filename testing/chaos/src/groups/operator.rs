@@ -1,4 +1,4 @@
-//! Runs `oarlock group` at one node, and asks that node what it knows of the groups.
+//! Runs `oarlock group` against one node, and queries that node's view of the groups.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -15,7 +15,7 @@ use crate::clients::CALL_TIMEOUT;
 /// A command that waits for its change is killed after this time. The change continues.
 const TIMEOUT_SECONDS: &str = "30";
 
-/// An operator who works with the node at `node`.
+/// An operator who sends all commands to the client address `node`.
 #[derive(Clone, Copy)]
 pub(crate) struct Operator<'a> {
     pub(crate) program: &'a Program,
@@ -23,7 +23,8 @@ pub(crate) struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    /// Runs `oarlock group` with the arguments in `what`. An error has the last line that it printed.
+    /// Runs `oarlock group` with the arguments in `what`. An error contains the last line of its
+    /// standard error.
     pub(super) fn group(&self, what: &str) -> Result<(), String> {
         let mut command = self.program.through(["timeout", TIMEOUT_SECONDS]).command();
         command.arg("group").args(what.split(' ')).args(["--addr", &self.node.to_string()]);
@@ -36,7 +37,7 @@ impl Operator<'_> {
         Err(format!("`group {what}` failed with {}: {said}", output.status))
     }
 
-    /// The groups with their slots, and where their replicas are wanted.
+    /// Returns the groups with their slots, and the desired placement of their replicas.
     pub(super) fn state(&self) -> Option<(Report, Overview)> {
         let end = TcpEnd::connect(EndOptions::client(self.node.to_string())).ok()?;
         let ask = |method: Method, args| {
@@ -50,7 +51,7 @@ impl Operator<'_> {
 
     /// The output of `oarlock health --json`; null if the node does not answer.
     pub(super) fn health(&self) -> serde_json::Value {
-        // The exit code tells how well the cluster is, so any code may come with an answer.
+        // The exit code reports the cluster's health, so the output may be valid with any code.
         let output = self.program.run(&["health", "--json", "--addr", &self.node.to_string()]);
         let output = output.map(|output| output.stdout).unwrap_or_default();
         serde_json::from_slice(&output).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The password and the certificates of a run, and writers that follow their changes.
+//! Manages the password and certificates of a run, and writers that reconnect when these change.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -16,8 +16,8 @@ use crate::record::CallResult;
 pub(super) const OLD_PASSWORD: &str = "old-password";
 pub(super) const NEW_PASSWORD: &str = "new-password";
 
-/// Makes the authority `name`, and lets it sign a certificate for `nodes`. Returns the authority's
-/// certificate, and the contents of the nodes' two files.
+/// Creates a certificate authority (CA) called `name`, and has it sign a certificate for `nodes`.
+/// Returns the CA's certificate, the nodes' certificate and the nodes' key, in PEM format.
 pub(super) fn issue(name: &str, nodes: &[SocketAddr]) -> anyhow::Result<[String; 3]> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -30,7 +30,7 @@ pub(super) fn issue(name: &str, nodes: &[SocketAddr]) -> anyhow::Result<[String;
     Ok([authority.pem(), certificate.pem(), key.serialize_pem()])
 }
 
-/// The login that the writers use at the moment.
+/// The credentials that the writers currently use.
 pub(super) struct Logins {
     dir: PathBuf,
     /// A writer holds this for reading during each call. The number counts the changes.
@@ -42,8 +42,8 @@ impl Logins {
         Self { dir: dir.to_owned(), current: RwLock::default() }
     }
 
-    /// Makes the writers connect anew, with `password` and trusting `authorities`. When this returns,
-    /// no call with an earlier login is in flight.
+    /// Makes the writers reconnect with `password`, trusting the CA certificates in `authorities`.
+    /// When this returns, no call with an earlier login is in flight.
     pub(super) fn change(&self, password: &str, authorities: &str) -> anyhow::Result<()> {
         let mut current = self.current.write();
         current.0 += 1;
@@ -59,7 +59,7 @@ impl Logins {
     }
 }
 
-/// A client that connects anew after each change of the login.
+/// A client that reconnects whenever the credentials change.
 pub(super) struct Writer<'a> {
     pub(super) number: usize,
     pub(super) nodes: &'a [SocketAddr],

@@ -1,5 +1,5 @@
-//! Five machines on one: each has a loopback address and a working directory, and all run the same
-//! command line.
+//! Imitates five machines on one host. Each has its own loopback address and working directory, and
+//! all run the same command line.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,15 +19,15 @@ const COMMAND_LINE: &str = "serve --dir data --members-file ../members --expect 
                             --password-file ../password --tls-cert ../node.crt --tls-key ../node.key \
                             --snapshot-log-bytes 65536 --stop-with-stdin";
 
-/// The client port that a node derives from its peer port is so much lower.
+/// A node derives its client port by subtracting this from its peer port.
 const CLIENT_PORT_OFFSET: u16 = 100;
 
-/// How long any step may take, and how often its end is checked for.
+/// The timeout of each step, and how often it is polled for completion.
 const POLLING: Polling = Polling::within(PATIENCE).every(Duration::from_millis(200));
 
 /// Dropping this value kills the nodes.
 pub(super) struct Machines {
-    /// Its tools give the password.
+    /// Subcommands that are run through this cluster authenticate with the password.
     pub(super) cluster: Cluster,
     /// The program without a password, for the nodes.
     program: Program,
@@ -51,7 +51,7 @@ impl Machines {
         Ok(machines)
     }
 
-    /// From now on the tools give `password`.
+    /// Makes subcommands authenticate with `password` from now on.
     pub(super) fn use_password(&mut self, password: &str) {
         self.cluster.program = self.program.with_env("OARLOCK_PASSWORD", password);
     }
@@ -60,7 +60,7 @@ impl Machines {
         self.cluster.addrs(machine).peer
     }
 
-    /// Makes the list of members name `machines`, as a name server would.
+    /// Writes the addresses of `machines` to the members file, which stands in for DNS.
     pub(super) fn list(&self, machines: &[usize]) -> anyhow::Result<()> {
         let lines: Vec<_> = machines.iter().map(|&it| self.peer_addr(it).to_string()).collect();
         self.replace("members", &lines.join("\n"))
@@ -73,7 +73,7 @@ impl Machines {
         Ok(fs::rename(temporary, self.cluster.dir().join(name))?)
     }
 
-    /// Waits until every running node shows a certificate of this `authority`.
+    /// Waits until every running node presents a certificate that the CA `authority` has signed.
     pub(super) fn wait_for_certificates(&self, authority: &str) -> anyhow::Result<()> {
         self.replace("authority.crt", authority)?;
         let file = self.cluster.dir().join("authority.crt").display().to_string();
@@ -88,7 +88,7 @@ impl Machines {
 
         let mut command = self.program.command();
         command.args(COMMAND_LINE.split_whitespace()).current_dir(home);
-        // This machine has all the addresses, so a node cannot tell which is its own.
+        // The host owns all five addresses, so a node cannot detect which one is its own.
         let peer_addr = self.peer_addr(machine);
         command.env("OARLOCK_PEER_ADDR", peer_addr.to_string());
         // With a second address for TLS, the client address takes both plaintext and TLS.
@@ -111,7 +111,7 @@ impl Machines {
     pub(super) fn wait_until_settled(&mut self) -> anyhow::Result<Vec<u64>> {
         POLLING.retry(|| match self.cluster.check_running() {
             Ok(()) => self.voters_if_settled().map(Ok),
-            // No further look can mend this, so it ends the wait.
+            // Retrying cannot fix an exited node, so stop polling.
             Err(ended) => Ok(Err(ended)),
         })?
     }
@@ -131,7 +131,8 @@ impl Machines {
         let nodes = Vec::from_iter(nodes);
         ensure!(views.iter().eq([&nodes]), "the nodes {nodes:?} see the members {views:?}");
 
-        // Removing a retired node again changes nothing, and is done once all groups have followed.
+        // Removing a retired node again changes nothing, and succeeds once all groups have removed
+        // it.
         if let Some((machine, node)) = retired {
             self.cluster
                 .ask(machine, &["member", "remove", &node.to_string(), "--timeout", "1"])?;
@@ -139,8 +140,8 @@ impl Machines {
         Ok(nodes)
     }
 
-    /// Checks in the logs that all nodes that ever served were of one cluster, and that no number
-    /// has served on two machines or has come back.
+    /// Checks in the logs that all nodes belonged to the same cluster, and that no node id was
+    /// reused, either on another machine or after a wipe.
     pub(super) fn check_logs(&self) -> anyhow::Result<()> {
         let mut clusters = BTreeSet::new();
         let mut numbers = BTreeSet::new();

@@ -1,10 +1,10 @@
-//! The life of a cluster whose nodes look after themselves, under load.
+//! Tests the life cycle of a cluster that manages its own membership, under load.
 //!
-//! Three nodes start in random order, one is wiped, they grow to five, and shrink to any three. The
-//! password and the certificates change after one of these steps. Nodes
-//! are also killed in the middle of these steps. No command changes the members. A run fails if a step
-//! does not end, if an answered write is missing, if the history is not linearizable, or if there were
-//! two clusters.
+//! Three nodes start in random order, and one of them is wiped. The cluster then grows to five
+//! nodes, and shrinks to a random three. The password and the certificates are rotated after one of
+//! these steps, and nodes are also killed in the middle of steps. No operator command changes the
+//! membership. A run fails if a step does not finish, an acknowledged write is missing, the history
+//! is not linearizable, or two clusters form (split brain).
 
 mod logins;
 mod machines;
@@ -42,7 +42,7 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// Makes the run, and returns a line about it.
+    /// Runs the scenario, and returns a one-line summary.
     pub fn run(&self) -> anyhow::Result<String> {
         let began = Instant::now();
         let summary = scenario::run(self, &self.dir)?;
@@ -105,11 +105,11 @@ impl Scenario for Lifecycle {
     }
 }
 
-/// What happens to the machines, while the writers work.
+/// The operator's steps, which run while the writers are active.
 struct Steps<'a> {
     machines: &'a mut Machines,
     logins: &'a Logins,
-    /// The certificate of the first authority.
+    /// The certificate of the original CA.
     authority: String,
     rng: Rng,
     groups: u64,
@@ -141,7 +141,8 @@ impl Steps<'_> {
         Ok(format!("{first:?} {replaced:?} {grown:?} {shrunk:?}"))
     }
 
-    /// Lists `listed`, and starts all but the first `running` of them. One is killed meanwhile.
+    /// Writes `listed` to the members file, and starts those machines, except for the first
+    /// `running`, which are already up. Then kills and restarts a random one.
     fn start(&mut self, listed: &[usize], running: usize) -> anyhow::Result<Vec<u64>> {
         self.machines.list(listed)?;
         for &machine in &listed[running..] {
@@ -156,7 +157,7 @@ impl Steps<'_> {
         self.machines.wait_until_settled()
     }
 
-    /// Wipes `machine`, in every second run once more while it joins.
+    /// Wipes `machine`. In half of the runs, it is wiped again while it rejoins.
     fn wipe(&mut self, machine: usize) -> anyhow::Result<Vec<u64>> {
         for _ in 0..self.rng.u32(1..=2) {
             self.pause();
@@ -166,7 +167,8 @@ impl Steps<'_> {
         self.machines.wait_until_settled()
     }
 
-    /// Changes the password and the authority. Old and new both work while the writers go over.
+    /// Rotates the password and the CA. The old and the new credentials both work while the writers
+    /// switch over.
     fn renew(&mut self) -> anyhow::Result<()> {
         let nodes: Vec<_> = (0..MACHINES).map(|it| self.machines.cluster.client_addr(it)).collect();
         let [authority, certificate, key] = logins::issue("new", &nodes)?;
@@ -199,7 +201,7 @@ impl Steps<'_> {
         self.machines.wait_until_settled()
     }
 
-    /// Half of the pauses are short, so that kills also fall within the first steps of a node.
+    /// Half of the pauses are short, so that kills also hit a node early in its startup.
     fn pause(&mut self) {
         let longest_ms = if self.rng.bool() { 150 } else { 1500 };
         thread::sleep(Duration::from_millis(self.rng.u64(..longest_ms)));

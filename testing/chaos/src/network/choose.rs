@@ -14,7 +14,8 @@ use anyhow::{Context as _, ensure};
 use super::tools::{Refused, find_program, run, search_path};
 use super::{Network, NetworkChoice, trial};
 
-/// Tells the restarted program which network namespace its parent had.
+/// The environment variable that tells the restarted program which network namespace its parent
+/// had.
 const OUTSIDE: &str = "OARLOCK_CHAOS_OUTSIDE";
 
 /// The programs needed, and the packages that have them.
@@ -28,7 +29,7 @@ const PROGRAMS: [(&str, &str); 7] = [
     ("umount", "mount"),
 ];
 
-/// How a campaign begins.
+/// Where a campaign must run.
 #[derive(Debug)]
 pub enum Start {
     /// In this process, on this network.

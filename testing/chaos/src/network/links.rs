@@ -18,7 +18,7 @@ pub(crate) trait Links {
     /// Where a node listens for other nodes.
     fn peer_addr(&self, id: usize) -> SocketAddr;
 
-    /// Where `from` dials to reach `to`.
+    /// The address to which node `from` connects in order to reach node `to`.
     fn address(&self, from: usize, to: usize) -> SocketAddr;
 
     /// A command that runs `program` in the network of node `id`. Wrappers use `exec`, so the
@@ -31,7 +31,7 @@ pub(crate) trait Links {
     /// Slows these links down: a small message takes up to `delay`, a large one longer.
     fn slow(&mut self, links: &[(usize, usize)], delay: Duration) -> anyhow::Result<()>;
 
-    /// Breaks all connections between the two.
+    /// Resets all connections between the two nodes.
     fn reset(&mut self, one: usize, other: usize) -> anyhow::Result<()>;
 
     /// Disconnects a node from all nodes and clients. Proxies cannot do this.

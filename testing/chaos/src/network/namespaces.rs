@@ -49,7 +49,7 @@ pub(crate) struct Namespaces {
 const BATCH: [&str; 2] = ["-batch", "-"];
 
 impl Namespaces {
-    /// Makes `count` namespaces and connects them; they are held by files in `dir`.
+    /// Creates and connects `count` namespaces. Bind mounts in `dir` keep them alive.
     pub(super) fn start(count: usize, dir: &Path) -> anyhow::Result<Self> {
         let dir = dir.canonicalize().with_context(|| format!("{}", dir.display()))?;
         // If a later step fails, dropping `made` removes everything that exists by then.
@@ -92,8 +92,9 @@ impl Namespaces {
         Ok(made)
     }
 
-    /// The kernel tells a bridge of a port's carrier only after `ip` has ended, and the port drops frames until then.
-    /// A handshake of TCP outlasts that.
+    /// Waits until the link of node `id` carries traffic. The kernel may notify the bridge of a
+    /// port's carrier only after `ip` has exited, and the port drops frames until then. A TCP
+    /// handshake retransmits for long enough to cover that delay.
     fn await_link(&self, id: usize) -> io::Result<()> {
         let listener = self.within(id, || TcpListener::bind((node_address(id), 0)))?;
         TcpStream::connect(listener.local_addr()?).map(drop)
@@ -132,7 +133,8 @@ impl Namespaces {
     ) -> io::Result<T> {
         let namespace = File::open(&self.files[id - 1])?;
         thread::scope(|scope| {
-            // A thread can enter another network namespace alone, and its sockets stay there.
+            // Only this thread enters the namespace. The sockets that it opens remain in that
+            // namespace.
             let thread = scope.spawn(|| {
                 move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
                 open()
@@ -156,8 +158,9 @@ impl Links for Namespaces {
     }
 
     fn launch(&self, id: usize, program: &Path) -> Command {
-        // `nsenter` and `setpriv` both `exec` the next program. The death signal ends a node that
-        // is paused when this process is killed, and so cannot see its standard input close.
+        // `nsenter` and `setpriv` both `exec` the next program. The parent-death signal is for a
+        // node that is paused when this process is killed, because such a node cannot notice that
+        // its standard input has closed.
         let mut command = self.command(id, "setpriv", &["--pdeathsig", "KILL"]);
         command.arg(program);
         command
@@ -225,10 +228,10 @@ impl Drop for Namespaces {
         let down: String = links.chain(["link del switch\n".to_owned()]).collect();
         let mut ip = Command::new("ip");
         ip.args(["-force", "-batch", "-"]);
-        // This fails in part if the setup failed in part.
+        // Some of these commands fail if the setup did not complete.
         drop(run_all(vec![(ip, down)]));
         for file in &self.files {
-            // Lazily: a process may still have it open.
+            // Unmount lazily, because a process may still have the file open.
             drop(
                 Command::new("umount")
                     .arg("-l")

@@ -104,8 +104,9 @@ impl Drop for Proxies {
     }
 }
 
-/// Loopback addresses that are derived from the process id, so that fixed ports are free. Each
-/// cluster of the process has its own offset to the ports, so several can run at once.
+/// Loopback addresses that are derived from the process id, so that fixed port numbers do not
+/// collide with other processes. Each cluster in this process adds its own offset to the ports, so
+/// several clusters can run at once.
 #[derive(Clone, Copy)]
 struct Loopback(u16);
 

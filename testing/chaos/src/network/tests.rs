@@ -1,4 +1,5 @@
-//! Tests of both networks: that a fault does what it says and no more, and leaves nothing behind.
+//! Tests for both kinds of network: a fault has exactly its intended effect, and leaves nothing
+//! behind.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -61,7 +62,7 @@ fn a_connection_over_a_cut_link_comes_about_in_neither_direction() {
     });
 }
 
-/// A connection between two nodes, one of which listens for it.
+/// Listens at node `to`, and tries to connect to it from node `from`.
 fn connect(network: &Namespaces, from: usize, to: usize) -> std::io::Result<TcpStream> {
     let address = network.peer_addr(to);
     let listener = network.within(to, || TcpListener::bind(address)).unwrap();

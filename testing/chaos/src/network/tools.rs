@@ -24,7 +24,8 @@ pub(super) fn run(command: Command) -> anyhow::Result<()> {
     run_all(vec![(command, String::new())])
 }
 
-/// Runs programs side by side, each with its input; [`Refused`] if any of them fails.
+/// Runs programs concurrently, each with its own input. Fails with [`Refused`] if any of them
+/// fails.
 pub(super) fn run_all(commands: Vec<(Command, String)>) -> anyhow::Result<()> {
     let mut children = Vec::new();
     for (mut command, input) in commands {

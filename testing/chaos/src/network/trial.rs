@@ -1,5 +1,5 @@
-//! A self-test of the namespaces before a campaign relies on them. A cut that stopped nothing would
-//! let every round pass.
+//! A self-test of the namespaces before a campaign relies on them. If cutting a link had no effect,
+//! every round would pass without testing anything.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -89,7 +89,7 @@ fn slow_down(network: &mut Namespaces, sockets: &Sockets) -> anyhow::Result<()> 
     network.slow(&[(1, 2)], DELAY)?;
     let full = [0; 1472];
     let began = Instant::now();
-    // The first two may pass at once.
+    // The first two frames may pass without delay.
     for _ in 0..FRAMES {
         sockets.send(1, 2, &full)?;
     }
@@ -119,7 +119,7 @@ fn reset(network: &mut Namespaces) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A socket for datagrams at each node.
+/// One UDP socket for each node.
 pub(super) struct Sockets(Vec<(UdpSocket, SocketAddr)>);
 
 impl Sockets {

@@ -1,4 +1,4 @@
-//! Nodes with little memory, under more data and work than they can hold.
+//! Gives nodes with little memory more data and work than they can hold.
 
 mod fill;
 mod nodes;
@@ -71,7 +71,7 @@ impl Overload {
     }
 }
 
-/// An overload of one program.
+/// One overload scenario, with the program under test.
 struct Run<'a> {
     overload: &'a Overload,
     binary: &'a Path,

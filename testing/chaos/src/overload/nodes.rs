@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use oarlock_processes::{Cluster, Program};
 use redis::{Connection, FromRedisValue, Pipeline, RedisResult};
 
-/// How long a client waits for an answer, and repeats a pipeline that fails.
+/// The timeout for a reply, and also how long a client keeps retrying a failed pipeline.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The pause before a failed pipeline is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How far a node's port for peers lies above its port for clients.
+/// The difference between a node's peer port and its client port.
 const PEER_PORT_OFFSET: u16 = 10;
 
 pub(super) struct Setup<'a> {
@@ -28,12 +28,12 @@ pub(super) struct Setup<'a> {
 /// A running cluster. Dropping it kills the nodes.
 pub(super) struct Nodes {
     cluster: Cluster,
-    /// The program under its limit of memory.
+    /// The program, wrapped so that it runs under the memory limit.
     limited: Program,
 }
 
 impl Nodes {
-    /// Starts a new cluster, and waits until it takes writes.
+    /// Starts a new cluster, and waits until it accepts writes.
     pub(super) fn start(setup: Setup<'_>) -> anyhow::Result<Self> {
         let program = Program::new(setup.binary);
         let limit = format!(r#"ulimit -d {} && exec "$0" "$@""#, setup.memory_mib << 10);
@@ -50,7 +50,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Kills all nodes and starts them again. Returns how long it took until they took a write.
+    /// Kills all nodes and starts them again. Returns how long it took until they accepted a write.
     pub(super) fn restart(&mut self) -> anyhow::Result<Duration> {
         self.check_running()?;
         self.cluster.kill_all();
@@ -82,18 +82,18 @@ impl Nodes {
         self.cluster.ask(1, &["group", "add"]).map(drop)
     }
 
-    /// Fails if a node has ended.
+    /// Fails if a node has exited.
     pub(super) fn check_running(&mut self) -> anyhow::Result<()> {
         self.cluster.check_running()
     }
 
-    /// The most memory that `ulimit -d` counts for any node now, in MiB.
+    /// The highest current memory usage of any node, as `ulimit -d` counts it, in MiB.
     pub(super) fn data_mib(&self) -> u64 {
         let kib = |id| self.cluster.status_field(id, "VmData");
         self.cluster.running().into_iter().filter_map(kib).max().unwrap_or(0) >> 10
     }
 
-    /// Runs `work` for `count` clients, each on a thread and with its number. Returns what they saw,
+    /// Runs `work` for `count` clients, each on its own thread. Returns their combined statistics,
     /// and the peak of [`data_mib`](Self::data_mib) meanwhile.
     pub(super) fn run_clients(
         &mut self,
@@ -124,7 +124,7 @@ impl Nodes {
     }
 }
 
-/// What clients saw.
+/// The statistics of one or more clients.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     answered: u64,

@@ -1,4 +1,5 @@
-//! Times the restart of all nodes: at several moments of a load of expiring keys, and after scripts.
+//! Measures how long all nodes take to restart: at several points while expiring keys are written,
+//! and after running scripts that never finish.
 
 use std::time::Instant;
 
@@ -37,7 +38,7 @@ pub(super) fn run(nodes: &mut Nodes, keys: usize, kills: usize) -> anyhow::Resul
 
     let mut client = nodes.client(0);
     for _ in 0..ENDLESS_SCRIPTS {
-        // Each fails when it has used up its steps.
+        // Each script fails when it reaches the step limit.
         _ = client.send::<()>(redis::pipe().cmd("EVAL").arg("while true do end").arg(0));
     }
     println!("{ENDLESS_SCRIPTS} endless scripts: serving again after {:.1?}", nodes.restart()?);

@@ -1,8 +1,9 @@
-//! The ordinary commands that take the most memory. Any answer is right, if only no node ends.
+//! Sends the ordinary commands that use the most memory. Any reply is acceptable, as long as no
+//! node exits.
 //!
-//! Each kind runs alone for a turn, and then all run at once. The store is flushed after each such
-//! round, so that it stays near 2 GiB. Keys are spread over several slots, so that all groups work at
-//! once.
+//! Each kind runs alone for a while, and then all run at once. The store is flushed after each such
+//! round, so that it stays near 2 GiB. Keys are spread over several slots, so that all groups work
+//! at once.
 
 use std::time::{Duration, Instant};
 
@@ -15,14 +16,14 @@ use super::nodes::{Client, Nodes};
 
 const CLIENTS: usize = 16;
 
-/// The longest turn.
+/// The longest time for which one kind of load runs.
 const TURN_MAX: Duration = Duration::from_secs(15);
 
-/// The longest value, and its last bit.
+/// The maximum size of a value.
 const VALUE_BYTES: usize = 4 << 20;
 const LAST_BIT: usize = VALUE_BYTES * 8 - 1;
 
-/// The hash tags of keys. With four groups, each has the slot of one.
+/// The hash tags of keys. With four groups, each tag maps to a different group.
 const TAGS: [&str; 4] = ["{b}", "{c}", "{d}", "{a}"];
 
 /// How many keys of each tag have large values.
@@ -53,7 +54,7 @@ struct Kind {
     name: &'static str,
     /// Whether it works on the [prepared](prepare) collections.
     needs_collections: bool,
-    /// Fills one pipeline with commands on keys that have the given tag.
+    /// Fills one pipeline with commands on keys that have the given hash tag.
     fill: fn(&mut Pipeline, &str, &mut Rng),
 }
 

@@ -20,8 +20,8 @@ use crate::record::CallResult;
 pub(super) const CREATE_GROUP: &str = "XGROUP CREATE stream workers 0 MKSTREAM";
 /// The share of a producer's calls that publish a message.
 const PUBLISH_PERCENT: u32 = 25;
-/// Jobs for popping come in bursts. That keeps the workers busy, so that a kill often hits a pop
-/// between its commit and its reply.
+/// Jobs for the queues that workers pop are pushed in bursts of up to this size. That keeps the
+/// workers busy, so that a kill often hits a pop between its commit and its reply.
 const BURST_MAX: usize = 12;
 /// A client moves to a random node after about this many calls. Otherwise all clients would gather
 /// at the nodes that have had no fault yet.
@@ -194,7 +194,8 @@ impl Client {
         }
     }
 
-    /// Sends a `PING`, and notes the messages before its reply. `None` if the connection ends.
+    /// Sends a `PING`, and records the messages that arrive before its reply. Returns `None` if the
+    /// connection closes.
     fn read_until_pong(&mut self, subscriber: &mut Subscriber) -> Option<()> {
         let sent = now();
         let mut reply = self.call("PING")?;
@@ -220,7 +221,7 @@ impl Client {
         self.answer_of(result)
     }
 
-    /// The answer, if there is one. Otherwise the client pauses.
+    /// Returns the reply, if there is one. Otherwise pauses, and returns `None`.
     fn answer_of(&self, result: CallResult<Vec<String>>) -> Option<Vec<String>> {
         match result {
             CallResult::Answered(reply) => return Some(reply),

@@ -1,8 +1,9 @@
-//! A connection of a client that must not drop a reply which its machine has acknowledged.
+//! A client connection that never discards a reply once TCP has acknowledged it.
 //!
-//! A node confirms a pop once TCP has acknowledged the reply. A client that times out and then
-//! closes its socket could discard a reply that arrived in between, and so lose a job by its own
-//! fault. This connection shuts its socket down first, and then reads what has arrived.
+//! A node treats a popped job as delivered when TCP has acknowledged the reply. If a client timed
+//! out and then simply closed its socket, it could discard a reply that arrived in between, and
+//! would lose the job through its own fault. This connection therefore shuts its socket down first,
+//! and then reads whatever has arrived.
 
 use std::io::{self, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -42,7 +43,8 @@ impl Connection {
         self.receive()
     }
 
-    /// The strings and integers of the next reply, in their order. A null has none.
+    /// Reads the next reply, and returns its strings and integers in order. A null reply yields
+    /// none.
     pub(super) fn receive(&mut self) -> CallResult<Vec<String>> {
         let Some((socket, parser)) = &mut self.open else { return CallResult::Unknown };
         match parser.parse_value(socket).and_then(Value::extract_error) {

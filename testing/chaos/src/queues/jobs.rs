@@ -4,10 +4,11 @@ use std::fmt;
 
 /// Every job begins with this.
 const MARK: &str = "job-";
-/// The lengths of jobs, in turn. The last is too long to lie within a chunk.
+/// The padded lengths of jobs, used in rotation. The last is too long to be stored inline in a
+/// collection's chunk.
 const JOB_BYTES: [usize; 5] = [0, 0, 100, 300, 1500];
 
-/// One way to keep jobs. Each has a key of its own.
+/// One way to implement a job queue. Each uses its own key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Queue {
     /// `BLPOP`.
@@ -23,7 +24,8 @@ pub(super) enum Queue {
 impl Queue {
     pub(super) const ALL: [Self; 4] = [Self::List, Self::SortedSet, Self::MovedList, Self::Stream];
 
-    /// Whether a job stays in the store while a worker has it. The store then hands it out once.
+    /// Whether a job stays in the store while a worker has it. The store must then deliver it only
+    /// once.
     pub(super) fn keeps_taken_jobs(self) -> bool {
         matches!(self, Self::MovedList | Self::Stream)
     }
@@ -60,7 +62,7 @@ pub(super) fn job_text(producer: usize, number: usize) -> String {
 /// What happened to the jobs of a round or a campaign.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JobCounts {
-    /// Jobs whose push was answered.
+    /// Jobs whose push was acknowledged.
     pub(crate) acknowledged: usize,
     /// Jobs that workers received more than once.
     pub(crate) repeated: usize,

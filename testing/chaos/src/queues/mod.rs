@@ -1,7 +1,8 @@
-//! Job queues and a channel under the faults of a round, with the promises of docs/use/queues.md.
+//! Checks the guarantees of docs/use/queues.md for job queues and pub/sub during a round's faults.
 //!
-//! Producers push numbered jobs into four kinds of queue and publish numbered messages. Workers and
-//! subscribers wait for them at any node. No worker crashes, so each acknowledged job must arrive.
+//! Producers push numbered jobs into four kinds of queue, and publish numbered messages. Workers
+//! and subscribers wait for them at random nodes. No worker crashes, so every acknowledged job must
+//! arrive.
 
 mod clients;
 mod connection;
@@ -65,7 +66,8 @@ pub(crate) struct Queues {
 }
 
 impl Queues {
-    /// Starts the clients, once the cluster takes their commands. That must be so within `limit`.
+    /// Waits for up to `limit` until the cluster accepts the queue commands, and then starts the
+    /// clients.
     pub(crate) fn start(nodes: Vec<SocketAddr>, rng: Rng, limit: Duration) -> anyhow::Result<Self> {
         let shared = Arc::default();
         let mut queues = Self { shared, nodes, rng, producers: Vec::new(), consumers: Vec::new() };
@@ -86,14 +88,15 @@ impl Queues {
         Ok(queues)
     }
 
-    /// A new cluster refuses the command until it has reached level 2.
+    /// Creates the stream's consumer group. A new cluster refuses the command until it has reached
+    /// feature level 2.
     fn create_group(&mut self, limit: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + limit;
         let mut connection = Connection::new(&self.nodes, self.rng.fork());
         loop {
             match connection.call(CREATE_GROUP) {
                 CallResult::Answered(_) => return Ok(()),
-                // An earlier call has taken effect without an answer.
+                // An earlier attempt took effect, but its reply was lost.
                 CallResult::Unexpected(text) if text.contains("BUSYGROUP") => return Ok(()),
                 result if Instant::now() >= deadline => bail!("{CREATE_GROUP}: {result:?}"),
                 _ => thread::sleep(POLL_INTERVAL),
@@ -112,7 +115,7 @@ impl Queues {
     }
 
     /// Stops the producers, gives the workers up to `limit` for the remaining jobs, and adds a
-    /// message to `failures` for each broken promise. The cluster must be healed.
+    /// message to `failures` for each violated guarantee. The cluster must be healed.
     pub(crate) fn finish(
         mut self,
         limit: Duration,
@@ -147,14 +150,16 @@ impl Queues {
         QueueCounts { jobs, messages_received }
     }
 
-    /// A job whose reply was lost returns to its queue only after 10 s. Returns whether the store
-    /// has told which taken jobs it holds.
+    /// Waits until no acknowledged job is missing. This can take a while, because a job whose reply
+    /// was lost returns to its queue only after 10 s. Returns whether the store has ever replied
+    /// with its list of jobs in progress.
     fn wait_for_missing_jobs(&mut self, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         let mut client = self.client();
         let mut has_answer = false;
         while Instant::now() < deadline {
-            // A job that is done only later may still be in the answer.
+            // Copy the finished jobs before the query. A job that finishes later may legitimately
+            // still appear in the reply.
             let done = self.shared.jobs.lock().done();
             let Some(held) = client.read_held_jobs() else { continue };
             has_answer = true;

@@ -1,8 +1,9 @@
-//! A rolling upgrade from the real program of an earlier release, under load and with a step back.
+//! Tests a rolling upgrade from the real program of an earlier release, under load and including a
+//! downgrade.
 //!
-//! Each version leads the other, and sends it a snapshot. The run fails if a client gets an error
-//! outside a failover, if an answered write is missing, if two nodes have different states, or if the
-//! level rises too early or not at all.
+//! Each version takes a turn as leader, and sends a snapshot to the other version. The run fails if
+//! a client gets an error outside a failover, an acknowledged write is missing, two nodes have
+//! different states, or the feature level is raised too early or not at all.
 
 mod nodes;
 mod states;
@@ -17,7 +18,8 @@ use crate::scenario::{self, Scenario};
 use nodes::{Build, IDS, Nodes};
 use writers::{EXPIRED_AFTER, Load, WRITERS, Writer};
 
-/// How many sets of backups are made at most, to get one without a snapshot in between.
+/// The maximum number of attempts to back up all nodes without any of them taking a snapshot in
+/// between.
 const COMPARISONS_MAX: usize = 3;
 
 /// The parameters of a rolling upgrade of three nodes.
@@ -111,7 +113,8 @@ impl Steps<'_> {
         self.load.during_failover(|| self.nodes.start(id, build))
     }
 
-    /// Keeps node `id` down until the other two have dropped the entries that it needs.
+    /// Keeps node `id` down until the other two have compacted the entries that it needs, so that
+    /// it must receive a snapshot when it restarts.
     fn restart_with_snapshot(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
         self.load.during_failover(|| self.nodes.stop(id))?;
         self.nodes.outrun_stopped_node()?;
@@ -123,13 +126,14 @@ impl Steps<'_> {
 
     /// Checks that all groups are at `level`, and that all nodes have the same state.
     fn check(&mut self, level: u64) -> anyhow::Result<()> {
-        // The snapshots then hold what each version has made of the latest entries.
+        // Afterwards, each snapshot holds the result of its own version applying the latest
+        // entries.
         self.nodes.wait_for_snapshots()?;
         self.nodes.check_level(level)?;
 
         for _ in 0..COMPARISONS_MAX {
             let backups = self.load.paused(|| {
-                // Each key that expires costs an entry, which may bring another snapshot about.
+                // Each key that expires adds a log entry, which may trigger another snapshot.
                 thread::sleep(EXPIRED_AFTER);
                 self.nodes.back_up_each()
             })?;

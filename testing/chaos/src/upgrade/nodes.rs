@@ -14,34 +14,35 @@ use crate::clients::connect;
 
 pub(super) const IDS: [usize; 3] = [1, 2, 3];
 
-/// How long any step may take, and how often its end is checked for.
+/// The timeout of each step.
 const PATIENCE: Duration = Duration::from_secs(120);
 const POLLING: Polling = Polling::within(PATIENCE).every(Duration::from_millis(50));
 
-/// Snapshots come about once a second under load, and seldom from the clock's ticks alone.
+/// With this limit, a node takes about one snapshot per second under load, and rarely one from
+/// clock ticks alone.
 const SNAPSHOT_LOG_BYTES: usize = 256 << 10;
 
-/// Behind its snapshots, a leader may keep this much of its log for a follower that is away.
+/// A leader may retain this much of the log before its snapshot, for a follower that is down.
 const KEPT_LOG_BYTES_MAX: usize = 3 * SNAPSHOT_LOG_BYTES;
 
-/// With two groups, these keys are in different ones.
+/// With two groups, these keys are in different groups.
 const PROBE_KEYS: [&str; 2] = ["{a}probe", "{b}probe"];
 
 /// How a node is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Build {
     Old,
-    /// The new program with `--hold-level` at the level of the old one.
+    /// The new program with `--hold-level` set to the feature level of the old one.
     Holding,
     New,
 }
 
 /// Dropping this value kills the nodes.
 pub(super) struct Nodes {
-    /// Its tools are those of the new program.
+    /// Subcommands that are run through this cluster use the new program.
     pub(super) cluster: Cluster,
     old: Program,
-    /// The highest level of the old program. It is known after the bootstrap.
+    /// The highest feature level of the old program. It is known after the bootstrap.
     pub(super) old_level: u64,
     groups: u64,
 }
@@ -55,7 +56,7 @@ impl Nodes {
         Self { cluster, old: Program::new(old), old_level: 1, groups: 1 }
     }
 
-    /// Makes a cluster of `groups` groups, with the old program alone.
+    /// Bootstraps a cluster with `groups` groups, in which all nodes run the old program.
     pub(super) fn bootstrap(&mut self, groups: u64) -> anyhow::Result<()> {
         IDS.into_iter().try_for_each(|id| self.spawn(id, Build::Old))?;
         self.wait_until_all_serve()?;
@@ -67,7 +68,8 @@ impl Nodes {
         self.wait_until_all_serve()
     }
 
-    /// The highest level of the program that node 1 runs. The releases of level 1 do not tell it.
+    /// The highest feature level of the program that node 1 runs. Releases that support only level
+    /// 1 do not report it.
     pub(super) fn highest_level(&self) -> anyhow::Result<u64> {
         let mut redis = connect(self.cluster.client_addr(1))?;
         let info: redis::InfoDict = redis::cmd("INFO").query(&mut redis)?;
@@ -116,7 +118,7 @@ impl Nodes {
         })
     }
 
-    /// Makes each group drop the entries that a stopped node needs.
+    /// Writes enough data that each group compacts the entries that a stopped node needs.
     pub(super) fn outrun_stopped_node(&mut self) -> anyhow::Result<()> {
         let node = self.cluster.running().into_iter().next().context("no node runs")?;
         let mut redis = connect(self.cluster.client_addr(node))?;
@@ -190,7 +192,7 @@ impl Nodes {
         })
     }
 
-    /// Polls until `is_reached`. Fails at once if a node ends by itself.
+    /// Polls until `is_reached`. Fails at once if a node exits unexpectedly.
     fn wait_for(
         &mut self,
         what: &str,

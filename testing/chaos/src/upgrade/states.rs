@@ -11,11 +11,11 @@ use oarlock_storage::inspect::Salvage;
 /// The snapshot and the log of each group of one node.
 type Groups = BTreeMap<GroupId, Salvage>;
 
-/// Checks that all `backups` hold the same state, and returns its length in bytes. Returns `None` if
-/// they cannot be compared, because one has a snapshot beyond the end of another's log.
+/// Checks that all `backups` hold the same state, and returns its length in bytes. Returns `None`
+/// if they cannot be compared, because one has a snapshot beyond the end of another's log.
 ///
-/// The clock may have ticked between two backups. So each log is
-/// applied only as far as the shortest log of its group reaches.
+/// A clock tick may add a log entry between two backups. So each log is applied only as far as the
+/// shortest log of its group reaches.
 pub(super) fn check_equal(backups: &[PathBuf]) -> anyhow::Result<Option<usize>> {
     let nodes: Vec<Groups> = backups.iter().map(|dir| read(dir)).collect::<Result<_, _>>()?;
 

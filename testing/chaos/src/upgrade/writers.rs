@@ -36,10 +36,10 @@ const SCRIPT: &str = "\
     redis.call('SET', KEYS[3], count / 3, 'PX', 100) \
     return count";
 
-/// What the operator's thread tells the writers.
+/// The state with which the operator's thread controls the writers.
 #[derive(Default)]
 pub(super) struct Load {
-    /// Counts the beginnings and the ends of failovers, so it is odd during one.
+    /// Incremented when a failover begins and when it ends, so it is odd during a failover.
     epoch: AtomicU64,
     /// A writer holds this for reading during each call.
     pause: RwLock<()>,
@@ -51,7 +51,8 @@ impl Load {
     pub(super) fn during_failover<T>(&self, step: impl FnOnce() -> T) -> T {
         self.epoch.fetch_add(1, Ordering::SeqCst);
         let result = step();
-        // Each writer ends the call that it is in, and so notices a connection that was closed.
+        // Wait until each writer has finished its current call, so that it has noticed a closed
+        // connection before the failover counts as over.
         self.paused(|| self.epoch.fetch_add(1, Ordering::SeqCst));
         result
     }
@@ -67,17 +68,18 @@ impl Load {
     }
 }
 
-/// One client, and what it was answered.
+/// One client, with the results of its calls.
 pub(super) struct Writer {
     number: usize,
     nodes: [SocketAddr; 3],
-    /// The connection, and the epoch of its last answer.
+    /// The connection, and the epoch of its last reply.
     connection: Option<(Connection, u64)>,
     calls: usize,
-    /// The answered keys with their times to live. A key's value is its name.
+    /// The acknowledged keys with their TTLs. A key's value is its name.
     written: Vec<(String, Option<u64>)>,
-    /// The script's last answer, and the number of its calls since then that may have counted.
+    /// The count that the script last returned.
     count: u64,
+    /// The number of script calls since then that may have incremented the count.
     uncertain_counts: u64,
     failover_errors: usize,
     failures: Vec<String>,
@@ -141,7 +143,7 @@ impl Writer {
         self.uncertain_counts = 0;
     }
 
-    /// Makes one call, and records its error. After an error the writer turns to another node.
+    /// Makes one call, and records its error. After an error the writer connects to another node.
     fn call<T: FromRedisValue>(&mut self, command: &Cmd, load: &Load) -> Option<T> {
         let epoch = load.epoch.load(Ordering::SeqCst);
         let (mut connection, answered_in) = self.connection.take().or_else(|| {
@@ -171,7 +173,8 @@ impl Writer {
         None
     }
 
-    /// Checks that the store has all that this writer was answered, except the keys that expired.
+    /// Checks that the store has all acknowledged writes of this writer, except the keys that
+    /// expired.
     fn read_back(&self) -> anyhow::Result<()> {
         let mut redis = connect(self.nodes[self.number % self.nodes.len()])?;
         for chunk in self.written.chunks(100) {

@@ -1,6 +1,7 @@
-//! The rules that are listed for a user make the same user again, and so does a snapshot.
+//! Fuzzes ACL rules. Applying the rules that are listed for a user must recreate the same user, and
+//! so must restoring a snapshot.
 //!
-//! Each line of the input has the rules of one `ACL SETUSER`.
+//! Each line of the input holds the rules of one `ACL SETUSER`.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use oarlock_kvserver::{Level, Op};
 
 use crate::store::{LoneStore, Turns, op_of};
 
-/// Commands whose rights are decided in different ways.
+/// Commands whose permissions are checked in different ways.
 const COMMANDS: [&str; 4] = ["SET a:1 v GET", "XINFO STREAM a", "PUBLISH a:1 m", "SORT a BY b*"];
 
 pub(super) fn run(input: &[u8]) -> bool {
@@ -38,7 +39,7 @@ pub(super) fn run(input: &[u8]) -> bool {
     are_all_valid
 }
 
-/// Returns whether the store has taken the rules.
+/// Returns whether the store has accepted the rules.
 fn set_user<'a>(store: &LoneStore, rules: impl IntoIterator<Item = &'a [u8]>) -> bool {
     let mut words: Vec<&[u8]> = vec![b"ACL", b"SETUSER", b"u"];
     words.extend(rules);

@@ -1,7 +1,9 @@
-//! A restore survives any object of a bucket: a backup's manifest, or a part of a log in the blocks of an archive.
+//! Fuzzes the objects that a restore reads from a bucket: a backup's manifest, or a log segment in
+//! the block format of the archive. No object may cause a panic.
 //!
-//! The input is the object's name, a line break, and its unpacked content. A content that begins with [`UNSEALED`] has the
-//! entries of one block, which then get the right checksums.
+//! The input is the object's name, a line break, and its uncompressed content. If the content
+//! begins with [`UNSEALED`], the rest is the entries of one block, and the target adds valid
+//! checksums.
 
 use oarlock_rpc::codec;
 use oarlock_server::backup::bucket::read_object;
@@ -23,7 +25,7 @@ pub(super) fn run(input: &[u8]) -> bool {
     read_object(name, sealed.as_deref().unwrap_or(content)).is_some()
 }
 
-/// A block with the encoded `entries`, whose head names the index `last`.
+/// A block with the encoded `entries`, whose header contains the index `last`.
 fn block_of(entries: &[u8], last: u64) -> Vec<u8> {
     let len = (entries.len() as u32).to_le_bytes();
     let checksum = crc32fast::hash(entries).to_le_bytes();

@@ -1,6 +1,7 @@
-//! The front end executes whatever a client sends. Its replies are RESP, and a snapshot holds the result.
+//! Fuzzes the front end with arbitrary client input. All replies must be valid RESP, and the
+//! resulting state must survive a snapshot and restore.
 //!
-//! The input is the client's stream.
+//! The input is the byte stream from the client.
 
 use oarlock_kvserver::Level;
 use oarlock_kvserver::resp::{Flow, FrontEnd, RespOptions};
@@ -39,7 +40,7 @@ fn is_resp(mut rest: &[u8]) -> bool {
     missing_items == 0
 }
 
-/// Takes a value, or the header of an aggregate. Returns the number of items that it announces.
+/// Consumes a value, or the header of an aggregate. Returns the number of items that must follow.
 fn take_item(rest: &mut &[u8]) -> Option<usize> {
     let line = rest.split_off(..memchr::memchr2(b'\r', b'\n', rest)?)?;
     *rest = rest.strip_prefix(b"\r\n")?;

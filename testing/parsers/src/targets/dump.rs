@@ -1,4 +1,5 @@
-//! A value that `RESTORE` takes can be read and changed, and its `DUMP` restores to the same value.
+//! Fuzzes `RESTORE`. A value that it accepts must be readable and writable, and its `DUMP` must
+//! restore to the same value.
 //!
 //! The input is a payload without its version and checksum, which the target adds.
 
@@ -73,7 +74,7 @@ pub(super) fn run(input: &[u8]) -> bool {
     let mut payload = [input, &VERSION.to_le_bytes()].concat();
     payload.extend(CRC.checksum(&payload).to_le_bytes());
 
-    // Level 1 has a decoder of its own.
+    // Feature level 1 uses a different decoder.
     let level_one = LoneStore::new(Level::ONE, Turns::Given);
     let as_string = restore(&level_one, b"a", &payload).and_then(|_| level_one.ask(&["GET", "a"]));
 
@@ -97,7 +98,7 @@ pub(super) fn run(input: &[u8]) -> bool {
     true
 }
 
-/// Copies the key `a` by its `DUMP`, and compares the two.
+/// Copies the key `a` with `DUMP` and `RESTORE`, and compares the copy with the original.
 fn check_copy(store: &LoneStore, exercise: &Exercise) {
     let Ok(Value::Bytes(dumped)) = store.ask(&["DUMP", "a"]) else { panic!("it has no DUMP") };
     if dumped.len() > VALUE_BYTES_MAX {

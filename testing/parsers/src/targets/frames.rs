@@ -1,7 +1,9 @@
-//! The hello and the frames of a connection between nodes are the same however their bytes arrive.
+//! Fuzzes the hello message and the frames of a connection between nodes. They must parse to the
+//! same result, however the bytes are split into reads.
 //!
-//! The input is a byte for the length of a read, and pieces: the hello, and the body of each frame. The
-//! target adds their lengths and checksums. The last piece follows as it is.
+//! The input is one byte that sets the read size, followed by pieces: the hello, and the body of
+//! each frame. The target adds each frame's length and checksum. The last piece is appended
+//! unchanged.
 
 use oarlock_rpc::tcp::{Identity, MAGIC, VERSION_MAX, VERSION_MIN, describe_connection};
 

@@ -1,8 +1,9 @@
-//! A group survives any command for its shard state, at each step of a move, and can start from the
-//! snapshot after it.
+//! Fuzzes the commands that change a group's shard state, at each step of a slot migration. No
+//! command may cause a panic, and the group must be able to restart from a snapshot afterwards.
 //!
-//! The input is a byte that chooses the step, a byte that chooses the notes, and the encoded command. The
-//! records of a page are as trusted as those of a snapshot, so no command reads them afterwards.
+//! The input is one byte that selects the step, one byte that selects the request metadata, and the
+//! encoded command. The records in a migrated page are trusted like those in a snapshot, so the
+//! target does not read them afterwards.
 
 use std::sync::{Arc, LazyLock};
 
@@ -23,14 +24,14 @@ const SECOND: GroupId = GroupId(2);
 const SHARDS: u16 = 2;
 const PAGE_BYTES: u32 = 60;
 
-/// Commands on keys in the upper half of the slots, which moves.
+/// Commands on keys in the upper half of the slots, which is the half that is migrated.
 const WRITES: [&str; 3] = ["SET a 1 EX 9", "RPUSH {a}1 b c", "HSET d e f"];
 
-// The positions among the variants of a command for a group.
+// The variant indexes in the encoding of a group's `Command`.
 const BROADCAST: u32 = 1;
 const ADOPT_SETTINGS: u32 = 6;
 
-/// A group before one of its commands.
+/// A recorded command, with the state of its group just before it was applied.
 struct Scene {
     group: GroupId,
     state: Vec<u8>,
@@ -65,7 +66,7 @@ fn open(group: GroupId, state: Vec<u8>) -> KvMachine {
     machine
 }
 
-/// Two groups, and the scenes that they have passed.
+/// Two groups, and the commands that they have applied so far.
 struct Recorder {
     first: Replica,
     second: Replica,

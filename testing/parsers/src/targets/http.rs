@@ -1,6 +1,7 @@
-//! A request gets the same whole response however it arrives, and only the password opens the console.
+//! Fuzzes the HTTP server. A request must get the same complete response however it is split into
+//! reads, and must be admitted only if it contains the password.
 //!
-//! The input is a byte for the length of a read, and the request.
+//! The input is one byte that sets the read size, followed by the request.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,7 +15,8 @@ use crate::store::{LoneStore, Turns};
 
 const PASSWORD: &str = "opens";
 
-/// The password after `default:` and after `:`, in Base64, without the letter that has unused bits.
+/// The Base64 encodings of `default:` and of `:`, each followed by the password. A final character
+/// that has unused bits is left out, because it may vary.
 const LOGINS: [&str; 2] = ["ZGVmYXVsdDpvcGVuc", "Om9wZW5z"];
 
 static FRONT: LazyLock<Arc<FrontEnd>> = LazyLock::new(|| {

@@ -1,13 +1,15 @@
-//! The libraries of Lua parse any data, patterns and formats. What they encode, they decode to the same.
+//! Fuzzes the Lua libraries with arbitrary data, patterns and formats. Whatever a library encodes,
+//! it must be able to decode again.
 //!
-//! The input is a byte that chooses the dialect, a byte that chooses the script, and pieces: its `ARGV`.
+//! The input is one byte that selects the dialect, one byte that selects the script, and pieces
+//! that become the script's `ARGV`.
 
 use oarlock_lua::{Reply, Script};
 
 use super::scripts::{DIALECTS, run_twice};
 use crate::input::{choose, joined, pieces};
 
-/// A script that finds a fault returns this.
+/// A script that finds a bug returns this.
 const FAULT: Reply = Reply::Integer(-1);
 
 struct Exercise {
@@ -21,7 +23,7 @@ const EXERCISES: [Exercise; 7] = [
             return pcall(cjson.decode, text) and text or -1",
         seeds: &[&[br#"{"a": [1, -2.5e3, true, null, {}], "b": "\u00e4\ud83d\ude00\n\/"}"#]],
     },
-    // As in Redis, a table below the 16th level is packed as nil, even if it is a key.
+    // As in Redis, a table nested more than 16 levels deep is packed as nil, even if it is a key.
     Exercise {
         source: "local bytes = cmsgpack.pack({cmsgpack.unpack(ARGV[1])})
             local is_read, why = pcall(cmsgpack.unpack, bytes)

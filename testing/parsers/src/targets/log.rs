@@ -1,9 +1,11 @@
-//! A data directory with any blocks and right checksums is refused unchanged, or it opens, takes an entry,
-//! and opens again with the same content.
+//! Fuzzes recovery with data directories that have arbitrary blocks but valid checksums. Recovery
+//! must either reject the directory without changing it, or open it. If it opens, it must accept a
+//! new entry and then reopen with the same content.
 //!
-//! The input is a byte that chooses one of the reference directories, which gives the files their names and
-//! lengths, and pieces: the sectors of these files, without the zeros at their ends. The target writes the
-//! checksums. `docs/internals/wal-format.md` and `docs/internals/snapshot-format.md` have the offsets.
+//! The input is one byte that selects a reference directory, followed by pieces. The reference
+//! directory provides the names and lengths of the files. Each piece is one sector of those files,
+//! without its trailing zeros. The target writes the checksums. The offsets are described in
+//! `docs/internals/wal-format.md` and `docs/internals/snapshot-format.md`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -50,7 +52,7 @@ pub(super) fn run(input: &[u8]) -> bool {
         sector[..len].copy_from_slice(&piece[..len]);
         sector[len..].fill(0);
     }
-    // In the order of the names, a file refers only to those before it.
+    // The files are sorted by name, and in that order a file refers only to earlier files.
     let mut sealer = Sealer::default();
     for file in directory.values_mut() {
         sealer.seal_file(file);
@@ -90,7 +92,8 @@ fn open(disk: &SimFs) -> Option<DiskPersister> {
     DiskPersister::open_simulated(disk, &options).ok()
 }
 
-/// Checks that the entries follow the snapshot and each other, as Raft assumes. Returns the last one.
+/// Checks that the entries are consecutive and begin right after the snapshot, as Raft assumes.
+/// Returns the last one.
 fn check_entries(recovered: &Recovered) -> EntryId {
     let base = recovered.snapshot.as_ref().map(|snapshot| snapshot.meta.last_included);
     recovered.entries.iter().fold(base.unwrap_or_default(), |last, Entry { id, .. }| {
@@ -99,7 +102,8 @@ fn check_entries(recovered: &Recovered) -> EntryId {
     })
 }
 
-/// Writes checksums. Blocks name earlier ones by their checksums, so it replaces those names too.
+/// Recomputes checksums. Blocks refer to earlier blocks by checksum, so it also updates those
+/// references.
 #[derive(Default)]
 struct Sealer {
     new_by_old: BTreeMap<[u8; 4], [u8; 4]>,
@@ -121,7 +125,7 @@ impl Sealer {
         }
     }
 
-    /// Seals the block of `len` bytes with which `rest` begins.
+    /// Recomputes the checksum of the block in the first `len` bytes of `rest`.
     fn seal_block(&mut self, rest: &mut [u8], len: usize) {
         let Some(block) = rest.get_mut(..len) else { return };
         self.rename(&mut block[16..FIELDS_END.min(len)]);

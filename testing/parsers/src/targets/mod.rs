@@ -1,4 +1,5 @@
-//! The list of targets. Each has a file of its name, which describes its input.
+//! The list of fuzz targets. Each target is in a file with the same name, which describes its
+//! input.
 
 mod acl;
 mod buckets;
@@ -20,9 +21,10 @@ mod values;
 /// One parser with its checks.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// The name of its file. `.ci/fuzz` takes it.
+    /// The name of the target's file, which is also its name for `.ci/fuzz`.
     pub name: &'static str,
-    /// Parses an input, and panics at a fault. Returns whether the parser has accepted the input.
+    /// Parses an input, and panics if it finds a bug. Returns whether the parser has accepted the
+    /// input.
     pub run: fn(&[u8]) -> bool,
     /// Makes inputs that the parser accepts.
     pub seeds: fn() -> Vec<Vec<u8>>,
@@ -49,7 +51,7 @@ pub const TARGETS: [Target; 16] = [
 ];
 
 impl Target {
-    /// The target of this name.
+    /// Finds the target with this name. Panics if there is none.
     pub fn named(name: &str) -> Self {
         let target = TARGETS.into_iter().find(|target| target.name == name);
         target.unwrap_or_else(|| panic!("there is no target `{name}`"))

@@ -1,8 +1,9 @@
-//! A peer survives any one message, at each moment of a short run of three peers. It may ignore the message,
-//! or stop because the message contradicts its log.
+//! Fuzzes Raft by injecting one arbitrary message at some point in a short run of three peers. The
+//! receiver may ignore the message, or stop because it contradicts the log, but must not panic.
 //!
-//! The input is a byte that chooses the moment, a byte that chooses the method or a reply, and the message with
-//! its peer header. Raft trusts its members, so no other peer hears from the receiver afterwards.
+//! The input is one byte that selects the point in the run, one byte that selects the method or a
+//! reply, and the message with its peer header. Raft trusts its members, so the receiver is
+//! disconnected from the other peers afterwards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ const METHODS: [Option<&str>; 5] = [
     None,
 ];
 
-/// A state machine that takes all commands and snapshots.
+/// A state machine that accepts all commands and snapshots.
 struct Sink;
 
 impl StateMachine for Sink {

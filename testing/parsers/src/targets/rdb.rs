@@ -1,6 +1,8 @@
-//! An RDB file is read as `oarlock import` reads it. What the store takes of it can be exported again.
+//! Fuzzes the RDB reader as `oarlock import` uses it. Everything that the store accepts must be
+//! exportable again.
 //!
-//! The input is the file. Its checksum is verified last, so a wrong one hides nothing.
+//! The input is the file. Its checksum is verified last, so a wrong checksum does not keep the
+//! fuzzer from reaching the parser.
 
 use std::io::Cursor;
 
@@ -37,7 +39,8 @@ fn read_keys(
     reader.verify_checksum()
 }
 
-/// Takes a value apart, and restores it as a whole. A value that `RESTORE` takes must have its parts too.
+/// Reads a value element by element, and also restores it in one piece. If `RESTORE` accepts the
+/// value, reading its elements must succeed too.
 fn import(store: &LoneStore, reader: &mut Reader<'_>, record: &KeyRecord) {
     let obstacle = reader.obstacle(record);
     let mut head = StreamHead::default();

@@ -1,7 +1,8 @@
-//! The state machine executes whatever calls a clerk or a follower sends. A peer that restores a snapshot
-//! between them gives the same answers, and reaches the same state.
+//! Fuzzes the state machine with arbitrary calls from a clerk or a follower. A replica that
+//! restores a snapshot between the calls must return the same results, and reach the same state.
 //!
-//! The input is a byte that chooses the level, and pieces: one encoded call each.
+//! The input is one byte that selects the feature level, followed by pieces that each hold one
+//! encoded call.
 
 use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_keyspace::{Protocol, Watched};
@@ -17,7 +18,7 @@ use crate::test_data::data_dialogues;
 
 const LEVELS: [Level; 4] = [Level::FOUR, Level::THREE, Level::TWO, Level::ONE];
 
-/// The target `commands` has all dialogues, so this one takes only some.
+/// The `commands` target already uses all recorded dialogues, so this target uses only a sample.
 const DIALOGUE_STRIDE: usize = 8;
 
 pub(super) fn run(input: &[u8]) -> bool {
@@ -69,7 +70,7 @@ fn seed(level: u8, requests: Vec<Vec<Op>>) -> Vec<u8> {
     joined(&[level], &(1..).zip(requests).map(encode).collect::<Vec<_>>())
 }
 
-/// A pop that notes a delivery, and its settlement.
+/// Two requests: a pop that creates a lease, and the ack or nack for that lease.
 fn delivery(settlement: Settlement) -> Vec<Vec<Op>> {
     let mut batch = Batch::default();
     batch.push(2, false);

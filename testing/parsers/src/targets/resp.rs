@@ -1,6 +1,7 @@
-//! The parser of RESP gives the same commands however its input is cut into pieces.
+//! Fuzzes the RESP parser. It must return the same commands however its input is split.
 //!
-//! The input is a byte that chooses the limits, a byte for the length of the pieces, and the stream.
+//! The input is one byte that selects the limits, one byte that sets the length of the pieces, and
+//! the stream.
 
 use oarlock_kvserver::resp::{ParseLimits, Parser, ProtocolError, Words};
 

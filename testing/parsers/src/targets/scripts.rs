@@ -1,6 +1,7 @@
-//! Any script stays within its steps, and gives the same result when it runs again.
+//! Fuzzes the Lua interpreter. Every script must stay within its step limit, and return the same
+//! result when it runs again.
 //!
-//! The input is a byte that chooses the dialect, and the source.
+//! The input is one byte that selects the dialect, followed by the source.
 
 use oarlock_lua::{Dialect, Host, Reply, Script, ScriptInput, ScriptResult};
 
@@ -10,7 +11,7 @@ use crate::test_data::text_of;
 pub(super) const DIALECTS: [Dialect; 4] =
     [Dialect::Four, Dialect::Three, Dialect::Two, Dialect::One];
 
-/// A run may take about two milliseconds.
+/// The step limit of a script, which corresponds to about two milliseconds.
 const STEPS: u64 = 100_000;
 
 /// A host that replies with the words of the command, in a type that depends on their number.
@@ -56,7 +57,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         sources.extend(dialogue.lines().step_by(2).map(str::to_owned));
     }
 
-    // Each indented line of the bench is the body of a loop, after the last line that is not indented.
+    // In the benchmark file, each indented line is a loop body. Its setup code is the most recent
+    // line that is not indented.
     let loops = text_of("lua/benches/loops.txt");
     let mut setup = "";
     for line in loops.lines() {
@@ -66,7 +68,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         }
     }
 
-    // The dialects take turns, each with the sources that it can compile.
+    // Rotate through the dialects. A source that its dialect cannot compile gets the newest
+    // dialect.
     let with_dialect = |(nth, source): (usize, &String)| {
         let compiles =
             |byte: &u8| Script::compile(source.as_bytes(), *choose(&DIALECTS, *byte)).is_ok();

@@ -1,7 +1,9 @@
-//! The content of a snapshot is refused, or is a state that can be listed and written again.
+//! Fuzzes the content of a snapshot. It must either be rejected, or yield a state whose keys can be
+//! listed and that can be written to a snapshot again.
 //!
-//! The input has three pieces: the head, the records and the index of one section. The target adds the
-//! trailer with their lengths. An input with another number of pieces is the content itself.
+//! The input has three pieces: the header, the records and the index of one section. The target
+//! adds the trailer with their lengths. An input with a different number of pieces is used as the
+//! content unchanged.
 
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ const INDEX_ENTRY_BYTES: usize = 16;
 /// The records of the dialogues differ little, so only some of them become seeds.
 const DIALOGUE_STRIDE: usize = 16;
 
-/// These commands fill the head of a section.
+/// These commands change the data that is stored in a section's header.
 const HEAD_COMMANDS: [&str; 3] =
     ["CONFIG SET maxmemory 1gb", "ACL SETUSER u on ~a (+get)", "SCRIPT LOAD return"];
 

@@ -1,7 +1,7 @@
-//! A message that can be decoded can be encoded, and then stays the same. These are the messages between
-//! nodes and tools that no other target executes.
+//! Fuzzes the messages between nodes and tools that no other target covers. A message that can be
+//! decoded must also be encodable, and that encoding must survive another round trip.
 //!
-//! The input is a byte that chooses the type, and the message.
+//! The input is one byte that selects the type, followed by the message.
 
 use oarlock_kvserver::{ClockReport, KvReply, LevelReport, NodeStatus};
 use oarlock_raft::{Comparison, VerifyState};
@@ -48,7 +48,8 @@ pub(super) fn run(input: &[u8]) -> bool {
     (choose(&TYPES, *choice).check)(message)
 }
 
-/// A set may come in any order, so only the second encoding must equal the first.
+/// The input may list a set's elements in any order, so it need not equal the first encoding. The
+/// second encoding must equal the first.
 fn check<T: Wire>(message: &[u8]) -> bool {
     let Ok(value) = codec::decode::<T>(message) else { return false };
     let encoded = codec::encode(&value).expect("a decoded value can be encoded");

@@ -30,7 +30,7 @@ pub(super) enum FaultKind {
     Pause,
     DiskError,
     DiskFull,
-    /// Not a failure, but it comes as unexpectedly.
+    /// This is not a failure, but it also happens without warning.
     LeadershipTransfer,
     LoseDirectory,
     RollBackDirectory,
@@ -71,7 +71,7 @@ pub(super) struct SimulationConfig {
     pub(super) faults: FaultConfig,
     pub(super) workload: WorkloadConfig,
     pub(super) membership: MembershipConfig,
-    /// `None` if the cluster has the highest level from the start.
+    /// `None` if the cluster has the highest feature level from the start.
     pub(super) upgrade: Option<UpgradeConfig>,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct SimulationConfig {
 pub(super) struct UpgradeConfig {
     /// The share of nodes that begin with the old build.
     pub(super) old_permille: u64,
-    /// The share of ticks at which the operator turns to a node.
+    /// The share of ticks at which the operator considers upgrading or downgrading a node.
     pub(super) visit_permille: u64,
 }
 
@@ -98,7 +98,7 @@ pub(super) struct FaultConfig {
     pub(super) interval_max: Duration,
     /// Each fault is drawn from this list, in which a kind may occur several times or never.
     pub(super) kinds: Vec<FaultKind>,
-    /// How many disks may fail for good: fewer than half.
+    /// How many disks may fail permanently: fewer than half.
     pub(super) dead_disks_max: usize,
 }
 
@@ -113,9 +113,9 @@ pub(super) struct WorkloadConfig {
     pub(super) extra_reads_permille: u64,
     /// Whether a client takes locks that expire, some of them by scripts.
     pub(super) has_locks: bool,
-    /// Whether producers and workers use job queues once the level allows it.
+    /// Whether producers and workers use job queues once the feature level allows it.
     pub(super) has_queues: bool,
-    /// The queue for which clients wait at every node. The other one keeps its backlog.
+    /// The queue on which clients block at every node. The other queue keeps its backlog.
     pub(super) awaited_queue: Option<Queue>,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct MembershipConfig {
     /// Whether the administrator waits at a node until the change is done, or else polls.
     pub(super) administrator_waits: bool,
     /// The number of voters that most changes aim for. An even number is the most dangerous: half
-    /// of the voters are no majority, but become one when a single voter leaves.
+    /// of the voters are not a majority, but become one when a single voter leaves.
     pub(super) preferred_voters: usize,
     /// The share of new leaders that are asked for a change at once.
     pub(super) early_change_permille: u64,
@@ -208,7 +208,8 @@ impl SimulationConfig {
         };
         let mut config = Self::random(seed);
 
-        // Queues need a level that rises early, and the ticks that come with locks.
+        // Queues need the feature level to be raised early. They also need clock ticks, which run
+        // only if locks are enabled.
         if upgrade.old_permille == 0 && !config.evicts_sessions() {
             config.workload.has_queues = true;
             config.workload.has_locks = true;
@@ -219,7 +220,7 @@ impl SimulationConfig {
         Self { upgrade: Some(upgrade), ..config }
     }
 
-    /// The level of an empty store.
+    /// The feature level of an empty store.
     pub(super) fn first_level(&self) -> Level {
         if self.upgrade.is_some() { Level::ONE } else { Level::HIGHEST }
     }
@@ -230,7 +231,7 @@ impl SimulationConfig {
     }
 
     /// Whether clerks read. If a new leader appends no entry of its own, a read may wait for the
-    /// next write for ever.
+    /// next write forever.
     pub(super) fn allows_reads(&self) -> bool {
         self.raft.no_op_on_election
     }

@@ -8,7 +8,8 @@ use oarlock_kvserver::{ClockReport, KvReply, Level, Request as KvRequest};
 use oarlock_raft::simulation::{Reply, Request};
 use oarlock_raft::{Change, ChangeError, ChangeState, EntryId, PeerId};
 
-/// One process of a node, from a start to the next stop. Events of a dead process are dropped.
+/// Identifies one process of a node, from its start until it stops. Events for a dead process are
+/// dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProcessId {
     pub(crate) node: PeerId,
@@ -117,7 +118,7 @@ pub(crate) enum Event {
     QueueTick,
     /// The clients of each node begin to wait for a job, or give up.
     WaiterTick,
-    /// A client whose bell has rung gets to run.
+    /// A blocked client that was woken gets to run.
     WaiterWakes { process: ProcessId, client: usize },
     /// A waiter's probe or pop arrives at the supposed leader.
     WaiterRequest { leader: PeerId, ticket: Ticket, attempt: WaitAttempt },
@@ -126,7 +127,7 @@ pub(crate) enum Event {
 
     /// The operator and the leaders take their next steps of an upgrade.
     UpgradeTick,
-    /// A leader's question for the level arrives at a member.
+    /// A leader's query for the supported feature level arrives at a member.
     LevelQuestion { round: RoundId, to: PeerId },
     /// The member's answer arrives at the leader.
     LevelAnswer { round: RoundId, from: PeerId, offer: Level },
@@ -137,7 +138,7 @@ pub(crate) enum Event {
     FaultAfterChange { leader: PeerId },
     /// A node starts, unless it is running.
     Start(PeerId),
-    /// A full disk has room again.
+    /// A full disk has free space again.
     DiskHasRoom(PeerId),
     /// Every cut link works again.
     Reconnect,

@@ -1,4 +1,4 @@
-//! The course of a random run: thirty seconds of faults, then healing, after which the cluster must
+//! The phases of a random run: thirty seconds of faults, then healing, after which the cluster must
 //! make progress within bounded time (invariants 29, 31, 32, 41, 45, 48 and 203).
 
 use std::ops::Range;
@@ -28,13 +28,13 @@ const FAULTS_LAST: Duration = secs(30);
 const LEADER_WITHIN: Duration = secs(5);
 /// Then the pending membership change must end within this time.
 const CHANGED_WITHIN: Duration = secs(6);
-/// Then the level must be raised within this time.
+/// Then the feature level must be raised within this time.
 const RAISED_WITHIN: Duration = secs(3);
 /// Then every request must be answered, and every entry applied everywhere, within this time.
 const SETTLED_WITHIN: Duration = secs(6);
 /// How late a key may expire.
 const EXPIRED_WITHIN: Duration = secs(1);
-/// How often the run looks whether such a condition has become true.
+/// How often the run checks whether such a condition has become true.
 const POLL_INTERVAL: Duration = millis(20);
 
 /// After this time, no message from before the healing is in flight.
@@ -42,7 +42,7 @@ const OLD_MESSAGES_LAST: Duration = millis(3_500);
 /// How long the clerks issue operations as fast as they can, and their think time meanwhile.
 const BURST_LASTS: Duration = millis(400);
 const BURST_THINK_TIME: Duration = millis(2);
-/// A burst may send a quarter more entries than necessary, and this many on top.
+/// A burst may send a quarter more entries than necessary, and this many entries in addition.
 const BURST_SPARE_ENTRIES: u64 = 40;
 /// How long the cluster is idle at the end. The leader must not change meanwhile.
 const IDLE_LASTS: Duration = millis(1_500);
@@ -106,7 +106,7 @@ impl Cluster {
             cluster.administrator.pending.is_none()
         });
 
-        // A member whose disk is dead never answers, and so holds the level back.
+        // A member whose disk is dead never replies, which prevents raising the feature level.
         let members = self.committed_configuration().members().len();
         if self.config.upgrade.is_some() && self.live_members().count() == members {
             self.wait_for(Invariant::LevelIsRaised, RAISED_WITHIN, |cluster| {
@@ -144,7 +144,8 @@ impl Cluster {
         );
     }
 
-    /// Runs until `is_done`, and returns how long that took. Breaks `invariant` after `limit`.
+    /// Runs until `is_done`, and returns how long that took. Reports a violation of `invariant`
+    /// after `limit`.
     fn wait_for(
         &mut self,
         invariant: Invariant,
@@ -164,9 +165,10 @@ impl Cluster {
 
     /// Runs until no operation is open and every live member has applied every committed entry.
     fn settle(&mut self) {
-        // A leader commits the entries of earlier terms only with one of its own (section 5.4.2).
-        // If it appends no such entry itself, clerks must write: again for each new leader, which
-        // a message from before the healing can still bring about.
+        // A leader commits entries from earlier terms only by committing one from its own term
+        // (section 5.4.2). If leaders append no no-op entry, the clerks must provide a write. They
+        // must do so again for each new leader, because a message from before the healing can still
+        // trigger an election.
         let needs_writes = !self.config.raft.no_op_on_election;
         loop {
             if needs_writes {

@@ -1,7 +1,7 @@
 //! Remote calls between peers, over the engine's network.
 //!
-//! Every call ends at its caller, with a reply or without one. A duplicated request can end a call
-//! twice; only the first end counts.
+//! The caller always learns the outcome of a call: a reply or a failure. A duplicated request can
+//! produce two outcomes, and only the first counts.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -15,7 +15,7 @@ use super::state::node::IncomingCall;
 use super::world::Cluster;
 use crate::engine::random::Draw;
 
-/// One request in so many is encoded and decoded. Doing that to all would slow the simulation.
+/// One request in this many is encoded and decoded. Doing that to all would slow the simulation.
 const THROUGH_CODEC_EVERY: u64 = 8;
 /// The share of calls to a stopped node that are refused at once. The others time out.
 const REFUSED_PERMILLE: u64 = 500;

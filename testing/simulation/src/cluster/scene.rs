@@ -30,8 +30,8 @@ pub struct SceneConfig {
     pub size: u64,
     /// The options of every peer, except for its seed.
     pub raft: Options,
-    /// How long a message travels. With an empty range, all messages take its start and stay in
-    /// order.
+    /// How long a message travels. With an empty range, every message takes exactly `start`, so
+    /// messages stay in order.
     pub message_delay: Range<Duration>,
     /// The longest duration of a write to the log.
     pub write_max: Duration,
@@ -61,8 +61,8 @@ impl SceneConfig {
 
 /// A simulated cluster under the control of a test.
 ///
-/// The invariants of the cluster simulation are checked after every step, and a broken one panics.
-/// The seed decides delays, election time-outs and the order of threads.
+/// The invariants of the cluster simulation are checked after every step, and a violation panics.
+/// The seed decides delays, election timeouts and the order of threads.
 ///
 /// ```
 /// use std::time::Duration;
@@ -119,7 +119,7 @@ impl Scene {
         self.cluster.engine.now
     }
 
-    /// A duration from `range` that follows from the seed.
+    /// A random duration in `range`, determined by the seed.
     pub fn random_duration(&mut self, range: Range<Duration>) -> Duration {
         self.cluster.engine.random.duration(range)
     }
@@ -169,7 +169,7 @@ impl Scene {
     }
 }
 
-/// Looking at the cluster.
+/// Inspecting the cluster.
 impl Scene {
     /// The ids of all nodes.
     pub fn ids(&self) -> impl Iterator<Item = PeerId> + use<> {
@@ -237,8 +237,8 @@ impl Scene {
         self.cluster.start_node(id);
     }
 
-    /// Restarts node `id` as if its directory had been written only this far: the log ends at
-    /// `last_index`. If `term` is later than the peer's own, the peer has voted for itself in it.
+    /// Restarts node `id` as if it had crashed when its log ended at `last_index`. If `term` is
+    /// later than the peer's own, the peer has voted for itself in that term.
     pub fn restart_with_log(&mut self, id: PeerId, term: Term, last_index: Index) {
         self.kill(id);
         let node = &self.cluster.nodes[id];

@@ -28,8 +28,8 @@ use crate::mutant::ServiceMutant;
 #[derive(Default)]
 pub(super) struct Outbox {
     pub(super) replies: Vec<ClerkReply>,
-    /// Reads whose leader is confirmed, each with its read index. A new leader knows no read index
-    /// when the read begins.
+    /// Reads for which leadership has been confirmed, each with its read index. The index is `None`
+    /// if the leader was too new to have one when the read began.
     pub(super) confirmed_reads: Vec<(FollowerRead, Option<EntryId>)>,
     pub(super) waiter_replies: Vec<(Ticket, KvReply)>,
 }

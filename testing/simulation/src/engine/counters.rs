@@ -69,7 +69,7 @@ counters! {
     ProbesAbove "entries that depend on the level, at a higher level",
     Batches "batches applied by a peer",
 
-    // Moves of slots, in the placement simulation.
+    // Slot migration, in the placement simulation.
     WritesRepeated "writes repeated at the same group",
     WritesRepeatedElsewhere "writes repeated at another group",
     RequestsRejected "requests rejected",

@@ -4,7 +4,7 @@ use oarlock_sync::random::mix;
 
 /// Returns `fingerprint` extended by one number.
 pub(crate) fn add_number(fingerprint: u64, number: u64) -> u64 {
-    // The rotation makes the result depend on which of the two values is which.
+    // The rotation makes the result depend on the order of the two values.
     mix(fingerprint.rotate_left(23) ^ number)
 }
 

@@ -56,7 +56,7 @@ invariants! {
         AppendDurableBeforeReply = 6,
         /// A term or vote is on disk before a message mentions it, a candidate's own vote included.
         VoteDurableBeforeSent = 7,
-        /// A peer votes for one candidate a term, also across restarts.
+        /// A peer votes for at most one candidate per term, even across restarts.
         OneVoteATerm = 8,
         /// A peer's term never falls, and a peer never restarts below a term that it has sent.
         TermNeverFalls = 9,
@@ -81,7 +81,8 @@ invariants! {
         StatesEqual = 17,
         /// Each numbered request takes effect once, and every retry gets the first answer.
         ExactlyOnce = 18,
-        /// An answered write took effect after every write that was observed before it was issued.
+        /// An acknowledged write took effect after every write that was observed before it was
+        /// issued.
         WritesLinearizable = 19,
         /// A read returns a value that was written, and that is no older than any write that was
         /// observed before the read was issued.
@@ -96,9 +97,9 @@ invariants! {
         TimersAreHeeded = 24,
         /// A reply to a request of an older term changes nothing at a leader.
         OldRepliesIgnored = 25,
-        /// Election time-outs are drawn at random (section 5.2).
+        /// Election timeouts are drawn at random (section 5.2).
         TimeoutsDiffer = 26,
-        /// A leader that hears from no majority for two election time-outs steps down.
+        /// A leader that hears from no majority for two election timeouts steps down.
         LeaderHearsMajority = 27,
         /// A leader finds where a follower's log diverges with about one message for each term in
         /// the two logs (section 5.3).
@@ -125,8 +126,8 @@ invariants! {
         MajoritiesOverlap = 38,
         /// A leader has the votes of a majority, in each half of a joint configuration.
         ElectedByMajority = 39,
-        /// A peer stops as removed only if its removal is committed, and a removed peer does stop
-        /// once a member can tell it.
+        /// A peer stops because of its removal only if its removal is committed, and a removed peer
+        /// does stop once a member can tell it.
         RemovedPeersLeave = 40,
         /// A membership change that is reported as done is committed and stays. The last change
         /// completes, or is refused for a valid reason.
@@ -135,20 +136,22 @@ invariants! {
         LostDirectoriesAreNoticed = 42,
         /// A node refuses to start from another node's data directory.
         ForeignDirectoriesRefused = 43,
-        /// A key lives for its whole time to live, whatever wall clocks do. It expires at the same
-        /// entry on all peers and does not reappear, and the replicated clock never goes back.
-        /// No single wall clock sets the replicated Unix time forward.
+        /// A key lives for its whole time to live, regardless of the wall clocks. It expires at the
+        /// same entry on all peers and does not reappear, and the replicated clock never goes back.
+        /// No single wall clock can move the replicated Unix time forward.
         NeverEarlyNeverBack = 44,
         /// Once faults end, every key expires within the longest time to live plus one second.
         KeysExpire = 45,
     }
     upgrade {
-        /// An entry is executed by the level that the log before it has set. A replay, after a
-        /// restart or from a snapshot, gives the answers and the state of the first execution.
+        /// An entry is executed at the feature level that the preceding log has set. Replaying it,
+        /// after a restart or from a snapshot, gives the same results and state as the first
+        /// execution.
         ReplayGivesAnswers = 46,
-        /// No node gets an entry or a snapshot above the level that its build knows.
+        /// No node receives an entry or a snapshot above the feature level that its build supports.
         NothingAboveItsLevel = 47,
-        /// Once faults end and all members have the new build, the level is raised in bounded time.
+        /// Once faults end and all members have the new build, the feature level is raised in
+        /// bounded time.
         LevelIsRaised = 48,
     }
     shards {
@@ -164,63 +167,66 @@ invariants! {
         NothingLeftBehind = 104,
         /// A replica that starts from a snapshot and the log has the state that the whole log gives.
         RecoveredAlike = 105,
-        /// No step of a move is refused unless its change is withdrawn, and clients see errors only if
-        /// sessions are evicted.
+        /// No step of a slot migration is refused unless its change is withdrawn, and clients see
+        /// errors only if sessions are evicted.
         NoErrors = 106,
         /// Once faults end, all migrations finish in bounded time while clients write, and every
         /// request is answered.
         MigrationsFinish = 107,
     }
     queues {
-        /// Every job that was pushed is in its queue, in order, or in a delivery, until it is
-        /// confirmed or its key is deleted. A copy of a queue keeps its jobs for its whole time to
-        /// live.
+        /// Every pushed job is either in its queue, in order, or leased to a worker, until it is
+        /// acked or its key is deleted. A copy of a queue keeps its jobs for its whole TTL.
         JobsAreKept = 201,
-        /// Each collection has all its chunks, and each chunk belongs to one key or to the garbage.
+        /// Each collection has all its chunks, and each chunk belongs to one key or is awaiting
+        /// garbage collection.
         ChunksHaveOneOwner = 202,
-        /// No two deliveries have one receipt. A forgotten delivery returns, and not before its
-        /// time.
+        /// No two leases have the same receipt. A job whose lease is never acked returns to its
+        /// queue, but not before the lease expires.
         DeliveriesEnd = 203,
     }
     waiters {
-        /// If a node has applied every committed entry and a queue has jobs, the node's waiters for
-        /// that queue do not all sleep.
+        /// If a node has applied every committed entry and a queue has jobs, at least one of the
+        /// node's clients that are blocked on that queue is awake.
         NoWakeUpIsLost = 204,
-        /// A waiter writes only if it has seen a sign of a job: in its node's state, in the answer
-        /// to its probe, or because its previous pop did not have to wait.
+        /// A blocked client writes to the log only if it has evidence of a job: its node's state
+        /// has one, its read-only probe found one, or its previous pop did not have to wait.
         IdleWaitersOnlyRead = 205,
     }
     placement {
-        /// Only one replica of a bootstrap ever leads with an empty log, and the desired placement begins
-        /// no further bootstrap of a group that may have slots.
+        /// In each bootstrap, only one replica ever becomes leader with an empty log. The
+        /// controller never bootstraps a group again once it may own slots.
         BootstrappedOnce = 301,
-        /// A group gets slots only after it has committed all its wanted replicas as voters.
+        /// A group gets slots only after it has committed all its desired replicas as voters.
         SlotsAfterAllVote = 302,
-        /// A node leaves the first group only when it is a voter of no other, unless it was taken
-        /// for broken and is replaced in one step.
+        /// A node leaves the first group only when it is no longer a voter in any other group,
+        /// unless it was considered broken and is replaced in one step.
         NodesLeaveLast = 303,
         /// No node deletes a replica that is a voter in its group's committed configuration.
         ReplicasAreDeletedLast = 304,
-        /// The desired placement never wants a replica again that it has dropped.
+        /// Once the desired placement has dropped a replica, it never includes that replica again.
         ReplicasAreWantedOnce = 305,
-        /// No group removes a replica that the latest desired placement wants.
+        /// No group removes a replica that the latest desired placement includes.
         NoChangeIsUndone = 306,
-        /// A change that was withdrawn is settled only with its slots back, or on their way back.
+        /// A withdrawn change is settled only when its slots are back at their original owners, or
+        /// are being moved back.
         WithdrawalsHold = 307,
-        /// Once faults end, and without the administrator, each group gets as many sound replicas
-        /// as it is to have, or one on each sound node.
+        /// Once faults end, each group gets its configured number of healthy replicas, or one on
+        /// each healthy node, without the administrator's help.
         ReplicasAreMadeAnew = 308,
-        /// Once broken nodes are removed too, every change ends or is withdrawn, each group has
-        /// exactly its wanted replicas, and every replica catches up.
+        /// Once broken nodes are removed too, every change completes or is withdrawn, each group
+        /// has exactly its desired replicas, and every replica catches up.
         ChangesEnd = 309,
-        /// In the end no move of one replica spreads its group better over the zones, or the
-        /// replicas better over the nodes. Nor does any transfer spread the leaders better.
+        /// At the end, moving a single replica would not spread its group better over the zones, or
+        /// the replicas better over the nodes. No leadership transfer would balance the leaders
+        /// better either.
         PlacementIsEven = 310,
     }
     nodes {
-        /// A node ends only if it is asked to, if it is removed, or if it starts on a full disk.
+        /// A node exits only if it is asked to, if it is removed, or if it starts on a full disk.
         NodesKeepRunning = 401,
-        /// Once faults end, every node gets ready and finds nothing wrong, and every change ends.
+        /// Once faults end, every node becomes ready and reports no health findings, and every
+        /// change completes.
         ClusterHeals = 402,
         /// No comparison finds a replica that differs, or a damaged file.
         ReplicasAgree = 403,
@@ -228,53 +234,64 @@ invariants! {
         ErrorsAreDocumented = 404,
         /// The history of all clients at all nodes is linearizable.
         KeysAreLinearizable = 405,
-        /// A cut link leaves no result unknown in a group whose leader the node still reaches.
+        /// While a link is cut, a node does not reply `UNKNOWNRESULT` for a group whose leader it
+        /// can still reach.
         GroupsFailAlone = 406,
-        /// Slots move while one link is cut.
+        /// A slot migration completes even while one link is cut.
         SlotsMovePastOneCutLink = 407,
         /// Every job whose push was acknowledged reaches a worker that reads it.
         NoJobIsLost = 408,
-        /// A blocking pop does not time out beside a job.
+        /// A blocking pop does not time out while its queue has a job.
         PopsTimeOutOnlyWithoutJobs = 409,
-        /// A node that gets no entries is not ready, and names no master.
+        /// A node that receives no log entries reports that it is not ready, and names no Sentinel
+        /// master.
         StalledNodesTurnClientsAway = 410,
         /// A subscriber gets every message soon, or is disconnected.
         SubscribersMissNothing = 411,
-        /// No subscriber gets a message twice, or one that was refused, or one that was answered before it
-        /// came. All see one order.
+        /// No subscriber receives a message twice, a message that was refused, or a message that
+        /// was acknowledged before it subscribed. All subscribers see the same order.
         SubscribersSeeOneOrder = 412,
-        /// A right that was taken away gives no access at any node, also not by a script or a subscription.
+        /// A revoked permission gives no access at any node, not even through a script or a
+        /// subscription.
         TakenRightsAreGone = 413,
-        /// A setting holds in every group once its change is answered.
+        /// A setting applies in every group once its change is acknowledged.
         SettingsHoldEverywhere = 414,
-        /// A key expires with one event, and not before its true time, although one wall clock is wrong.
+        /// Each key expires with a single event, and not before its true expiry time, even if one
+        /// wall clock is wrong.
         KeysExpireOnceAndNeverEarly = 415,
-        /// A backup has all writes that were answered before it, and no write without the earlier ones.
+        /// A backup contains all writes that were acknowledged before it began. If it contains a
+        /// write, it also contains all earlier writes.
         BackupsAreOfOneMoment = 416,
-        /// A tracker is told of a change soon, and before the reply to a later `PING`.
+        /// A client with `CLIENT TRACKING` receives an invalidation soon after a change, and before
+        /// the reply to a later `PING`.
         CachesAreInvalidated = 417,
-        /// A tracker without `BCAST` is told the names of its keys, also when its node may miss changes.
+        /// A tracking client without `BCAST` receives invalidations with key names, even when its
+        /// node may have missed changes.
         InvalidationsHaveNames = 418,
         /// A node sends its invalidations no later than its reply to their write on another connection.
         InvalidationsPrecedeReplies = 419,
-        /// A write in doubt has landed five seconds after its error, or never lands.
+        /// A write with an unknown outcome takes effect within five seconds of its error, or never.
         NoWriteLandsLate = 420,
-        /// A node that wakes from a long pause executes no write of a client that has left.
+        /// A node that resumes after a long pause executes no write of a client that has
+        /// disconnected.
         PausedNodesDropWrites = 421,
-        /// A subscriber gets no error, except for the lack of a right.
+        /// A subscriber gets no error, except for a missing permission.
         SubscribersGetNoError = 422,
-        /// A client writes no more once the `CLIENT KILL` for it is answered.
+        /// A client makes no more writes once the `CLIENT KILL` for it has been acknowledged.
         KilledClientsWriteNoMore = 423,
-        /// A quick change of the leader leaves no result unknown at a sound node, although the reply is long.
+        /// A quick leader change causes no `UNKNOWNRESULT` at a healthy node, even if the reply is
+        /// large.
         LongRepliesOutlastLeaders = 424,
-        /// The time to live of a lock begins after the long script before it in the pipeline.
+        /// The TTL of a lock starts only after the long script that precedes it in the pipeline has
+        /// finished.
         LocksLastBehindLongScripts = 425,
-        /// A field of a hash expires, and not before its true time.
+        /// A hash field expires, but not before its true expiry time.
         FieldsExpireAndNeverEarly = 426,
-        /// A `volatile-` policy brings the data below its limit, and takes no key without an expiry. No evicted
-        /// key comes back.
+        /// A `volatile-` policy brings the data below its limit, and evicts no key without an
+        /// expiry. No evicted key comes back.
         EvictionKeepsToItsPolicy = 427,
-        /// A restore from the archive has every write that was answered by its moment and no later one, or it fails.
+        /// A point-in-time restore either fails, or contains every write that was acknowledged by
+        /// the target time and no later write.
         RestoresAreOfTheirMoment = 428,
         /// At a gateway, the failure of one node or of one link is a short pause: no error, and no closed connection.
         GatewaysHideFaults = 429,
@@ -292,9 +309,10 @@ invariants! {
         ListMovesKeepElements = 435,
         /// A consumer group delivers each entry of its stream once, and keeps it pending until it is acknowledged.
         StreamGroupsDeliverOnce = 436,
-        /// A lock has one holder, who keeps it for as long as it renews the lock in time.
+        /// A lock has a single holder, which keeps it for as long as it renews the lock in time.
         RenewedLocksHaveOneHolder = 437,
-        /// A full store refuses growth, keeps its data, and serves pops and deletions.
+        /// A full store refuses writes that add data, keeps its data, and serves pops and
+        /// deletions.
         FullStoresKeepData = 438,
         /// A large value is read as it was written.
         LargeValuesArriveWhole = 439,
@@ -331,8 +349,8 @@ impl Default for Checks {
 }
 
 impl Checks {
-    /// Counts one check of `invariant`. Unless it `holds`, fails the run by a panic whose message
-    /// has the invariant's number and name and the text from `describe`.
+    /// Counts one check of `invariant`. If `holds` is false, fails the run with a panic. The
+    /// message contains the invariant's number and name, and the text from `describe`.
     #[track_caller]
     pub(crate) fn require(
         &mut self,
@@ -344,7 +362,7 @@ impl Checks {
         assert!(holds, "{}", invariant.violation(&describe()));
     }
 
-    /// Counts a check that the caller has already decided.
+    /// Counts a check that the caller has already found to pass.
     pub(crate) fn passed(&mut self, invariant: Invariant) {
         self.0[invariant.number()] += 1;
     }

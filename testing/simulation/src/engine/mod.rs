@@ -32,7 +32,7 @@ pub(crate) trait Simulation {
 
     fn handle(&mut self, event: Self::Event);
 
-    /// Plays the whole run. Panics when an invariant is broken.
+    /// Executes the whole run. Panics when an invariant is violated.
     fn run(&mut self);
 
     /// Handles the next event, unless it is due after `end`. Returns whether there was one.
@@ -56,13 +56,13 @@ pub(crate) trait Simulation {
 
 /// The clock, the pending events of type `E`, the network and the records of one run.
 pub(crate) struct Engine<E> {
-    /// The origin of virtual time. Only distances from it may influence a run.
+    /// The origin of virtual time. Only durations relative to it may influence a run.
     pub(crate) start: Instant,
     pub(crate) now: Instant,
     pub(crate) random: SplitMix64,
     pub(crate) queue: EventQueue<E>,
     pub(crate) network: Network,
-    /// Whether faults have ended for good.
+    /// Whether faults have ended permanently.
     pub(crate) healed: bool,
     /// Faults are suspended until this time.
     pub(crate) calm_until: Instant,

@@ -1,10 +1,11 @@
-//! The features with which each mutant is sought. A campaign also finds the mutants, but takes far longer.
+//! The features that are used to search for each mutant. A campaign with random features also finds
+//! the mutants, but takes far longer.
 
 use oarlock_kvserver::NodeMistake as It;
 
 use super::features::Features;
 
-/// The cluster in which `mistake` is made, and the clients that notice it.
+/// The features that trigger `mistake`, including the workloads that detect it.
 pub(crate) fn features_for(mistake: It) -> Features {
     let names = match mistake {
         It::GoesByOwnLevel => "jobs,empty-directory",

@@ -1,9 +1,10 @@
 //! Decides whether a command was allowed to fail, or its connection to close.
 //!
-//! Every client of every workload reports its failures here. There are two promises:
+//! Every client of every workload reports its failures here. Two guarantees are checked:
 //!
-//! - While nothing is broken, nothing fails. Slow links and long commands are not broken.
-//! - At a gateway, the failure of one node or one link is only a pause.
+//! - While there is no fault, no command fails. Slow links and long commands do not count as
+//!   faults.
+//! - At a gateway, the failure of one node or one link causes only a pause.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,15 +18,16 @@ use super::world::{Fault, World, name_of};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
 
-/// This long after a fault, nothing is broken any more. It covers TCP's retransmission after the longest cut.
+/// The cluster counts as healthy again this long after a fault has ended. This covers TCP's
+/// retransmission backoff after the longest cut.
 const RECOVERY: Duration = secs(15);
 
 /// This long after a fault, the cluster can tolerate the next one.
 const AFTERMATH: Duration = secs(3);
 
-/// Words of the errors with which a node that is short of memory evicts a client, or refuses a command. The last three
-/// are the same refusal: for an ordinary command, for a slow one, and for a pipeline or a change of settings that other
-/// groups have executed in part.
+/// Fragments of the errors with which a node that is short of memory evicts a client, or refuses a
+/// command. The last three are the same refusal: for an ordinary command, for a slow one, and for a
+/// pipeline or a change of settings that other groups have executed in part.
 const OVERLOAD_ERRORS: [&str; 5] = [
     "OOM not executed",
     "reply was dropped",
@@ -36,12 +38,12 @@ const OVERLOAD_ERRORS: [&str; 5] = [
 
 const TIMEOUT_ERRORS: [&str; 3] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNRESULT"];
 
-/// What a client has got in place of its reply.
+/// What a client received instead of its reply.
 #[derive(Debug)]
 pub(super) enum Failure<'a> {
     Error(&'a str),
     ClosedConnection,
-    /// No byte has come for as long as the client waits.
+    /// Nothing arrived before the client's timeout.
     Silence,
 }
 
@@ -50,7 +52,7 @@ pub(super) fn is_healthy(world: &World, time: Range<Duration>) -> bool {
     world.faults_during(time.start.saturating_sub(RECOVERY)..time.end).is_empty()
 }
 
-/// Whether `front` is a gateway that must hide all that has failed during `time`.
+/// Whether `front` is a gateway that must hide all faults during `time` from its clients.
 pub(super) fn must_hide(world: &World, front: Host, time: Range<Duration>) -> bool {
     let faults = world.faults_during(time.start.saturating_sub(AFTERMATH)..time.end);
     let is_tolerable = match faults[..] {
@@ -63,8 +65,9 @@ pub(super) fn must_hide(world: &World, front: Host, time: Range<Duration>) -> bo
     is_gateway(front) && is_tolerable
 }
 
-/// Checks the outcome of the `command` with this name at `front`. Its `failure`, if any, has a cause that came after `since`.
-/// `own_excuse` is a reason that applies to this client alone.
+/// Checks the outcome of the command named `command` at `front`, a node or a gateway. Only faults
+/// since the time `since` can explain a `failure`. `own_excuse` is an excuse that applies only to
+/// this client.
 pub(super) fn check(
     world: &World,
     front: Host,
@@ -96,7 +99,8 @@ pub(super) fn check(
     });
 }
 
-/// A gateway hides a fault only if there is a new leader within 2 s. Otherwise commands time out.
+/// Returns an excuse for a timeout error if an election may have been slow. A gateway hides a fault
+/// only if a new leader is elected within 2 s.
 fn late_election(world: &World, failure: &Failure<'_>, time: Range<Duration>) -> Option<Excuse> {
     let Failure::Error(error) = failure else { return None };
     let are_votes_slow = world.plan.has(Feature::SlowNodeLinks) && world.plan.may_congest_links();

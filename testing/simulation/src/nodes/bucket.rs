@@ -1,6 +1,7 @@
-//! A stand-in for S3, with the four requests that Oarlock makes: put, get, list and delete.
+//! A mock S3 service, with the four requests that Oarlock makes: put, get, list and delete.
 //!
-//! It keeps its objects in memory and checks no signature. During an [`Outage`] it is slow, fails or lags.
+//! It keeps its objects in memory and checks no signature. During an [`Outage`] it is slow, fails
+//! or lags.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -35,7 +36,8 @@ pub(super) fn address() -> PathBuf {
     format!("s3://{NAME}/cluster").into()
 }
 
-/// How a node or a tool reaches the stand-in. The options name every file, so that none of the real machine is read.
+/// The options with which a node or a tool reaches the mock service. They name every file
+/// explicitly, so that no configuration is read from the real machine.
 pub(super) fn options(world: &World) -> BucketOptions {
     let mut options = BucketOptions::default();
     options.endpoint = Some(format!("http://{}:{PORT}", BUCKET.address()));
@@ -97,7 +99,8 @@ impl Server {
             let outage = self.world.bucket_outage();
             let response = match outage {
                 Some(Outage::Slow) => {
-                    // The longer delays exceed the client's patience, so its repeated request overtakes this one.
+                    // The longer delays exceed the client's timeout, so its retry overtakes this
+                    // one.
                     self.world.pause(millis(100)..secs(20));
                     self.execute(request, outage)
                 }
@@ -165,7 +168,7 @@ fn list(objects: &BTreeMap<String, Object>, query: &BTreeMap<String, String>) ->
     let prefix = parameter("prefix");
     let after = parameter("start-after").max(parameter("continuation-token"));
 
-    // With a delimiter, a folder stands for all objects in it.
+    // With a delimiter, all objects in a folder are listed as one common prefix.
     let name_in_listing = |key: &'_ str| {
         let rest = key.strip_prefix(prefix)?;
         let folder = rest.split_once('/').filter(|_| query.contains_key("delimiter"));

@@ -16,35 +16,37 @@ use super::world::{HEALING_MAX, World, client_addr, name_of};
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 
-/// A client gives its connection up after this long without a reply.
+/// A client closes its connection after this long without a reply.
 const SILENCE_MAX: Duration = secs(15);
 
-/// The beginnings of the errors that say that a command was not executed.
+/// The prefixes of the errors that say that a command was not executed.
 const REFUSALS: [&str; 8] =
     ["EXECABORT", "CLUSTERDOWN", "TRYAGAIN", "MISCONF", "OOM", "NOPERM", "NOAUTH", "WRONGPASS"];
 
-/// A gateway beyond loopback requires a password.
+/// A gateway that listens on a non-loopback address requires a password.
 pub(super) const CLIENT_PASSWORD: &str = "sesame";
 
-/// The name and the password of the user as which the restricted gateways and some clients act.
+/// The name of the restricted user, which is also its password. The restricted gateways and some
+/// clients authenticate as this user.
 pub(super) const RESTRICTED_USER: &str = "app";
 
-/// The rules that give that user the keys and channels of most workloads. It never loses these.
+/// The rules that give that user the keys and channels of most workloads. They are never revoked.
 pub(super) const PERMANENT_RULES: &str = "~{* &{* &__key*";
 
-/// The rules for the cached keys and the channels with messages, which the workload `permissions` takes away at times.
+/// The rules for the cached keys and the pub/sub channels. The `permissions` workload revokes them
+/// from time to time.
 pub(super) const REVOCABLE_RULES: &str = "~cached* &news*";
 
-/// The refusal of a command for which the client has got no connection.
+/// The error text for a command that was not sent because the client could not connect.
 pub(super) const NO_CONNECTION: &str = "no connection";
 
-/// What a client knows of its command.
+/// What a client knows about the outcome of its command.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Outcome {
     Done(Reply),
     /// It was not executed, and never will be.
     Refused(String),
-    /// The node has said `UNKNOWNRESULT`.
+    /// The node replied with `UNKNOWNRESULT`.
     Unknown,
     /// The connection has ended before the reply.
     Disconnected,
@@ -77,7 +79,7 @@ pub(super) struct Client {
     alive_at: Duration,
 }
 
-/// What a client does that may get it refused or disconnected by a healthy cluster.
+/// Whether a healthy cluster may legitimately refuse or disconnect a client.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
     Ordinary,
@@ -145,7 +147,8 @@ impl Client {
         lines.iter().fold(Outcome::Disconnected, |_, _| self.receive())
     }
 
-    /// Like [`ask`](Self::ask), but closes the connection and returns `None` after `patience` without a reply.
+    /// Like [`ask`](Self::ask), but closes the connection and returns `None` if no reply arrives
+    /// within `patience`.
     pub(super) fn ask_or_leave(&mut self, text: &str, patience: Duration) -> Option<Outcome> {
         if let Err(outcome) = self.send(&[Command::of_text(text)]) {
             return Some(outcome);
@@ -268,14 +271,16 @@ impl Client {
             .waiting_at_most(time, |connection| connection.input().fill_buf().map(drop))
             .is_none_or(|result| !result.is_err_and(|it| it.kind() == ErrorKind::WouldBlock));
 
-        // A host that is held up or has vanished may be unable to say that it has closed the connection.
+        // A host that is delayed or has vanished may have closed the connection without the client
+        // noticing.
         if !has_input && !self.world.is_delayed(self.node, self.alive_at..elapsed()) {
             self.alive_at = elapsed();
         }
         has_input
     }
 
-    /// Like [`has_input_within`](Self::has_input_within). After the time `end` it only looks.
+    /// Like [`has_input_within`](Self::has_input_within), with the deadline `end`. If that has
+    /// passed, it only polls.
     pub(super) fn has_input_until(&mut self, end: Duration) -> bool {
         self.has_input_within(end.saturating_sub(elapsed()).max(Duration::from_micros(1)))
     }
@@ -314,7 +319,7 @@ fn read_reply(connection: &mut Connection) -> io::Result<Reply> {
     items.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-/// A client at each node and gateway that has clients.
+/// One client for each node and gateway in the plan's `fronts`.
 pub(super) struct Clients(pub(super) Vec<Client>);
 
 impl Clients {
@@ -378,5 +383,5 @@ pub(super) fn number_of(reply: &Reply) -> i64 {
     if *reply == Reply::Null { 0 } else { text_of(reply).parse().expect("the value is a number") }
 }
 
-/// Hash tags whose slots lie in all parts of the range, and so in all groups.
+/// Hash tags whose slots are spread over the whole slot range, and so over all groups.
 pub(super) const TAGS: [&str; 6] = ["{f}", "{b}", "{c}", "{g}", "{d}", "{a}"];

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::features::Feature;
 
-/// The seconds of one run in which each workload has sent a request, and in which each kind of fault has lasted.
-/// A feature that was drawn but has done nothing covers nothing.
+/// The seconds of one run in which each workload has sent a request, and in which each kind of
+/// fault was in effect. A feature that was drawn but has done nothing covers nothing.
 pub(super) struct Activity {
     /// For each feature, one bit for each second since the workloads began.
     seconds: Vec<AtomicU64>,
@@ -23,7 +23,7 @@ impl Default for Activity {
 }
 
 impl Activity {
-    /// Notes that `feature` was active during `time`.
+    /// Records that `feature` was active during `time`.
     pub(super) fn record(&self, feature: Feature, time: Range<Duration>) {
         for second in time.start.as_secs()..=time.end.as_secs().min(u64::from(u64::BITS) - 1) {
             self.seconds[feature as usize].fetch_or(1 << second, Ordering::Relaxed);
@@ -37,7 +37,7 @@ impl Activity {
     }
 }
 
-/// A workload, and an earlier workload or a fault.
+/// A cell of the coverage tables: a workload, paired with either an earlier workload or a fault.
 pub(crate) type Cell = (Feature, Feature);
 
 fn cells() -> impl Iterator<Item = Cell> {

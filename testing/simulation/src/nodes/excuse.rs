@@ -1,14 +1,17 @@
-//! [`Excuse`]: the exceptions that `docs/guarantees.md` makes to its promises.
+//! [`Excuse`]: the exceptions that `docs/guarantees.md` makes to its guarantees.
 //!
-//! Every check runs in every mix of features. If one feature may legitimately upset the check of another, the check
-//! names the excuse for it. An exception that the page does not make is a bug in the product.
+//! Every check runs in every mix of features. If one feature may legitimately make the check of
+//! another fail, that check names the excuse. A failure that the page does not list as an exception
+//! is a bug in the product.
 
 /// A reason for which a check may fail without a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// No bound on time holds on links that are full. In a healthy cluster this excuses no error.
+    /// Time bounds do not apply on congested links. In a healthy cluster, this does not excuse an
+    /// error.
     SlowNetwork,
-    /// All clients of a group wait for a long command. In a healthy cluster this excuses no error either.
+    /// All clients of a group wait for a long command. In a healthy cluster, this does not excuse
+    /// an error either.
     LongCommand,
     Maxmemory,
     Eviction,
@@ -21,7 +24,7 @@ pub(super) enum Excuse {
 }
 
 impl Excuse {
-    /// The words with which the guarantees make this exception.
+    /// The text in `docs/guarantees.md` that states this exception.
     pub(super) fn quote(self) -> &'static str {
         match self {
             Self::SlowNetwork => "messages may be lost, delayed, repeated and reordered",

@@ -1,4 +1,7 @@
-//! Chooses faults, causes them, and ends them. Each [`Fault`] says what it is.
+//! Chooses, injects and ends faults. [`Fault`] describes each kind.
+//!
+//! Some faults are timed to a *beat*, one of the periodic moments at which many clients send a
+//! command together (see [`time_to_beat`]).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,10 +24,11 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 
-/// How long a fault lasts. Most of a node's time-outs are of two to five seconds.
+/// How long a fault lasts. Most of a node's timeouts are between two and five seconds.
 const LENGTH: Range<Duration> = millis(500)..secs(9);
 const CALM: Range<Duration> = millis(200)..secs(2);
-/// After this, what clients see at the beginning of a fault is due to that fault alone.
+/// After a pause of this length, anything that clients see at the start of a fault is caused by
+/// that fault alone.
 const LONG_CALM: Range<Duration> = millis(3100)..secs(4);
 /// For how long a node's clients are cut off before it dies.
 const VANISHING: Range<Duration> = millis(300)..secs(2);
@@ -32,15 +36,17 @@ const BEFORE_BEAT: Duration = millis(1);
 /// For about this long after a beat, its commands are on their way through the nodes.
 const AFTER_BEAT: Range<Duration> = Duration::from_micros(200)..millis(2);
 const MOVE_TIME_MAX: Duration = secs(25);
-/// This is longer than the phase with faults, so that no fault is taken for a single one after it.
+/// This is longer than the fault phase. So while a replacement is pending, no later fault is
+/// mistaken for the only active one.
 const REPLACEMENT_TIME_MAX: Duration = secs(30);
 
 pub(super) struct Faults {
     world: &'static World,
     machines: &'static Machines,
-    /// The hosts that a fault is at. A host has one fault at a time.
+    /// The hosts that currently have a fault. A host has at most one fault at a time.
     taken: Mutex<BTreeSet<Host>>,
-    /// A run has one fault that changes the members. A second loss of a directory could take a majority's data.
+    /// A run has at most one fault that changes the membership, because losing a second directory
+    /// could destroy the data of a majority.
     has_changed_members: AtomicBool,
 }
 
@@ -54,7 +60,7 @@ impl Faults {
         }
     }
 
-    /// Causes one fault after the other until `end`. Several threads may do so.
+    /// Injects faults one after another until `end`. Several threads may call this concurrently.
     pub(super) fn strike_until(&self, end: Duration) {
         let kinds = self.world.plan.features.among(Feature::FAULTS);
         loop {
@@ -79,7 +85,8 @@ impl Faults {
         }
     }
 
-    /// Returns whether all `hosts` were free of faults.
+    /// Reserves `hosts` for a fault. Returns false, and reserves nothing, if one of them already
+    /// has a fault.
     fn take(&self, hosts: &[Host]) -> bool {
         let mut taken = self.taken.lock();
         let are_free = hosts.iter().all(|host| !taken.contains(host));
@@ -89,8 +96,8 @@ impl Faults {
         are_free
     }
 
-    /// Chooses where a fault of this `kind` strikes, and returns it with the hosts that it takes. Leaders are
-    /// preferred, because most links of a cluster carry little.
+    /// Chooses the target of a fault of this `kind`, and returns the fault with the hosts that it
+    /// occupies. Leaders are preferred, because most other links carry little traffic.
     fn aim(&self, kind: Feature) -> Option<(Fault, Vec<Host>)> {
         let World { plan, .. } = self.world;
         let leaders = self.leaders();
@@ -143,8 +150,8 @@ impl Faults {
     }
 
     fn strike(&self, kind: Feature, fault: Fault) {
-        // These faults come while the commands of a beat are under way. The episode begins just before the beat, so
-        // that the clients of that beat know of it.
+        // These faults are injected while the commands of a beat are in flight. The episode is
+        // recorded just before the beat, so that the clients of that beat can see it.
         let is_at_beat = matches!(fault, Fault::Pause(_) | Fault::Kill(_) | Fault::Stop(_));
         if is_at_beat {
             sleep(time_to_beat().saturating_sub(BEFORE_BEAT));
@@ -171,7 +178,8 @@ impl Faults {
         note(format_args!("{fault:?} ends"));
     }
 
-    /// Returns false if the cluster was in no state for this fault, and nothing was done.
+    /// Injects `fault`, and waits until it ends. Returns false, without doing anything, if the
+    /// cluster's state does not allow the fault.
     fn play(&self, fault: Fault) -> bool {
         let last = || self.world.pause(LENGTH);
         match fault {
@@ -239,7 +247,8 @@ impl Faults {
         true
     }
 
-    /// A node that has lost its directory counts for no majority until it is replaced, so its fault lasts until then.
+    /// A node that has lost its directory does not count towards a majority until it is replaced,
+    /// so its fault lasts until then.
     fn wait_for_replacement(&self) {
         let is_voter =
             |&node: &Host| Operator::at(node).health().is_ok_and(|it| it.readiness.is_sound_voter);
@@ -249,7 +258,8 @@ impl Faults {
         }
     }
 
-    /// Holds `node` up for a moment at each beat, so that the commands of its clients share a request.
+    /// Pauses `node` briefly at each beat, so that the commands of its clients are batched into one
+    /// request.
     fn stutter(&self, node: Host) {
         let is_brief = self.world.permille(400);
         let end = elapsed() + self.world.duration(if is_brief { secs(2)..secs(3) } else { LENGTH });
@@ -289,7 +299,8 @@ impl Faults {
         sleep(secs(5));
     }
 
-    /// The last checks count the nodes, and so find a guest that has come back.
+    /// Adds a node (the *guest*), and removes it while it keeps running. The final checks count the
+    /// nodes, so they detect a guest that has rejoined.
     fn admit_and_remove_guest(&self) {
         self.machines.start(GUEST);
         let operator = Operator::at(GUEST);
@@ -303,7 +314,8 @@ impl Faults {
         sleep(secs(5));
     }
 
-    /// So `node` learns that a group has left before it has the last messages of that group.
+    /// Removes a group while `node` is cut off from that group's leader. The node then learns of
+    /// the removal before it has received the group's last pub/sub messages.
     fn remove_past_cut_link(&self, node: Host) -> Option<()> {
         let Health { groups, .. } = Operator::at(node).health().ok()?;
         let mut led =
@@ -328,7 +340,8 @@ impl Faults {
         Some(())
     }
 
-    /// Only a cluster that was well, and stays so but for the link, must move the slots.
+    /// Moves slots while the link between `node` and `other` is cut. The move must complete only if
+    /// the cluster was healthy before, and the cut link remains its only fault.
     fn move_past_cut_link(&self, node: Host, other: Host) -> Option<()> {
         let third = self.world.plan.nodes.iter().find(|third| ![node, other].contains(third));
         let operator = Operator::at(*third.expect("a cluster has three nodes"));
@@ -371,7 +384,8 @@ impl Faults {
     }
 }
 
-/// A gateway has no disk, no vote and no use for its wall clock.
+/// Whether this kind of fault applies to a gateway, which has no disk and no vote, and does not use
+/// its wall clock.
 fn can_strike_gateway(kind: Feature) -> bool {
     use Feature::{CutLink, CutLinkOneWay, Isolation, Kill, Overload, Pause, Stop, Vanishing};
     [CutLink, CutLinkOneWay, Isolation, Kill, Overload, Pause, Stop, Vanishing].contains(&kind)

@@ -126,7 +126,7 @@ features! {
         SmallMemory "small-memory" 350,
         /// Sockets have small send buffers.
         SmallSocketBuffers "small-socket-buffers" 250,
-        /// One wall clock is wrong before the cluster forms.
+        /// One wall clock is already wrong before the cluster forms.
         WrongClockAtStart "wrong-clock-at-start" 150,
     }
 }
@@ -138,8 +138,8 @@ const FAULT_COUNTS: [usize; 8] = [0, 0, 1, 2, 2, 3, 5, 8];
 /// The workloads that put a load on every gateway. The others use two gateways, or send only small commands.
 const WORKLOADS_AT_ALL_GATEWAYS: [Feature; 2] = [Feature::LargeReads, Feature::LargeWrites];
 
-/// How many in a thousand seeds with such a workload draw [`Feature::ManyGateways`]. In other seeds most of the gateways
-/// would be nearly idle, and would only slow the run down.
+/// The share of seeds with such a workload, in permille, that select [`Feature::ManyGateways`]. In
+/// other seeds most of the gateways would be nearly idle, and would only slow the run down.
 const BUSY_GATEWAYS_PERMILLE: u64 = 650;
 
 impl Feature {
@@ -160,7 +160,8 @@ impl Feature {
     }
 }
 
-/// A set of features, which includes all that they require. As text, it is their names with commas between them.
+/// A set of features, including the features that they require. Its text form is a comma-separated
+/// list of names.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Features(u128);
 

@@ -1,7 +1,8 @@
 //! The bugs that the simulation finds and that are not fixed yet.
 //!
-//! A run that fails only by such a bug is an expected failure: it is reported, but does not fail a campaign or a test.
-//! Each entry also hides any other bug with the same invariant and features, so it is as narrow as possible.
+//! A run that fails only because of such a bug is an expected failure: it is reported, but does not
+//! fail a campaign or a test. Each entry also hides any other bug with the same invariant and
+//! features, so keep it as narrow as possible.
 
 use super::features::{Feature, Features};
 use crate::engine::invariant::Invariant;
@@ -13,11 +14,12 @@ pub struct KnownBug {
     pub summary: &'static str,
     /// The invariants that it breaks.
     pub invariants: &'static [Invariant],
-    /// Words that each of its violations has, such as the name of a host.
+    /// Text that appears in each of its violation messages, such as the name of a host.
     pub words: &'static str,
-    /// A run can meet the bug if it has at least one feature from each of these lists.
+    /// A run can hit the bug if it has at least one feature from each of these lists.
     pub needs: &'static [&'static [Feature]],
-    /// The seed and the features of a small run that fails by it. Once the bug is fixed, they make its regression test.
+    /// The seed and the features of a small run that hits the bug. Once the bug is fixed, they
+    /// become its regression test.
     pub example: (u64, &'static str),
 }
 

@@ -1,7 +1,8 @@
 //! A script that takes much virtual time, and almost no real time.
 //!
-//! A script takes virtual time in proportion to its steps. Arithmetic on a string is priced by the string's length,
-//! because Lua may have to parse all of it. This script's string is rejected at its first byte.
+//! A script takes virtual time in proportion to its steps. Arithmetic on a string is charged by the
+//! string's length, because Lua may have to parse all of it. This script's string fails to parse at
+//! its first byte, so the real cost is small.
 
 use std::time::Duration;
 
@@ -14,13 +15,14 @@ const SCRIPT: &str = "local text = string.rep(string.rep('x', 200), 200) \
                       for _ = 1, tonumber(ARGV[1]) do local _ = text + addend end \
                       return redis.call('SET', KEYS[1], 'script')";
 
-/// One round of the loop takes a few steps more than this.
+/// One iteration of the loop takes a few steps more than this.
 const STEPS_PER_ROUND: u32 = 10_000;
 
-/// The shortest script that exceeds its fast attempt, and so must wait for the slot of slow commands.
+/// The fewest iterations with which the script exceeds its fast attempt, and so must wait for the
+/// slow-command slot.
 const ROUNDS_MIN: u32 = 26;
 
-/// The default of `script-max-steps` allows this.
+/// The most iterations that the default of `script-max-steps` allows.
 const ROUNDS_MAX: u32 = 2900;
 
 pub(super) struct LongScript {

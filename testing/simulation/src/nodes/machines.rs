@@ -33,9 +33,9 @@ pub(super) fn backup_place(world: &World) -> PathBuf {
 
 pub(super) struct Machines {
     world: &'static World,
-    /// The node that runs or has run last on each host.
+    /// The handle of the current or most recent node on each host.
     handles: Mutex<BTreeMap<Host, Handle>>,
-    /// The hosts whose node has ended, and has not been started again yet.
+    /// The hosts whose node has exited, and has not been started again yet.
     ended: Mutex<BTreeSet<Host>>,
 }
 
@@ -44,7 +44,8 @@ impl Machines {
         Self { world, handles: Mutex::default(), ended: Mutex::default() }
     }
 
-    /// Starts the node or gateway on `host`, and again a second after each end, until the host is killed.
+    /// Starts the node or gateway on `host`, and restarts it one second after each exit, until the
+    /// host is killed.
     pub(super) fn start(&'static self, host: Host) {
         host.set_hardware(self.world.plan.memory_bytes(), self.world.plan.step_time());
         host.spawn("main", move || {
@@ -76,7 +77,8 @@ impl Machines {
         });
     }
 
-    /// Asks the node to stop, and waits until it has. That may take as long as the command that it is executing.
+    /// Asks the node to stop, and waits until it has exited. The node may first have to finish the
+    /// command that it is executing.
     pub(super) fn stop(&'static self, host: Host) {
         let handle = self.handles.lock()[&host].clone();
         host.spawn("signal", move || handle.stop());
@@ -113,7 +115,7 @@ impl Machines {
     pub(super) fn kill(&self, host: Host) {
         self.check_memory(host);
         host.kill();
-        // A dead thread may hold the handle's lock.
+        // Replace the handle, because a killed thread may still hold its lock.
         self.handles.lock().insert(host, Handle::default());
     }
 
@@ -121,7 +123,7 @@ impl Machines {
         std::fs::remove_dir_all(self.directory(host)).expect("the node has made its directory");
     }
 
-    /// Gives the directory of each host to the one before it. No node may run.
+    /// Moves the directory of each host to the previous host. All nodes must be down.
     pub(super) fn rotate_directories(&self) {
         let mut paths: Vec<_> =
             self.world.plan.nodes.iter().map(|&host| self.directory(host)).collect();
@@ -151,7 +153,7 @@ impl Machines {
         config
     }
 
-    /// It is given only two of the nodes, and learns of the others.
+    /// The gateway is given the addresses of only two nodes, and discovers the others.
     fn gateway_config(&self, host: Host) -> GatewayConfig {
         let join = self.world.plan.nodes[..2].iter().copied().map(client_addr);
         let mut config = GatewayConfig::new(join, client_addr(host));

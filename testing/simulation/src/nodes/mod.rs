@@ -1,22 +1,24 @@
-//! Whole nodes, as `oarlock serve` runs them, on the simulated operating system of `oarlock-kernel`.
+//! Whole nodes, as `oarlock serve` runs them, on the simulated operating system of
+//! `oarlock-kernel`.
 //!
-//! Nothing of a node is replaced: it has its threads, its front end, its groups, its discovery and its
-//! files. Clients and an operator use it through TCP, and judge it only by what it answers.
+//! Nothing of a node is replaced: it has its threads, its front end, its groups, its discovery and
+//! its files. Clients and an operator use it through TCP, and judge it only by its replies.
 //!
-//! This is swarm testing (Groce et al., 2012): each seed draws its own subset of the [`Feature`](features::Feature)s,
-//! which are workloads, kinds of faults and properties of the environment. A run with all features would be slow, and
-//! its features would mask each other. Small random subsets reach each pair of features with little else going on.
+//! This is swarm testing (Groce et al., 2012): each seed draws its own subset of the
+//! [`Feature`](features::Feature)s, which are workloads, kinds of faults and properties of the
+//! environment. A run with all features would be slow, and its features would mask each other.
+//! Small random subsets reach each pair of features with little else going on.
 //!
-//! Imports run downwards:
+//! Each module depends only on those listed below it:
 //! - `process`: runs a seed in a process of its own.
 //! - `known_bugs`, `aims`: the features with which open bugs and mutants are found.
-//! - `phases`: the order of a run, and its last checks.
+//! - `phases`: the phases of a run, and its final checks.
 //! - `workloads`: the clients, and the invariants that each checks.
 //! - `faults`: causes the faults, and ends them.
 //! - `machines`: starts and kills nodes and gateways, and checks their memory.
 //! - `operator`, `client`: the calls of the tools, and the commands of Redis clients.
 //! - `availability`: decides whether a command was allowed to fail.
-//! - `bucket`: a stand-in for S3.
+//! - `bucket`: a mock S3 service.
 //! - `long_script`: a script that takes much virtual time.
 //! - `world`: what all threads share.
 //! - `coverage`: which features were active at the same time.

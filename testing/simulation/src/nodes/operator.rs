@@ -29,7 +29,8 @@ use crate::engine::random::{millis, secs};
 const CALL_TIMEOUT: Duration = secs(3);
 const BACKUP_TIME_MAX: Duration = secs(10);
 
-/// A tool's connection to one node. An error is a complaint for a failed run.
+/// A tool's connection to one node. Errors are strings that can be used in the message of a failed
+/// run.
 pub(super) struct Operator {
     node: Host,
     end: Arc<TcpEnd>,
@@ -66,7 +67,7 @@ impl Operator {
         self.call_groups(None)
     }
 
-    /// Begins `change`, unless another has come since `before`.
+    /// Starts `change`, unless another change has been made since the report `before`.
     pub(super) fn begin(&self, before: &Report, change: GroupChange) -> Result<Report, String> {
         let description = format!("{change:?} at {}", name_of(self.node));
         let result = self.call_groups(Some((before.settled, change)));
@@ -82,7 +83,7 @@ impl Operator {
         result.map_err(|error| error.to_string())
     }
 
-    /// The groups, if no slot and no replica is on its way.
+    /// Returns the groups, or an error if slots or replicas are still being moved.
     pub(super) fn groups_at_rest(&self) -> Result<Report, String> {
         let report = self.groups()?;
         let overview = ask_overview(&*self.end, Instant::now() + CALL_TIMEOUT);
@@ -93,7 +94,7 @@ impl Operator {
         Ok(report)
     }
 
-    /// Takes the removal of the node `id` a step further. Succeeds once it is done.
+    /// Advances the removal of node `id` by one step. Succeeds once the removal is complete.
     pub(super) fn remove(&self, id: u64) -> Result<(), String> {
         let change = Change::default().removing(PeerId(id));
         match self.call(CHANGE, &ChangeRequest { forwarded: false, change })? {
@@ -104,7 +105,7 @@ impl Operator {
         }
     }
 
-    /// Returns why the groups are not of one moment, if they are not.
+    /// Makes a backup. If it is not a consistent cut across all groups, returns the reason.
     pub(super) fn back_up(&self, destination: &Path) -> Result<Option<NoCut>, backup::Error> {
         let incomplete = Incomplete::begin(destination)?;
         let source = Source::new(Arc::clone(&self.end) as _, BACKUP_TIME_MAX, &|_| {});

@@ -1,4 +1,5 @@
-//! The order of a run: the cluster forms, clients work under faults, and then all must be well again.
+//! The phases of a run: the cluster forms, clients work under faults, and then the cluster must
+//! become healthy again.
 
 use std::thread;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::engine::random::{millis, secs};
 
 /// No fault begins later than this after the cluster has formed.
 const FAULTS_TIME: Duration = secs(25);
-/// More than all waits of a run together.
+/// The time limit of a run. It exceeds the sum of all waits in the run.
 const RUN_TIME_MAX: Duration = secs(400);
 const SMALL_SEND_BUFFER_BYTES: usize = 16 << 10;
 
@@ -51,7 +52,7 @@ pub(super) fn run(world: &'static World) {
     check_memory(world, machines);
 }
 
-/// Ends a run that hangs, or in which a host takes too much memory.
+/// Fails the run if it hangs, or if a host uses too much memory.
 fn watch(world: &World, machines: &Machines) {
     while elapsed() < RUN_TIME_MAX {
         thread::sleep(millis(250));
@@ -85,7 +86,7 @@ fn form_cluster(world: &'static World, machines: &'static Machines) {
     }
     wait_until_well(world);
 
-    // Limiting the replicas adds a group by itself.
+    // Limiting the number of replicas implicitly adds a group.
     let operator = Operator::at(world.any_node());
     let change = |change: GroupChange| {
         let before = wait_until_well(world);
@@ -100,7 +101,7 @@ fn form_cluster(world: &'static World, machines: &'static Machines) {
     wait_until_well(world);
 }
 
-/// Sets up what the workloads count on: the settings, the restricted user, and the gateways.
+/// Sets up what the workloads rely on: the settings, the restricted user, and the gateways.
 fn prepare_clients(world: &'static World, machines: &'static Machines) {
     let give = |host, command: &str| {
         let outcome = Client::new(world, host).ask(command);
@@ -149,7 +150,7 @@ fn cause_faults(world: &'static World, machines: &'static Machines) {
     });
 }
 
-/// Waits until every node is ready and finds nothing wrong, and no change is under way.
+/// Waits until every node is ready and reports no health findings, and no change is in progress.
 fn wait_until_well(world: &World) -> Report {
     let operators: Vec<_> =
         world.plan.nodes.iter().map(|&node| (node, Operator::at(node))).collect();

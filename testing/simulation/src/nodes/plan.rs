@@ -7,7 +7,7 @@ use oarlock_sync::random::SplitMix64;
 
 use super::features::{Feature, Features};
 
-/// The nodes are on the hosts from 1. The operator is on host 0, whose links are never cut or slow.
+/// The nodes are on hosts 1 and up. The operator is on host 0, whose links are never cut or slow.
 const FIRST_GATEWAY: u8 = 11;
 const GATEWAYS_MAX: u8 = 20;
 const FIRST_CLIENTS: u8 = 100;
@@ -15,16 +15,18 @@ const FIRST_CLIENTS: u8 = 100;
 /// The host of the additional node that [`Feature::RemovedGuest`] starts.
 pub(super) const GUEST: Host = Host::new(9);
 
-/// The host of the stand-in for S3.
+/// The host of the mock S3 service.
 pub(super) const BUCKET: Host = Host::new(200);
 
-/// Most workloads have clients at no more gateways than this, because they start several threads for each.
+/// Most workloads have clients at no more than this many gateways, because they start several
+/// threads for each.
 const BUSY_GATEWAYS_MAX: usize = 2;
 
 const STEP_TIME: Duration = Duration::from_nanos(20);
 
-/// On such a processor a script can take 9 s within the default limit of steps. On an ordinary one it would first have to
-/// earn more steps by reading a large backlog, which costs real time at every replica.
+/// The step time of a slow CPU, on which a script can take 9 s within the default step limit. At
+/// normal speed, a script would first have to earn extra budget by reading a large backlog, which
+/// costs real time at every replica.
 const SLOW_STEP_TIME: Duration = Duration::from_nanos(300);
 
 pub(super) fn is_gateway(host: Host) -> bool {
@@ -57,14 +59,15 @@ pub(super) struct Plan {
     pub(super) groups: u16,
     /// The one node whose wall clock is ever wrong.
     pub(super) has_wrong_clock: Host,
-    /// The length of the values and messages of the workloads with large ones.
+    /// The size of the values and messages in the workloads that use large ones.
     pub(super) large_bytes: usize,
     /// The bandwidth of the slow links, if there are any.
     pub(super) slow_bytes_per_second: u64,
 }
 
 impl Plan {
-    /// Makes the same draws whatever the `features` are. So removing a feature leaves the rest of the plan as it was.
+    /// Draws the same random numbers regardless of `features`, so that removing a feature leaves
+    /// the rest of the plan unchanged.
     pub(super) fn draw(features: Features, random: &mut SplitMix64) -> Self {
         let mut size = |feature, sizes: &[u8], default| {
             let drawn = random.pick(sizes);

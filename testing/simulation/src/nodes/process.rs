@@ -24,20 +24,23 @@ use crate::mutant::Mutant;
 
 const PROGRAM: &str = "oarlock-sim";
 
-/// A thread that spins without a system call stops the virtual clock, so only a limit of the real process ends it.
+/// A thread that spins without a system call stops the virtual clock, so only a CPU limit on the
+/// real process can stop it.
 const WITH_CPU_LIMIT: &str = r#"ulimit -t 300; exec "$0" "$@""#;
 
 /// Only one thread runs at a time, so one arena suffices. Keeping freed memory saves the page faults of large values.
 const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=1073741824";
 
-/// The name of the run's folder. It has one length in every run, because messages between nodes may contain it. It is
-/// first used before the simulation begins, so it has the real process id.
+/// The name of the run's folder. It has the same length in every run, because messages between
+/// nodes may contain it. It is first used before the simulation begins, so it has the real process
+/// id.
 static FOLDER_NAME: LazyLock<String> = LazyLock::new(|| format!("{PROGRAM}-{:010}", process::id()));
 
 /// What the child reports.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Ending {
-    /// The violations that let the run go on, and then the location and the message of the panic that has ended it.
+    /// The violations after which the run continued, followed by the location and message of the
+    /// panic that ended it, if any.
     pub(crate) failures: Vec<String>,
     pub(crate) covered: Vec<Cell>,
     pub(crate) counters: Counters,
@@ -53,7 +56,8 @@ pub(crate) fn run_in_child(
 ) -> Ending {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", WITH_CPU_LIMIT]).arg(program());
-    // Other variables, such as those for a proxy or for S3, would make the run depend on the machine.
+    // Clear the environment. Other variables, such as those for a proxy or for S3, would make the
+    // run depend on the machine.
     command.env_clear().envs(env::var_os("TMPDIR").map(|dir| ("TMPDIR", dir)));
     command.env("GLIBC_TUNABLES", MALLOC_TUNABLES);
     command.args(["seed-of-nodes", &seed.to_string(), &format!("--features={features}")]);
@@ -69,7 +73,8 @@ pub(crate) fn run_in_child(
     })
 }
 
-/// This program, or for a test in cargo's folder `deps` the one in the folder above.
+/// The path of `oarlock-sim`. This is the current program, unless that is a test in Cargo's `deps`
+/// directory. In that case it is in the parent directory.
 fn program() -> PathBuf {
     let own = env::current_exe().expect("Linux names the program");
     match own.parent().filter(|folder| folder.ends_with("deps")) {
@@ -96,7 +101,7 @@ pub fn run_nodes_and_exit(seed: u64, features: Features, mutant: Option<Mutant>,
     let kernel_seed = random.next_u64();
     let world: &'static World = Box::leak(Box::new(World::new(plan, new_folder(), random)));
 
-    // A panic of any thread fails the run, also one that the node would survive.
+    // A panic of any thread fails the run, even one that the node would survive.
     panic::set_hook(Box::new(|panic| exit(world, Some(panic.to_string().replace('\n', " ")))));
 
     oarlock_kernel::run(kernel_seed, || {
@@ -105,7 +110,7 @@ pub fn run_nodes_and_exit(seed: u64, features: Features, mutant: Option<Mutant>,
     })
 }
 
-/// In memory if possible.
+/// Creates the run's directory, on an in-memory file system if possible.
 fn new_folder() -> PathBuf {
     let parents = [PathBuf::from("/dev/shm"), env::temp_dir()];
     for parent in &parents {
@@ -131,10 +136,11 @@ fn remove_abandoned_folders(parent: &Path) {
 }
 
 fn exit(world: &World, panic: Option<String>) -> ! {
-    // No thread waits while it holds one of these locks. But a failed check panics with the lock of the checks.
+    // No thread waits while it holds one of these locks. However, a failed check panics while
+    // holding the `checks` lock, so that one needs `try_lock`.
     let mut ending = Ending {
         failures: world.violations.lock().values().cloned().chain(panic).collect(),
-        // A run that has ended early has not made its last checks.
+        // A run that ended early has not made its final checks, so it covers nothing.
         covered: if world.is_before(Phase::Healed) {
             Vec::new()
         } else {
@@ -146,7 +152,8 @@ fn exit(world: &World, panic: Option<String>) -> ! {
     };
     ending.counters.add(Counter::Seeds, ending.failures.is_empty().into());
 
-    // A panic within the kernel is on a thread that counts as a real one.
+    // A panic inside the simulated kernel happens on a thread that counts as a real one, and so has
+    // no host.
     if Host::current().is_some() {
         ending.fingerprint = oarlock_kernel::fingerprint();
         ending.counters.add(Counter::Events, oarlock_kernel::switches());
@@ -159,7 +166,7 @@ fn exit(world: &World, panic: Option<String>) -> ! {
     process::exit(0)
 }
 
-/// Takes the log of all nodes, and the notes of the run.
+/// The logger for the output of all nodes, and for the simulation's own messages.
 enum Trace {
     Shown,
     Hidden,
@@ -171,7 +178,8 @@ impl Log for Trace {
     }
 
     fn log(&self, record: &Record<'_>) {
-        // Formatting may read the clock, which takes time. So a run that is not shown formats too.
+        // Formatting may read the clock, which advances virtual time. So format the message even if
+        // it is not shown, to keep the run identical.
         let text = record.args().to_string();
         if let (Self::Shown, Some(host)) = (self, Host::current()) {
             let seconds = oarlock_kernel::elapsed().as_secs_f64();

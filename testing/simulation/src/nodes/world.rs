@@ -21,20 +21,20 @@ use crate::engine::counters::{Counter, Counters};
 use crate::engine::invariant::{Checks, Invariant};
 use crate::engine::random::{Draw, secs};
 
-/// After the last fault, everything must be well again within this time.
+/// After the last fault, the cluster must be healthy again within this time.
 pub(super) const HEALING_MAX: Duration = secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Clients work, and faults strike.
     Faults,
-    /// The faults have ended. Clients begin nothing new.
+    /// The faults have ended. Clients start no new operations.
     Healing,
-    /// The cluster is well, and clients make their last checks.
+    /// The cluster is healthy, and clients make their final checks.
     Healed,
 }
 
-/// A fault that needs no disk and no vote may also strike a gateway.
+/// An injected fault. Faults that involve neither a disk nor a vote may also hit a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     CutLink(Host, Host),
@@ -42,7 +42,8 @@ pub(super) enum Fault {
     CutLinkOneWay(Host, Host),
     /// A link between two leaders is cut, and stays so until slots have moved.
     CutLinkUnderMove(Host, Host),
-    /// The node's link to the leader of a further group is cut, and stays so until that group has left.
+    /// The node's link to the leader of a group other than the first is cut, until that group has
+    /// been removed.
     CutLinkUnderRemoval(Host),
     /// The node reaches no other node, but its clients reach it.
     Isolation(Host),
@@ -50,7 +51,8 @@ pub(super) enum Fault {
     Kill(Host),
     /// The node is asked to stop, as by `SIGTERM`.
     Stop(Host),
-    /// The node's clients are cut off, and then it dies. So replies are lost that it has sent.
+    /// The node's clients are cut off, and then the node is killed. Replies that it has already
+    /// sent are therefore lost.
     Vanishing(Host),
     FullDisk(Host),
     SlowDisk(Host),
@@ -58,16 +60,18 @@ pub(super) enum Fault {
     SlowSnapshot(Host),
     /// The node comes back with an empty directory, writes its first snapshot slowly, and vanishes meanwhile.
     EmptyDirectory(Host),
-    /// All nodes die, and come back at each other's addresses. This one has lost its directory meanwhile.
+    /// All nodes are killed, and restart at each other's addresses. The given host loses its
+    /// directory in between.
     Rotation(Host),
-    /// A further node joins, which is in no list but its own. It is removed by hand, and keeps running.
+    /// An additional node joins, although it is only in its own member list. An operator removes
+    /// it, and it keeps running.
     RemovedGuest,
     Overload(Host),
     WrongClock(Host),
     BucketOutage(Outage),
 }
 
-/// How the stand-in for S3 misbehaves.
+/// How the mock S3 service misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outage {
     /// It takes seconds for each request.
@@ -85,7 +89,7 @@ impl Fault {
         matches!(self, Pause(it) | Vanishing(it) | EmptyDirectory(it) | SlowDisk(it) | Overload(it) if it == node)
     }
 
-    /// Whether the node's process ends.
+    /// Whether the fault terminates the process of `node`.
     pub(super) fn ends(self, node: Host) -> bool {
         use Fault::{EmptyDirectory, Kill, Rotation, SlowSnapshot, Stop, Vanishing};
         (matches!(self, Rotation(_)) && !is_gateway(node))
@@ -93,7 +97,7 @@ impl Fault {
     }
 }
 
-/// A fault and its time. One that lasts still ends at [`Duration::MAX`].
+/// A fault and the time during which it was in effect. An ongoing fault ends at [`Duration::MAX`].
 #[derive(Clone, Debug)]
 pub(super) struct Episode {
     pub(super) fault: Fault,
@@ -107,14 +111,15 @@ pub(super) struct World {
     pub(super) episodes: Mutex<Vec<Episode>>,
     pub(super) counters: Mutex<Counters>,
     pub(super) checks: Mutex<Checks>,
-    /// The first violation that lets the run go on, for each invariant and each known bug that explains it.
+    /// The violations that do not stop the run. Only the first is kept for each combination of
+    /// invariant and known bug.
     pub(super) violations: Mutex<BTreeMap<(Invariant, Option<&'static str>), String>>,
-    /// The workloads that set `maxmemory` take turns by this lock.
+    /// A workload holds this lock while it has `maxmemory` set.
     pub(super) maxmemory_turn: Mutex<()>,
     pub(super) activity: Activity,
     /// When the workloads began.
     began_at: OnceLock<Duration>,
-    /// When each excuse that comes and goes has applied.
+    /// The periods during which each temporary excuse applied.
     excuses: Mutex<Vec<(Excuse, Range<Duration>)>>,
     phase: AtomicU8,
     random: Mutex<SplitMix64>,
@@ -165,7 +170,7 @@ impl World {
             && !faults.any(|it| matches!(it, Fault::WrongClock(_)))
     }
 
-    /// Notes for the coverage that `feature` was active during `time`.
+    /// Records for the coverage that `feature` was active during `time`.
     pub(super) fn record_activity(&self, feature: Feature, time: Range<Duration>) {
         if let Some(&began_at) = self.began_at.get() {
             let since_start = |moment: Duration| moment.saturating_sub(began_at);
@@ -173,7 +178,7 @@ impl World {
         }
     }
 
-    /// Notes for the coverage that the workload of the current thread sends a request.
+    /// Records for the coverage that the workload of the current thread sends a request.
     pub(super) fn record_request(&self) {
         if let Some(workload) = Host::current().and_then(workload_at) {
             let now = elapsed();
@@ -181,7 +186,7 @@ impl World {
         }
     }
 
-    /// Lets `excuse` apply from now until it is ended through the result.
+    /// Makes `excuse` apply from now until it is ended with the returned value.
     pub(super) fn begin_excuse(&self, excuse: Excuse) -> OpenExcuse<'_> {
         let mut excuses = self.excuses.lock();
         excuses.push((excuse, elapsed()..Duration::MAX));
@@ -194,12 +199,12 @@ impl World {
         excuses.iter().any(|it| it.0 == excuse && overlap(&it.1, &time)).then_some(excuse)
     }
 
-    /// Why a key with an expiry may have gone before its time.
+    /// Returns an excuse for a key with an expiry disappearing early, if eviction was ever enabled.
     pub(super) fn eviction(&self) -> Option<Excuse> {
         self.excuse(Excuse::Eviction, Duration::ZERO..elapsed())
     }
 
-    /// Why a healthy node may exceed a bound on time during `time`.
+    /// Returns an excuse for a healthy node exceeding a time bound during `time`, if there is one.
     pub(super) fn slowdown(&self, time: Range<Duration>) -> Option<Excuse> {
         self.plan
             .may_congest_links()
@@ -207,7 +212,8 @@ impl World {
             .or_else(|| self.long_command(time))
     }
 
-    /// Whether a script that takes seconds may hold a node up during `time`. On an ordinary processor, none takes as long.
+    /// Returns an excuse if a script that takes seconds may have delayed a node during `time`.
+    /// Scripts take that long only on the slow CPU of [`Feature::LongScripts`].
     pub(super) fn long_command(&self, time: Range<Duration>) -> Option<Excuse> {
         if !self.plan.has(Feature::LongScripts) {
             return None;
@@ -235,7 +241,7 @@ impl World {
         })
     }
 
-    /// When the episode of `fault` began that lasted at `time`, if one did.
+    /// If `fault` was in effect at `time`, returns when that episode began.
     pub(super) fn start_of(&self, fault: Fault, time: Duration) -> Option<Duration> {
         let episodes = self.episodes.lock();
         let episode = episodes.iter().find(|it| it.fault == fault && it.time.contains(&time))?;
@@ -302,7 +308,7 @@ impl World {
         note(format_args!("{invariant:?} is excused by \"{}\": {description}", excuse.quote()));
     }
 
-    /// Calls `attempt` until it gives a value. Fails the run with its last complaint after `limit`.
+    /// Calls `attempt` until it succeeds. After `limit`, fails the run with the last error.
     #[track_caller]
     pub(super) fn eventually<T>(
         &self,
@@ -350,7 +356,8 @@ impl World {
         std::thread::sleep(self.duration(range));
     }
 
-    /// Like [`pause`](Self::pause), but ends within a second of the faults' end, so that it does not prolong the run.
+    /// Like [`pause`](Self::pause), but ends within a second after the faults end, so that it does
+    /// not prolong the run.
     pub(super) fn pause_during_faults(&self, range: Range<Duration>) {
         let end = elapsed() + self.duration(range);
         while self.has_faults() && elapsed() < end {
@@ -377,7 +384,8 @@ fn overlap(one: &Range<Duration>, other: &Range<Duration>) -> bool {
     one.start <= other.end && other.start <= one.end
 }
 
-/// How long it is until the next of the moments at which many clients send a command together.
+/// The time until the next *beat*. Beats are periodic moments at which many clients send a command
+/// together.
 pub(super) fn time_to_beat() -> Duration {
     const BEAT_MICROS: u64 = 300_000;
     Duration::from_micros(BEAT_MICROS - elapsed().as_micros() as u64 % BEAT_MICROS)
@@ -388,7 +396,8 @@ pub(super) fn note(text: fmt::Arguments<'_>) {
     log::info!(target: "SIM", "{text}");
 }
 
-/// The name of a host in the trace. A node's id differs from that number once the node was replaced.
+/// The name of a host in the trace. A node's id differs from its host's number once the node has
+/// been replaced.
 pub(super) fn name_of(node: Host) -> String {
     format!("{}{}", if is_gateway(node) { 'G' } else { 'H' }, node.number())
 }

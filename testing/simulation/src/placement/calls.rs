@@ -1,4 +1,4 @@
-//! Calls to a group, from a node to the replica that it takes for the leader.
+//! Calls to a group, from a node to the replica that it believes to be the leader.
 //!
 //! The store's own sessions are not used. So a call that the network duplicates is executed twice.
 
@@ -23,7 +23,7 @@ use crate::engine::random::{Draw, millis, secs};
 
 /// The pause before a call that has had no effect is sent again.
 const RETRY_PAUSE: Range<Duration> = millis(20)..millis(400);
-/// The share of calls that go to any wanted replica, although a leader is known.
+/// The share of calls that go to a random desired replica, although a leader is known.
 const GUESS_PERMILLE: u64 = 50;
 const LATE_COPY_DELAY: Range<Duration> = millis(50)..secs(5);
 
@@ -47,7 +47,7 @@ impl World {
         self.send_call(ticket, FIRST, Some(request));
     }
 
-    /// Returns whether the node knows a replica to send the call to.
+    /// Sends a call to `group`. Returns false if the node knows no replica to send it to.
     pub(super) fn send_call(
         &mut self,
         ticket: Ticket,
@@ -66,8 +66,8 @@ impl World {
         true
     }
 
-    /// Sends `request` once more, unless the faults have ended. It stands for a call that has waited in
-    /// a paused node or on a slow link.
+    /// Sends `request` once more, unless the faults have ended. This models a call that has waited
+    /// in a paused node or on a slow link.
     pub(super) fn send_late_copy(
         &mut self,
         node: PeerId,
@@ -84,7 +84,7 @@ impl World {
         }
     }
 
-    /// Sends a late copy of `request` to `group` now, from the group's own leaders.
+    /// Sends a delayed duplicate of `request` to `group` now, from the nodes that lead the group.
     pub(super) fn repeat_at(&mut self, group: GroupId, request: ShardRequest) {
         let request = Rc::new(request);
         for node in self.leaders(group) {
@@ -159,7 +159,7 @@ impl World {
         self.engine.elapsed() * CLOCK_SPEED
     }
 
-    /// The leader `run` advances its group's clock, if a key or a delivery has a deadline.
+    /// The leader `run` advances its group's clock, if a key or a lease has a deadline.
     pub(super) fn tick(&mut self, run: Run) {
         let time = self.store_time();
         if self.replica(run).is_some_and(|it| it.peer.machine().timing().next_deadline.is_some()) {
@@ -172,8 +172,8 @@ impl World {
     }
 }
 
-/// A leader's stamp. It has no reading of the former leader's clock, so a group's clock stands still
-/// between two leaders, and falls behind those of the other groups.
+/// A leader's timestamp. The leader has no reading of its predecessor's clock, so a group's clock
+/// stops during a leader change, and falls behind the clocks of other groups.
 fn stamp(leader: &Peer<KvMachine>, time: Duration) -> Stamp {
     NodeClock::default().stamp(leader.current_term(), Now { monotonic: time, wall: time })
 }

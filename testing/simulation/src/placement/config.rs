@@ -18,7 +18,8 @@ pub(super) const KEYS: usize = 24;
 /// This many clients work all the time. The others write only to slots that are being copied.
 pub(super) const STEADY_CLIENTS: usize = 2;
 pub(super) const CLIENTS: usize = 4;
-/// The stores' clocks run this many times as fast as the network, so that deliveries return during moves.
+/// The stores' clocks run this many times as fast as the network, so that leases expire during slot
+/// migrations.
 pub(super) const CLOCK_SPEED: u32 = 5;
 /// A call that has had no reply for this long has failed.
 pub(super) const CALL_TIMEOUT: Duration = millis(1_500);
@@ -30,8 +31,8 @@ pub(super) enum FaultKind {
     PowerCut,
     Isolate,
     Partition,
-    /// The node gets no entries of the first group, so that its desired placement lags. Meanwhile it comes
-    /// to lead its other groups.
+    /// The node gets no entries of the first group, so that its desired placement lags. Meanwhile,
+    /// it is made the leader of its other groups.
     Lag,
     /// The node starts again without the folder of one group.
     LoseFolder,
@@ -58,10 +59,10 @@ impl FaultKind {
 pub(super) struct RunConfig {
     /// How many nodes bootstrap the cluster.
     pub(super) size: u64,
-    /// How many zones there are. With 0, no node names one.
+    /// How many zones there are. With 0, the nodes have no zone.
     pub(super) zones: u64,
     pub(super) replace_after: Duration,
-    /// The longest time between two looks of a node at the cluster.
+    /// The longest time between two ticks of a node's supervisor and surveyor.
     pub(super) look_interval_max: Duration,
     /// With 1, a page holds a single record.
     pub(super) page_bytes: u32,
@@ -76,7 +77,7 @@ pub(super) struct RunConfig {
     pub(super) faults: FaultConfig,
     /// The longest time between two commands of the administrator.
     pub(super) command_interval_max: Duration,
-    /// The share of changes of slots that the administrator cancels at once.
+    /// The share of slot migrations that the administrator cancels at once.
     pub(super) cancel_permille: u64,
 }
 
@@ -148,8 +149,8 @@ impl RunConfig {
     }
 }
 
-/// The options of a replica. All groups have the slow heartbeats that the program gives to those after
-/// the first.
+/// The options of a replica. All groups have the slow heartbeats that production uses for groups
+/// other than the first.
 pub(super) fn raft_options(seed: u64, may_found: bool) -> Options {
     Options {
         heartbeat_interval: millis(250),

@@ -26,8 +26,8 @@ use crate::queues::model::{ActionId, Applied};
 use crate::queues::observation::Observation;
 
 impl World {
-    /// Copies the unapplied entries of the leader `run`. The step that applies an entry may also drop it
-    /// from the log.
+    /// Copies the unapplied entries of the leader `run`. They must be copied in advance, because
+    /// the step that applies an entry may also compact it.
     pub(super) fn note_unapplied_entries(&mut self, run: Run) {
         let peer = &self.nodes[&run.node].replica(run.group).expect("it runs").peer;
         let record = self.records.groups.entry(run.group).or_default();
@@ -36,7 +36,8 @@ impl World {
         }
     }
 
-    /// A replica of `group` has applied the entries up to `applied`.
+    /// Applies the entries up to `applied` to the reference store, after a replica of `group` has
+    /// applied them.
     pub(super) fn apply_entries(&mut self, group: GroupId, applied: Index) {
         while let Some(record) =
             self.records.groups.get_mut(&group).filter(|it| it.applied < applied)
@@ -104,8 +105,8 @@ impl World {
         }
     }
 
-    /// `group` has answered a step with `progress`. The step may have released its slots, or brought them.
-    /// Then a late copy of any earlier step follows.
+    /// Called when `group` has replied to a migration step with `progress`. If the step released or
+    /// installed slots, a delayed duplicate of a random earlier step is sent.
     fn on_step(
         &mut self,
         group: GroupId,
@@ -144,7 +145,8 @@ impl World {
         }
     }
 
-    /// The command in `op` has begun a change of slots. A late report of the previous change follows.
+    /// Called when the command in `op` has started a slot migration. Sends a delayed completion
+    /// report for the previous migration.
     fn on_change_begun(&mut self, op: Op) {
         let Op::Sharded { call, .. } = op else { unreachable!("{op:?} is no command") };
         let is_new = self.records.changes.insert(call);
@@ -204,7 +206,8 @@ impl World {
     }
 }
 
-/// A `replica` that has applied all entries has the state of the `reference`, byte for byte.
+/// Checks that a `replica` that has applied all entries has the same state as the `reference`, byte
+/// for byte.
 pub(super) fn check_same_state(replica: &Replica, reference: &Reference, checks: &mut Checks) {
     let Replica { run, peer, .. } = replica;
     let is_same = peer.machine().to_bytes() == reference.store.to_bytes();

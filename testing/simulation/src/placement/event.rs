@@ -8,7 +8,8 @@ use oarlock_raft::{Index, PeerId};
 use oarlock_shards::GroupId;
 use oarlock_shards::rules::{NodeReport, Output, ProcessId, ShardRequest};
 
-/// One run of a replica, from a start to the next stop. Events of a run that is over are dropped.
+/// Identifies one run of a replica, from its start until it stops. Events for a stopped run are
+/// dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(super) node: PeerId,
@@ -27,15 +28,15 @@ pub(crate) struct RaftCall {
     pub(super) request: Rc<Request>,
 }
 
-/// Who waits for the end of a call to a group.
+/// The sender of a call to a group.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Caller {
     Client(usize),
     /// The migration with this position in the node's migrator.
     Migration(usize),
-    /// A process that must catch up with the first group.
+    /// A newly started process that must catch up with the first group.
     Newcomer(ProcessId),
-    /// A node that tells a group something, and waits for no answer.
+    /// A node that sends a command without waiting for the reply.
     Informant,
 }
 
@@ -55,7 +56,7 @@ pub(crate) enum Outcome {
     Answered(Output),
     /// The first group had committed its log up to this index.
     ReadIndex(Index),
-    /// The replica does not lead.
+    /// The replica is not running, or is not the leader.
     Missed,
 }
 
@@ -88,7 +89,7 @@ pub(crate) enum Event {
     /// The caller tries again, unless this attempt has been answered.
     Retry(Ticket),
 
-    /// The supervisor and the surveyor of a process look at the cluster.
+    /// A periodic tick of the supervisor and the surveyor of a process.
     Look(PeerId, ProcessId),
     ReportQuestion {
         from: (PeerId, ProcessId),
@@ -102,7 +103,7 @@ pub(crate) enum Event {
 
     ClientWakes(usize),
     AdministratorWakes,
-    /// The administrator takes the next step of a change of the nodes.
+    /// The administrator takes the next step of a membership change.
     AdministratorPolls,
     AdministratorCancels,
 
@@ -110,10 +111,11 @@ pub(crate) enum Event {
     Fault,
     /// A fault that follows a step of the controller.
     FaultAt(PeerId),
-    /// The leaders of the groups after the first pass their leadership to this node, if it votes.
+    /// The leaders of all groups except the first transfer their leadership to this node, if it is
+    /// a voter.
     Elect(PeerId),
     Start(PeerId),
-    /// A node that was removed is stopped for good.
+    /// A node that was removed is stopped permanently.
     Decommission(PeerId),
     Reconnect,
 }

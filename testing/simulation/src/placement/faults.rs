@@ -1,7 +1,8 @@
 //! Starts and stops nodes, and injects the faults.
 //!
-//! In most runs a loss spares a majority of each group whose bootstrap is over. In the others, and if a
-//! loss meets a change of members that cannot know of it yet, the run checks only what must never happen.
+//! In most runs, data loss leaves a majority of each bootstrapped group intact. A majority can be
+//! lost in the other runs, or when a loss coincides with a membership change that cannot know about
+//! it yet. The run then checks only safety, and not liveness.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,16 +21,16 @@ use crate::engine::counters::Counter;
 use crate::engine::random::{Draw, millis, secs};
 
 const RESTART_DELAY: Range<Duration> = millis(1)..secs(3);
-/// Longer than the planner's patience.
+/// Longer than the planner waits before it replaces a node's replicas.
 const LATE_RESTART_DELAY: Range<Duration> = secs(10)..secs(16);
 const LATE_RESTART_PERMILLE: u64 = 100;
 const CUT_DURATION: Range<Duration> = millis(50)..secs(5);
 const LAG_DURATION: Range<Duration> = secs(1)..secs(10);
-/// About the time from the release of slots to their arrival.
+/// Roughly the time between one group releasing slots and another installing them.
 const HAND_OVER_TAKES: Duration = millis(10);
-/// The share of releases after which the migrator begins anew, as it does under a new leader.
+/// The share of releases after which the migrator restarts, as it does under a new leader.
 const NEW_MIGRATOR_PERMILLE: u64 = 150;
-/// A write that is under way at a crash ends within this many disk operations.
+/// A write that is in progress at a crash ends within this many disk operations.
 const CRASH_WITHIN_OPERATIONS: u64 = 6;
 /// Each power cut draws from this list the share of unsynced writes that survive.
 const SURVIVING_PERMILLE: [u64; 4] = [0, 100, 500, 900];
@@ -47,7 +48,8 @@ impl World {
         let stored: Vec<(GroupId, PeerId)> = others.map(|(group, it)| (*group, it.id)).collect();
         self.engine.record("START", &[id.0], format_args!("S{id} in {:?}", self.nodes[&id].zone));
 
-        // Nodes are told that their cluster exists, and a node that joins knows no member.
+        // A node may bootstrap only if the cluster does not exist yet. A node that joins later
+        // knows no member.
         let may_found = self.records.groups.get(&FIRST).is_none_or(|it| !it.is_bootstrapped);
         let founders = (1..=self.config.size).map(PeerId).filter(|_| id.0 <= self.config.size);
         let first = self.open_replica((FIRST, id), Configuration::of_voters(founders), may_found);
@@ -67,7 +69,8 @@ impl World {
         self.crash_for(id, is_power_cut, if is_late { LATE_RESTART_DELAY } else { RESTART_DELAY });
     }
 
-    /// Stops the node `id` for a `delay`, unless it is down. Writes in progress are carried out in part.
+    /// Stops the node `id` for a `delay`, unless it is down. Writes in progress may be partially
+    /// completed.
     fn crash_for(&mut self, id: PeerId, is_power_cut: bool, delay: Range<Duration>) {
         if self.node(id).process.take().is_none() {
             return;
@@ -95,7 +98,8 @@ impl World {
         self.engine.schedule_within(delay, Event::Start(id));
     }
 
-    /// Stops a removed node for good. That is a loss only if the node was replaced without a drain.
+    /// Stops a removed node permanently. That counts as data loss only if the node was replaced
+    /// without a drain.
     pub(super) fn decommission(&mut self, id: PeerId) {
         self.engine.record("STOP", &[id.0], format_args!("S{id} is decommissioned"));
         self.crash(id, false);
@@ -119,7 +123,8 @@ impl World {
         self.inject_fault_at(victim);
     }
 
-    /// A step of a change has involved `nodes`. Now and then a fault strikes one of them `within` a time.
+    /// Called when a step of a change has involved `nodes`. Sometimes schedules a fault for one of
+    /// them, at most `within` from now.
     pub(super) fn strike_soon(&mut self, nodes: &[PeerId], within: Duration) {
         if self.engine.random.permille(self.config.faults.after_step_permille)
             && let Some(victim) = self.pick(nodes)
@@ -128,7 +133,8 @@ impl World {
         }
     }
 
-    /// `group` has released slots. Random times would seldom put a fault or a cancel into this moment.
+    /// Called when `group` has released slots. Sometimes injects a fault, cancels the change or
+    /// restarts the migrator, because random timing would rarely hit this moment.
     pub(super) fn stir_up_move(&mut self, group: GroupId) {
         let leaders = [self.leaders(group), self.leaders(FIRST)].concat();
         self.strike_soon(&leaders, HAND_OVER_TAKES);
@@ -177,8 +183,8 @@ impl World {
         self.engine.schedule_within(duration / 4..duration, Event::Elect(victim));
     }
 
-    /// The planner is about to change the replicas of a group on `nodes`. Now and then one of them misses
-    /// that step.
+    /// Called when the planner is about to change the replicas of a group on `nodes`. Sometimes
+    /// makes one of those nodes lag, so that it misses the step.
     pub(super) fn hide_step_from(&mut self, nodes: &[PeerId]) {
         if !self.engine.healed
             && self.engine.random.permille(self.config.faults.after_step_permille)
@@ -217,8 +223,8 @@ impl World {
         self.engine.schedule_within(CUT_DURATION, Event::Reconnect);
     }
 
-    /// In a run that may lose a majority, all nodes but one lose their folders of the group, and that one
-    /// is down when they start.
+    /// Deletes the directory of one group on `victim`. In a run that may lose a majority, all nodes
+    /// except one lose that directory, and the remaining node is down when they restart.
     fn lose_folder(&mut self, victim: PeerId) {
         let groups: Vec<GroupId> = self.nodes[&victim].folders.keys().copied().skip(1).collect();
         let Some(group) = self.pick(&groups) else { return };
@@ -285,7 +291,7 @@ impl World {
         self.records.losses = Losses { last_at: Some(self.engine.now), ..losses };
     }
 
-    /// Ends all faults for good, and starts the nodes that are down.
+    /// Ends all faults permanently, and starts the nodes that are down.
     pub(super) fn heal(&mut self) {
         self.engine.healed = true;
         self.engine.network.reconnect_all();

@@ -1,22 +1,24 @@
-//! The simulation of a cluster whose controller places groups on nodes, and moves slots between the groups.
+//! The simulation of a cluster whose controller places groups on nodes, and moves slots between the
+//! groups.
 //!
-//! Every replica is a real Raft peer with the program's store and shard state, on a simulated disk of its
-//! own. Every node decides by the shipped rules, from its own copy of the controller's state and its own
-//! observed placement. An administrator changes groups and nodes while clients work and faults strike;
-//! then all changes must end.
+//! Every replica is a real Raft peer with the program's store and shard state, on a simulated disk
+//! of its own. Every node decides with the production rules, from its own copy of the controller's
+//! state and its own observed placement. An administrator changes groups and nodes while clients
+//! work and faults strike; then all changes must complete.
 //!
-//! - `config`, `event`, `node`, `records`: the parameters of a run, its events, the state of a node, and
-//!   what the groups have committed.
+//! - `config`, `event`, `node`, `records`: the parameters of a run, its events, the state of a
+//!   node, and what the groups have committed.
 //! - `oracle`: a single store, as the reference for the keys and job queues of all groups.
 //! - `world`: [`world::World`], which holds all of the above. The other files add methods to it.
-//! - `dispatch`, `peers`, `calls`: deliver each event, run the replicas, and carry calls to the groups.
+//! - `dispatch`, `peers`, `calls`: deliver each event, run the replicas, and carry calls to the
+//!   groups.
 //! - `actors/`: the threads of a node, the clients and the administrator.
 //! - `faults`: the faults.
 //! - `safety`, `entries`: the invariants that are checked after each step, and after each entry.
-//! - `phases`: the course of a run, and what must be true at its end.
+//! - `phases`: the phases of a run, and what must be true at its end.
 //!
-//! In traces and failures, `S2` is node 2, `G3` is group 3, and `2.1` is the replica of generation 1 on
-//! node 2.
+//! In traces and failures, `S2` is node 2, `G3` is group 3, and `2.1` is the replica of generation
+//! 1 on node 2.
 
 mod actors;
 mod calls;

@@ -22,7 +22,8 @@ pub(super) struct Replica {
     pub(super) run: Run,
     pub(super) peer: Peer<KvMachine>,
     pub(super) view: GroupView,
-    /// The requests that wait for the peer's reply, by the numbers that the peer was given.
+    /// The requests that wait for the peer's reply, keyed by the `reply_to` number that the peer
+    /// was given.
     pub(super) incoming: BTreeMap<u64, RaftCall>,
     /// When the earliest scheduled timer event is due.
     pub(super) timer: Option<Instant>,
@@ -77,20 +78,20 @@ pub(super) struct Migrator {
 pub(super) struct Process {
     pub(super) id: ProcessId,
     pub(super) observed: ObservedPlacement,
-    /// The nodes that have a question of the surveyor.
+    /// The nodes to which the surveyor has an outstanding request.
     pub(super) asked: BTreeSet<PeerId>,
     /// The process takes no step before it has applied the first group's log up to this index.
     pub(super) barrier: Option<Index>,
     pub(super) migrator: Option<Migrator>,
 }
 
-/// What has become of a node.
+/// Whether a node is intact, or why it is not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Sound,
     /// It has lost its directory, and needs the administrator.
     Wiped,
-    /// It has heard of its removal, and would refuse to start again.
+    /// It has learned of its removal, and would refuse to start again.
     Removed,
     /// It never runs again.
     Gone,
@@ -99,7 +100,8 @@ pub(super) enum Fate {
 pub(super) struct Node {
     pub(super) zone: Option<String>,
     pub(super) fate: Fate,
-    /// That of the first group stands for the node's own directory.
+    /// The directory of each group. The first group's entry represents the node's own data
+    /// directory.
     pub(super) folders: BTreeMap<GroupId, Folder>,
     /// `None` while the node is down.
     pub(super) process: Option<Process>,
@@ -134,7 +136,7 @@ impl Node {
     }
 }
 
-/// A copy of all that one node knows of the replicas.
+/// A copy of everything that one node knows about the replicas, as input for the planner.
 pub(super) struct Outlook {
     pub(super) controller: Arc<ClusterController>,
     pub(super) nodes: Configuration,

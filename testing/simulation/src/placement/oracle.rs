@@ -24,7 +24,7 @@ pub(super) struct Write {
 }
 
 pub(super) struct Oracle {
-    /// The values of each key, oldest first, each with the number of writes from which on it held.
+    /// The values of each key, oldest first, each with the total number of writes when it was set.
     versions: BTreeMap<Bytes, Vec<(usize, Value)>>,
     /// In the order of their execution.
     pub(super) writes: Vec<Write>,
@@ -109,7 +109,8 @@ impl Oracle {
         answer
     }
 
-    /// A read that began after `writes_before` writes has the value of that moment, or a later one.
+    /// Checks that a read that began after `writes_before` writes returned the value at that time,
+    /// or a later one.
     pub(super) fn check_read(
         &self,
         op: &Op,
@@ -126,7 +127,7 @@ impl Oracle {
         });
     }
 
-    /// `group` has the latest value of each key that it serves.
+    /// Checks that `group` has the latest value of each key that it serves.
     pub(super) fn check_served_keys(
         &self,
         group: GroupId,

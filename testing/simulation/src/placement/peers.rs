@@ -19,7 +19,7 @@ use crate::engine::counters::Counter;
 use crate::engine::random::{Draw, micros, secs};
 
 const SEGMENT_BYTES: u64 = 16 << 10;
-/// The share of removed nodes that are stopped as soon as they hear of their removal.
+/// The share of removed nodes that are stopped as soon as they learn of their removal.
 const STOPPED_AT_ONCE_PERMILLE: u64 = 500;
 
 impl World {
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// A request reaches only the replica of the generation that it is for.
+    /// Delivers a request, but only to the replica generation that it is addressed to.
     pub(super) fn on_raft_request(&mut self, call: RaftCall) {
         let group = call.caller.group;
         let now = self.engine.now;
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// Ends the calls that a replica which stops has not answered.
+    /// Fails the calls that a stopping replica has not replied to.
     pub(super) fn drop_calls_to(&mut self, replica: &Replica) {
         for call in replica.incoming.values() {
             self.end_call(call, None, call.deadline);

@@ -1,7 +1,9 @@
-//! The course of a run: a cluster starts, is changed under faults, and must then come to rest.
+//! The phases of a run: a cluster starts, is reconfigured under faults, and must then become
+//! stable.
 //!
-//! After the faults the controller first has to replace lost replicas alone. Then the administrator removes
-//! or replaces the broken nodes, and every change must end with replicas and leaders spread evenly.
+//! After the faults the controller first has to replace lost replicas without help. Then the
+//! administrator removes or replaces the broken nodes, and every change must complete with replicas
+//! and leaders spread evenly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,13 +29,13 @@ use crate::queues::model::RETURNED_WITHIN;
 const FAULTS_LAST: Duration = secs(20);
 /// After this time, no message from before the healing is in flight.
 const OLD_MESSAGES_LAST: Duration = secs(2);
-/// How long a cluster that has lost a majority goes on after the faults.
+/// How long a cluster that has lost a majority keeps running after the faults.
 const BEYOND_REPAIR_LASTS: Duration = secs(5);
-/// Each demand must be met within this time.
+/// Each condition must be met within this time.
 const DEMAND_WITHIN: Duration = secs(90);
 const POLL_INTERVAL: Duration = millis(250);
 
-/// Says what is missing, if a demand is not met yet.
+/// The result of testing a condition. The error says what is still missing.
 type Demand = Result<(), String>;
 
 fn demand(holds: bool, lack: impl FnOnce() -> String) -> Demand {
@@ -88,7 +90,8 @@ impl World {
         self.check_final_states();
     }
 
-    /// Runs until `is_met`, or until a group has lost a majority. Breaks `invariant` if that takes too long.
+    /// Runs until `is_met`, or until a group has lost a majority. Reports a violation of
+    /// `invariant` if that takes too long.
     fn wait_for(&mut self, invariant: Invariant, is_met: impl Fn(&Self) -> Demand) {
         let deadline = self.engine.now + DEMAND_WITHIN;
         while !self.records.is_beyond_repair {
@@ -103,7 +106,7 @@ impl World {
         }
     }
 
-    /// The sound nodes that stay in the cluster.
+    /// The healthy nodes that are not being drained.
     fn sound_hosts(&self) -> Vec<PeerId> {
         let leaving = &self.records.controller.desired().leaving;
         let mut hosts = self.voters();
@@ -169,7 +172,8 @@ impl World {
         }
     }
 
-    /// No leader could pass a group to a replica whose node leads two groups fewer.
+    /// Requires that no group could transfer its leadership to a node that leads at least two
+    /// groups fewer.
     fn are_leaders_even(&self) -> Demand {
         let groups = self.records.controller.placement.settled.groups();
         let count = |node: PeerId| groups.keys().filter(|it| self.nodes[&node].leads(**it)).count();
@@ -183,8 +187,9 @@ impl World {
         Ok(())
     }
 
-    /// No replica could move to a zone in which its group has two replicas fewer. Nor could it move to a
-    /// node with two replicas fewer, unless that brings it into a zone with more of its group.
+    /// Requires that no single move would improve the placement. A replica must not be able to move
+    /// to a zone that has fewer other replicas of its group. If the zones are equal in that
+    /// respect, it must not be able to move to a node with at least two replicas fewer.
     fn are_replicas_spread(&self) -> Demand {
         let replica_sets = &self.records.controller.desired().groups;
         let load =
@@ -224,7 +229,7 @@ impl World {
         demand(self.clients.iter().all(|it| it.open.is_none()), || "a request is open".to_owned())
     }
 
-    /// Lets the time pass after which every forgotten delivery has returned.
+    /// Waits until every abandoned lease must have expired, and checks that its job has returned.
     fn check_deliveries_end(&mut self) {
         if self.records.is_beyond_repair || self.oracle.queues.are_deliveries_over() {
             return;
@@ -246,7 +251,7 @@ impl World {
         })
     }
 
-    /// Each group has the keys of its slots and no others, at each of its replicas.
+    /// Checks that each group has the keys of its slots and no others, at each of its replicas.
     fn check_final_states(&mut self) {
         let settled = self.records.controller.placement.settled.clone();
         self.check_settled(&settled);

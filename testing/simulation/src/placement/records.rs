@@ -10,13 +10,14 @@ use oarlock_raft::{Configuration, Entry, Index, PeerId, Term};
 use oarlock_shards::GroupId;
 use oarlock_shards::rules::{ClusterController, Command, GroupView, ReplicaSet};
 
-/// A store that applies each entry of a group as soon as any replica has. It never starts from a snapshot.
+/// A store that applies each entry of a group as soon as any replica has. It never restores a
+/// snapshot.
 pub(super) struct Reference {
     pub(super) store: KvMachine,
     pub(super) view: GroupView,
 }
 
-/// The latest state of one group, at any replica of its last bootstrap.
+/// The latest state of one group, across all replicas since its last bootstrap.
 #[derive(Default)]
 pub(super) struct GroupRecord {
     pub(super) is_bootstrapped: bool,
@@ -32,7 +33,7 @@ pub(super) struct GroupRecord {
     pub(super) unapplied: VecDeque<Entry>,
     /// `None` until the group has applied a command.
     pub(super) reference: Option<Reference>,
-    /// The steps of moves that the group has applied.
+    /// The migration steps that the group has applied.
     pub(super) steps: Vec<Command>,
     /// The shards that the group serves.
     pub(super) shards: BTreeSet<u16>,
@@ -53,16 +54,16 @@ pub(super) struct Records {
     /// The controller's latest state.
     pub(super) controller: Arc<ClusterController>,
     pub(super) groups: BTreeMap<GroupId, GroupRecord>,
-    /// The replicas that the desired placement has wanted, and wants no more.
+    /// The replicas that were once in the desired placement, and have been dropped from it.
     pub(super) dropped: BTreeSet<(GroupId, PeerId)>,
-    /// The nodes that a leader took for broken, and began to replace in one step.
+    /// The nodes that a leader considered broken, and began to replace in one step.
     pub(super) replaced: BTreeSet<PeerId>,
-    /// The encoded commands that have begun a change of slots.
+    /// The encoded commands that have started a slot migration.
     pub(super) changes: BTreeSet<Bytes>,
     /// The numbers of the configurations that were withdrawn.
     pub(super) withdrawn: BTreeSet<u64>,
     pub(super) losses: Losses,
-    /// Whether a group has lost a majority for good. The run then demands no progress.
+    /// Whether a group has lost a majority permanently. The run then checks only safety.
     pub(super) is_beyond_repair: bool,
 }
 
@@ -71,7 +72,7 @@ impl Records {
         self.controller.desired().groups.get(&group)
     }
 
-    /// Whether `replica` is of a group that has left, or of an abandoned bootstrap.
+    /// Whether `replica` belongs to a removed group, or to an abandoned bootstrap.
     pub(super) fn is_obsolete(&self, group: GroupId, replica: PeerId) -> bool {
         match self.replica_set(group) {
             Some(replica_set) => replica_set.has_abandoned(replica),
@@ -79,13 +80,14 @@ impl Records {
         }
     }
 
-    /// The groups whose bootstrap is over.
+    /// The groups whose bootstrap is complete.
     pub(super) fn open_groups(&self) -> impl Iterator<Item = (GroupId, &GroupRecord)> {
         let groups = self.groups.iter().map(|(group, record)| (*group, record));
         groups.filter(|(group, _)| self.controller.is_open(*group))
     }
 
-    /// Whether `losses` leave `group` without a majority, in a configuration that is or may come in force.
+    /// Whether `losses` leave `group` without a majority, in a configuration that is in force or
+    /// may come into force.
     pub(super) fn lacks_majority(&self, group: GroupId, losses: &Losses) -> bool {
         let is_intact = |replica: PeerId| {
             !losses.nodes.contains(&replica.node()) && !losses.replicas.contains(&(group, replica))

@@ -1,4 +1,4 @@
-//! Brings the records up to date after each step of a replica, and checks what must never happen.
+//! Brings the records up to date after each step of a replica, and checks the safety invariants.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
 
-/// A leader may count on a replica for this long after it was lost: its last reply may be late, and then
-/// counts for an election time-out.
+/// A leader may still count on a replica for this long after it was lost. The replica's last reply
+/// may be delayed, and then counts as recent for an election timeout.
 const LOSS_UNNOTICED: Duration = secs(3);
 
 impl World {
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// The replica `id` has become a leader with an empty log.
+    /// Called when replica `id` has become leader with an empty log.
     fn on_bootstrap(&mut self, group: GroupId, id: PeerId) {
         self.engine.record(
             "FOUND",
@@ -74,14 +74,15 @@ impl World {
         );
         let record = self.records.groups.entry(group).or_default();
         let is_again = std::mem::replace(&mut record.is_bootstrapped, true);
-        // The first group may need several elections, but has committed nothing then.
+        // The first group may need several elections to bootstrap. That is harmless while nothing
+        // is committed.
         let is_harmless = !is_again || (group == FIRST && record.commit_index == 0);
         self.engine.require(Invariant::BootstrappedOnce, is_harmless, || {
             format!("S{id} bootstraps {group} a second time")
         });
     }
 
-    /// `group` has applied an entry, and now serves `shards`.
+    /// Called when `group` has applied an entry, and now serves `shards`.
     pub(super) fn on_shards(&mut self, group: GroupId, shards: BTreeSet<u16>) {
         for (other, record) in self.records.groups.iter().filter(|(other, _)| **other != group) {
             self.engine.require(Invariant::OneOwner, record.shards.is_disjoint(&shards), || {
@@ -98,7 +99,7 @@ impl World {
         self.records.groups.entry(group).or_default().shards = shards;
     }
 
-    /// A leader of `group` has appended `proposed`.
+    /// Called when a leader of `group` has appended the configuration `proposed`.
     fn on_proposal(&mut self, group: GroupId, proposed: Configuration) {
         let records = &mut self.records;
         records.groups.entry(group).or_default().proposed.push(proposed);
@@ -109,7 +110,7 @@ impl World {
         }
     }
 
-    /// `group` has committed `members`.
+    /// Called when `group` has committed the configuration `members`.
     fn on_members(&mut self, group: GroupId, members: Configuration) {
         self.engine.record("CONF", &[group.0], format_args!("G{} {members}", group.0));
         self.engine.count(Counter::Configurations);
@@ -140,7 +141,8 @@ impl World {
         }
     }
 
-    /// The first group has applied an entry, and the controller's state is now `latest`.
+    /// Called when the first group has applied an entry, and the controller's state is now
+    /// `latest`.
     pub(super) fn on_controller(&mut self, latest: Arc<ClusterController>) {
         if latest == self.records.controller {
             return;
@@ -211,7 +213,8 @@ impl World {
         }
     }
 
-    /// A change that was being withdrawn is settled only with its slots back, or on their way back.
+    /// Checks that a withdrawn change is settled only when its slots are back at their original
+    /// owners, or are being moved back.
     fn check_withdrawal(&mut self, former: &ClusterController, latest: &ClusterController) {
         if former.direction() != Direction::Withdrawing {
             return;
@@ -234,7 +237,8 @@ impl World {
         self.engine.counters.add(Counter::SlotsReturned, latest.placement.next.is_some().into());
     }
 
-    /// Each group serves the shards that `settled` gives it, and holds no record of any other.
+    /// Checks that each group serves the shards that `settled` gives it, and holds no record of any
+    /// other.
     pub(super) fn check_settled(&mut self, settled: &Config) {
         self.engine.count(Counter::ConfigurationsSettled);
         for (group, record) in &self.records.groups {
@@ -255,7 +259,7 @@ impl World {
         }
     }
 
-    /// A node has deleted the replica `id` of `group`.
+    /// Checks that the replica `id` of `group`, which a node has deleted, was not a voter.
     pub(super) fn check_deletion(&mut self, group: GroupId, id: PeerId) {
         let record = self.records.groups.get(&group);
         let members = record.map(|it| &it.members).filter(|_| !self.records.is_obsolete(group, id));

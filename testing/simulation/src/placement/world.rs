@@ -36,7 +36,7 @@ pub(super) struct Client {
 
 #[derive(Default)]
 pub(super) struct Administrator {
-    /// The change of the nodes that it pursues, and when it gives up.
+    /// The membership change in progress, and the time at which the administrator abandons it.
     pub(super) change: Option<(Change, Instant)>,
     /// Whether it does nothing but remove and replace broken nodes.
     pub(super) only_repairs: bool,
@@ -48,10 +48,10 @@ pub(crate) struct World {
     /// All nodes that the run has ever had.
     pub(super) nodes: BTreeMap<PeerId, Node>,
     pub(super) clients: Vec<Client>,
-    /// Whether the clients begin no further requests.
+    /// Whether the clients begin no more requests.
     pub(super) are_clients_resting: bool,
     pub(super) administrator: Administrator,
-    /// The calls that a replica has ended in its present step.
+    /// The calls that a replica has completed in its current step.
     pub(super) outbox: Arc<Mutex<Vec<(Ticket, Outcome)>>>,
     pub(super) records: Records,
     pub(super) oracle: Oracle,

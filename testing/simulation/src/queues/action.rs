@@ -9,7 +9,7 @@ use oarlock_kvserver::{Bytes, Op, Receipt, Settlement, key_slot};
 
 /// The length of a job. Five fill a chunk.
 const JOB_BYTES: usize = 700;
-/// A job begins with these bytes, and then has this many digits.
+/// The prefix of every job. The job's number follows it, with a fixed number of digits.
 const JOB_MARK: &[u8] = b"job:";
 const JOB_DIGITS: usize = 8;
 

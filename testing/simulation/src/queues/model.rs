@@ -1,7 +1,8 @@
 //! The reference model of the queues. It shares no code with the store.
 //!
-//! The store decides when a key expires and when a delivery returns. The model accepts either event
-//! from its earliest true time on, and computes all else: the jobs of each key, and their order.
+//! The store decides when a key expires and when a leased job returns to its queue. The model
+//! accepts either event from its earliest true time on, and computes everything else: the jobs of
+//! each key, and their order.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,14 +18,15 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{Draw, millis, secs};
 
-/// A delivery returns after ten seconds, or up to one second earlier along with another.
+/// A lease expires after ten seconds, or up to one second earlier if it is processed together with
+/// another.
 const RETURNS_AFTER: Duration = secs(9);
-/// The latest time at which a forgotten delivery has returned, counted from the end of the faults.
+/// Every abandoned lease must have expired within this time after the faults end.
 pub(crate) const RETURNED_WITHIN: Duration = secs(12);
 /// Producers keep about this many jobs in a queue.
 const WAITING_JOBS: usize = 8;
 const SPARE_KEY_LIFE: Range<Duration> = millis(50)..secs(3);
-/// The share of deliveries whose worker dies, and of settlements that hand the job back.
+/// The share of leases whose worker dies, and the share of the others that are nacked.
 const FORGOTTEN_PERMILLE: u64 = 250;
 const HAND_BACK_PERMILLE: u64 = 200;
 
@@ -53,7 +55,7 @@ struct QueueState {
     spares: [SpareKey; 2],
 }
 
-/// An entry of the log, as far as it concerns one queue.
+/// The effect of one log entry on one queue.
 pub(crate) struct Applied<'a> {
     pub(crate) queue: Queue,
     /// The action that the entry has executed, with its answer.
@@ -129,7 +131,7 @@ impl Queues {
         self.actions[action].0
     }
 
-    /// Whether every delivery was confirmed or has returned.
+    /// Whether every lease has been acked or has expired.
     pub(crate) fn are_deliveries_over(&self) -> bool {
         self.states.iter().all(|state| state.deliveries.is_empty())
     }
@@ -159,7 +161,8 @@ impl Queues {
         let returned: Vec<Delivery> = before.deliveries.extract_if(.., is_gone).collect();
         before.put_back(&returned, applied, engine);
 
-        // The spare keys that are due may have expired before the action, or not.
+        // Spare keys that are due may or may not have expired before the action. Try each
+        // combination.
         let explanation = [&[][..], &[0], &[1], &[0, 1]].into_iter().find_map(|expired| {
             let mut after = before.without_spares(expired, now)?;
             let is_answer_right = action.is_none_or(|((_, action, began), answer)| {
@@ -181,7 +184,7 @@ impl Queues {
         }
     }
 
-    /// Checks the receipt of the newest delivery, and decides whether its worker dies.
+    /// Checks the receipt of the newest lease, and decides whether its worker dies.
     fn note_pop<E>(&mut self, queue: Queue, engine: &mut Engine<E>) {
         let delivery = self.states[queue as usize].deliveries.last_mut().expect("a job was popped");
         delivery.is_forgotten = engine.random.permille(FORGOTTEN_PERMILLE);
@@ -202,7 +205,7 @@ impl QueueState {
         }
     }
 
-    /// Puts the jobs of the `returned` deliveries in front of the waiting ones.
+    /// Puts the jobs of the `returned` leases in front of the waiting ones.
     fn put_back<E>(
         &mut self,
         returned: &[Delivery],
@@ -219,7 +222,8 @@ impl QueueState {
 
         let mut jobs: Vec<Job> = returned.iter().map(|delivery| delivery.job).collect();
         if has_arrived {
-            // They may have returned with several entries of the old group.
+            // The jobs may have returned in several entries of the old group, so accept the
+            // observed order.
             jobs.sort_by_key(|job| observed.waiting.iter().position(|waiting| waiting == job));
         }
         self.waiting.splice(..0, jobs);

@@ -10,13 +10,13 @@ use super::action::{Job, Queue, jobs_in};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Observation {
     pub(super) waiting: Vec<Job>,
-    /// The jobs that are in deliveries.
+    /// The jobs that are leased.
     pub(super) delivered: BTreeSet<Job>,
     pub(super) spares: [Vec<Job>; 2],
 }
 
 impl Observation {
-    /// Reads `queue` in a keyspace that serves its slot. At level 1 there are no queues.
+    /// Reads `queue` in a keyspace that serves its slot. At feature level 1 there are no queues.
     pub(crate) fn of(queue: Queue, keyspace: &Keyspace) -> Self {
         let jobs_at = |key| read_jobs(queue, key, keyspace);
         let records = keyspace.moving_records(queue.slot()..queue.slot() + 1, None);

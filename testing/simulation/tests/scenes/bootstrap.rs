@@ -51,7 +51,8 @@ fn run_for(scene: &mut Scene, duration: Duration) {
     }
 }
 
-/// No peer may name the leader of the latest term before that leader has finished the bootstrap.
+/// Asserts that no peer names the leader of the latest term before that leader has finished the
+/// bootstrap.
 fn assert_named_leaders_accept_writes(scene: &Scene) {
     let term = scene.ids().map(|id| scene.peer(id).current_term()).max().unwrap();
     for id in scene.ids().filter(|&id| scene.peer(id).current_term() == term) {

@@ -2,7 +2,7 @@
 //! leader and in one that is just starting. There is no other fault.
 //!
 //! If two nodes can still talk to each other, they are a majority. Then a write must be committed
-//! within five election time-outs, with at most two elections, whatever the third node hears or
+//! within five election timeouts, with at most two elections, whatever the third node hears or
 //! sends. If no two can, nothing is committed and no leader remains. In either case the cluster
 //! continues once the links are repaired.
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use oarlock_raft::Options;
 use oarlock_simulation::{Scene, SceneConfig};
 
-/// The longest election time-out of the default options.
+/// The longest election timeout of the default options.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// A cluster with a working majority elects a leader and commits within this time.
 pub(crate) const RECOVERS_WITHIN: Duration = ELECTION_TIMEOUT.saturating_mul(5);
 /// How long a message travels in a [`distant_cluster`].
 pub(crate) const ONE_WAY: Duration = Duration::from_millis(25);
 
-/// A cluster on a local network. The seed also chooses the call time-out, and whether a new leader
+/// A cluster on a local network. The seed also chooses the call timeout, and whether a new leader
 /// appends an entry of its own.
 pub(crate) fn local_cluster(seed: u64, size: u64) -> Scene {
     let mut config = SceneConfig::local(size);
@@ -37,7 +37,7 @@ pub(crate) fn distant_cluster(seed: u64, size: u64) -> Scene {
     Scene::new(seed, config)
 }
 
-/// Plays `scene` with `default_count` seeds, or as many as `OARLOCK_SIM_SEEDS` says.
+/// Runs `scene` with `default_count` seeds, or as many as `OARLOCK_SIM_SEEDS` specifies.
 pub(crate) fn for_each_seed(default_count: u64, mut scene: impl FnMut(u64)) {
     let count = std::env::var("OARLOCK_SIM_SEEDS")
         .map_or(default_count, |count| count.parse().expect("OARLOCK_SIM_SEEDS is a number"));

@@ -2,7 +2,7 @@
 //!
 //! Writes arrive one by one, much faster than replies do. Each must be committed little more than
 //! one round trip after it arrived, so none may wait for the reply to another. And the default
-//! time-outs, which were chosen for a local network, must not cause an election.
+//! timeouts, which were chosen for a local network, must not cause an election.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -94,7 +94,7 @@ fn a_stalled_leader_stays_if_no_other_leader_could_commit() {
 #[test]
 fn a_follower_whose_disk_stalls_is_sent_each_entry_once() {
     for_each_seed(SEEDS, |seed| {
-        // The stall is shorter than this cluster's call time-out.
+        // The stall is shorter than this cluster's call timeout.
         let mut scene = distant_cluster(seed, 3);
         scene.run_for(Duration::from_secs(3));
         let (leader, _) = leader_and_term(&scene);

@@ -1,8 +1,8 @@
-//! The administrator changes the members as `oarlock member` does.
+//! The simulated administrator, which makes membership changes as `oarlock member` does.
 //!
-//! It sends a change to any node, and repeats it until it is done or refused. While there are
-//! faults it gives up after some seconds, and usually removes the new members that were still
-//! catching up.
+//! It sends a change to a random node, and retries until the change is completed or refused. During
+//! the fault phase it gives up after a few seconds, and then usually removes the new members that
+//! were still catching up.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -28,30 +28,31 @@ const JOIN_DELAY: Range<Duration> = Duration::ZERO..millis(300);
 const POLL_INTERVAL: Range<Duration> = millis(20)..millis(400);
 /// How long the administrator waits at one node for the change to complete.
 const WAIT_MAX: Duration = secs(2);
-/// The same after healing: longer than a change may take.
+/// The same limit after the faults have ended. It is longer than any change may take.
 const HEALED_WAIT_MAX: Duration = secs(10);
 /// While there are faults, the administrator abandons a change after this time.
 const GIVE_UP_AFTER: Duration = secs(4);
-/// An early change reaches a new leader within one of these times. The first is too short for the
-/// leader to commit anything.
+/// An *early change* is a membership change that reaches a newly elected leader within one of these
+/// times. The first is too short for the leader to have committed anything.
 const EARLY_CHANGE_WITHIN: [Duration; 2] = [micros(500), millis(20)];
-/// The id of early changes, whose sender neither waits nor looks at the answer.
+/// The id of all early changes. Their sender ignores the reply.
 const EARLY_CHANGE_ID: u64 = 0;
 
-/// The share of removals that hit the leader on purpose.
+/// The share of removals that deliberately target the leader.
 const REMOVE_LEADER_PERMILLE: u64 = 300;
-/// The share of time-outs after which the administrator assumes that the leader is down.
+/// The share of timeouts after which the administrator assumes that the leader is down.
 const FORGET_LEADER_PERMILLE: u64 = 300;
 /// The share of abandoned changes whose new members are removed again.
 const WITHDRAW_PERMILLE: u64 = 700;
 /// The share of removed members that the administrator shuts down. The others keep running.
 const SHUT_DOWN_PERMILLE: u64 = 500;
-/// The share of peers that stay down after they stopped as removed. The others are restarted.
+/// The share of removed peers that stay down after they have stopped. The others are restarted.
 const STAY_DOWN_PERMILLE: u64 = 600;
 
 // Choosing changes.
 impl Cluster {
-    /// Begins a random change unless one is pending, and schedules the next turn.
+    /// Begins a random change unless one is pending, and schedules the administrator's next
+    /// wake-up.
     pub(crate) fn on_administrator_wakes(&mut self) {
         let Some(interval_max) = self.config.membership.interval_max else { return };
         if self.engine.healed {
@@ -169,7 +170,7 @@ impl Cluster {
     }
 }
 
-// Pursuing a change.
+// Driving a change to completion.
 impl Cluster {
     fn begin_change(&mut self, change: Change) {
         self.engine.record("ADMIN", &[], format_args!("asks for {change:?}"));
@@ -206,14 +207,15 @@ impl Cluster {
         if self.engine.healed { HEALED_WAIT_MAX } else { WAIT_MAX }
     }
 
-    /// Replaces the administrator's time-out.
+    /// Schedules the administrator's next timeout, and invalidates the previous one.
     fn set_administrator_timeout(&mut self, timeout: Duration) {
         self.administrator.attempt += 1;
         let attempt = self.administrator.attempt;
         self.engine.schedule(timeout, Event::AdministratorTimeout { attempt });
     }
 
-    /// Shortens the long time-out of an administrator that waits. One that polls retries soon anyway.
+    /// Schedules an early retry if the administrator would otherwise wait for its long timeout. A
+    /// polling administrator retries soon anyway.
     fn request_change_soon(&mut self) {
         if self.config.membership.administrator_waits {
             let timeout = self.engine.random.duration(POLL_INTERVAL);
@@ -293,7 +295,7 @@ impl Cluster {
     }
 }
 
-// The nodes' side.
+// Handling of membership changes on the nodes.
 impl Cluster {
     pub(crate) fn on_change_request(&mut self, node: PeerId, change_id: u64, change: &Change) {
         let now = self.engine.now;

@@ -25,7 +25,7 @@ const ATTEMPT_TIMEOUT: Range<Duration> = millis(175)..millis(700);
 const BACKOFF: Range<Duration> = millis(5)..millis(60);
 /// While there are faults, a clerk abandons an operation after this time.
 const GIVE_UP_AFTER: Duration = secs(6);
-/// The share of attempts that ignore a hint about the leader. Retries then go to a random node.
+/// The share of attempts that ignore a hint about the leader. Such a retry goes to a random node.
 const IGNORE_HINT_PERMILLE: u64 = 300;
 /// The share of hints that a clerk follows at once, without a pause.
 const RETRY_AT_ONCE_PERMILLE: u64 = 800;
@@ -33,7 +33,8 @@ const RETRY_AT_ONCE_PERMILLE: u64 = 800;
 const READ_AT_OLDEST_LEADER_PERMILLE: u64 = 400;
 
 impl Cluster {
-    /// A clerk issues a random operation, if it may, and schedules its next turn.
+    /// A clerk issues a random operation, unless it is busy or resting, and schedules its next
+    /// wake-up.
     pub(crate) fn on_clerk_wakes(&mut self, clerk: usize) {
         let longest = self.clerks.think_time_max;
         let think_time = longest / 10..longest + micros(1);
@@ -155,7 +156,7 @@ impl Cluster {
             }
             KvReply::Refused(refused) => self.on_session_refusal(number, &operation, *refused),
             KvReply::TooLarge => unreachable!("no clerk sends a large request"),
-            // The latest attempt will get its own reply or time-out.
+            // The latest attempt will get its own reply or timeout.
             _ if attempt.number != operation.attempt => {}
             KvReply::NotLeader { leader } => self.retry(number, *leader),
             _ => self.retry(number, None),
@@ -167,7 +168,7 @@ impl Cluster {
         if hint.is_some() && self.engine.random.permille(RETRY_AT_ONCE_PERMILLE) {
             return self.attempt(number, hint);
         }
-        // The pause is an attempt that sends nothing and times out early.
+        // The backoff is modelled as an attempt that sends nothing and has a short timeout.
         let operation = self.clerks.open.get_mut(&number).expect("the operation is open");
         operation.attempt += 1;
         let pause = Attempt { operation: number, number: operation.attempt };

@@ -1,8 +1,8 @@
-//! Keys that expire, scripts, and wall clocks that are wrong and jump.
+//! Simulates key expiry and scripts, with wall clocks that are wrong and that jump.
 //!
-//! Each node has the real `NodeClock`. One client takes locks with a time to live, by `SET` or by a
-//! script, and releases some by another script. It submits each request once, to a node that
-//! believes that it leads. `trackers/locks.rs` checks when the locks disappear.
+//! Each node uses the real `NodeClock`. One client acquires locks with a TTL, using `SET` or a
+//! script, and releases some of them with another script. It submits each request once, to a node
+//! that believes that it is the leader. `trackers/locks.rs` checks when the locks disappear.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -25,9 +25,9 @@ const WALL_CLOCK_START: Duration = secs(1_800_000_000);
 const WALL_CLOCK_SKEW: Range<Duration> = Duration::ZERO..secs(2 * 3600);
 /// The share of ticks at which a node's wall clock jumps.
 const CLOCK_JUMP_PERMILLE: u64 = 50;
-/// The share of ticks at which a leader gets a request about a lock.
+/// The share of ticks at which a leader gets a lock request.
 const LOCK_REQUEST_PERMILLE: u64 = 300;
-/// The share of requests about a held lock that release it.
+/// The share of requests for a held lock that release it.
 const RELEASE_PERMILLE: u64 = 200;
 /// The share of locks that a script takes.
 const BY_SCRIPT_PERMILLE: u64 = 500;
@@ -71,8 +71,8 @@ impl Cluster {
         }
     }
 
-    /// A stamp with the node's time. A real node may first wait for a second clock. Here a correct one
-    /// answers at once.
+    /// Returns a timestamp with the node's time. A real node may first have to wait for the clock
+    /// report of another node. Here, a correct report arrives immediately.
     fn make_stamp(&mut self, id: PeerId) -> Stamp {
         let now = self.read_clocks(id);
         let correct = NodeClock::default().report(Now { wall: self.true_unix_time(), ..now });
@@ -136,15 +136,16 @@ impl Cluster {
         self.nodes[to].running().clock.hear(from, report, now);
     }
 
-    /// A leader appends a request about a lock, or else an entry that advances the clock, if due.
+    /// The leader appends either a lock request or, if one is due, an entry that advances the
+    /// clock.
     fn on_leader_tick(&mut self, id: PeerId, now: Now) {
         let stamp = self.make_stamp(id);
         let process = self.nodes[id].running();
         let term = process.peer.current_term();
         let is_tick_due = process.clock.next_tick(term, now) == Some(Duration::ZERO);
 
-        // Only an entry may expire a key. A key that a read alone takes for expired would reappear
-        // under a leader whose clock lags.
+        // Only a log entry may expire a key. If a read treated a key as expired without such an
+        // entry, the key could reappear under a new leader whose clock is behind.
         let store = process.peer.machine();
         let reads = read_all_locks();
         let is_same = store.read_at(&reads, &stamp) == store.read(&reads);

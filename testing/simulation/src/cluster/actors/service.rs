@@ -40,7 +40,7 @@ impl Cluster {
         self.after_step(node);
     }
 
-    /// `node` asks `leader` for a read index, even if it takes another peer for the leader.
+    /// `node` asks `leader` for a read index, even if it believes that another peer is the leader.
     pub(crate) fn on_follower_read_request(
         &mut self,
         node: PeerId,

@@ -1,10 +1,11 @@
-//! An upgrade under faults: an operator replaces builds, and leaders raise the level by the shipped
-//! [`LevelRound`].
+//! Simulates a rolling upgrade under faults. An operator replaces the nodes' builds, and leaders
+//! raise the feature level with the production [`LevelRound`], in which a leader asks every member
+//! for the highest level that it supports (its *offer*).
 //!
-//! An *old build* is this build, except that it offers level 1 or does not answer, never raises the
-//! level, and must get no entry or snapshot of a higher one. The operator keeps the rules of
-//! docs/operate/upgrades.md: no node goes back, and no old node joins, once the level is being
-//! raised.
+//! An *old build* is the current build with these differences: it offers level 1 or does not reply,
+//! it never raises the level, and it must not receive an entry or snapshot of a higher level. The
+//! operator follows the rules in docs/operate/upgrades.md: once the level is being raised, no node
+//! is downgraded and no old node joins.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -22,22 +23,25 @@ use crate::engine::random::{Draw, millis};
 use crate::mutant::ServiceMutant;
 
 const TICK_INTERVAL: Range<Duration> = millis(50)..millis(500);
-/// How long a node is down for its upgrade, and for going back.
+/// How long a node is down for an upgrade, and for a downgrade.
 const UPGRADE_TAKES: Range<Duration> = millis(1)..millis(300);
 const GOING_BACK_TAKES: Range<Duration> = millis(800)..millis(1_500);
 
-/// The share of the operator's visits to a new build that set it back.
+/// The share of the operator's visits to an upgraded node that downgrade it.
 const GO_BACK_PERMILLE: u64 = 400;
-/// The share of ticks at which the operator visits a voter while a learner has the old build.
+/// The share of ticks at which the operator upgrades a voter while a learner still has the old
+/// build.
 const VISIT_BESIDE_LEARNER_PERMILLE: u64 = 700;
-/// The share of questions that an old build answers, as a new one does whose level is held.
+/// The share of level queries to which an old build replies. It then behaves like a new build that
+/// runs with `--hold-level`.
 const HELD_PERMILLE: u64 = 500;
-/// The share of ticks at which a leader submits a probe, and the share of these that are batches.
+/// The share of ticks at which a leader submits a probe (see `trackers/levels.rs`), and the share
+/// of these that are batches.
 const PROBE_PERMILLE: u64 = 300;
 const BATCH_PROBE_PERMILLE: u64 = 50;
 
 impl Cluster {
-    /// The build of a node that is set up now.
+    /// Chooses the build for a node that is added now.
     pub(crate) fn draw_build(&mut self) -> Build {
         let Some(config) = &self.config.upgrade else { return Build::of(Level::HIGHEST) };
         let may_be_old = self.upgrade.raises.is_empty() && !self.engine.healed;
@@ -45,7 +49,8 @@ impl Cluster {
         Build::of(if is_old { Level::ONE } else { Level::HIGHEST })
     }
 
-    /// The operator may visit a node, and each leader submits a probe and begins a round.
+    /// The operator may upgrade or downgrade a node. Each leader may submit a probe, and starts a
+    /// round if it could raise the feature level.
     pub(crate) fn on_upgrade_tick(&mut self) {
         self.engine.schedule_within(TICK_INTERVAL, Event::UpgradeTick);
         if !self.engine.healed {
@@ -69,14 +74,14 @@ impl Cluster {
         self.nodes[id].is_leader() && self.nodes[id].is_responsive(self.engine.now)
     }
 
-    /// The level of a running node's state.
+    /// The feature level of a running node's state.
     pub(super) fn level_at(&self, id: PeerId) -> Level {
         self.peer(id).machine().level()
     }
 
-    /// Sometimes upgrades a node, or sets it back.
+    /// Sometimes upgrades or downgrades a node.
     fn visit_node(&mut self) {
-        // Chance alone seldom makes a learner the last old member.
+        // Random choice would rarely leave a learner as the last member with the old build.
         let members = self.committed_configuration();
         let is_old = |id: &&PeerId| self.nodes[**id].build.level == Level::ONE;
         let has_old_learner = members.learners().iter().any(|id| is_old(&id));
@@ -119,8 +124,9 @@ impl Cluster {
         }
     }
 
-    /// Installs the old build on a node that is about to start, if that is wanted and safe: no
-    /// leader has raised the level, and no round can still count the node's last offer.
+    /// Downgrades a node that is about to start, if the operator asked for that and it is safe. It
+    /// is safe if no leader has raised the feature level, and the node's last offer is too old for
+    /// any round to count it.
     pub(crate) fn go_back_if_wanted(&mut self, id: PeerId) {
         let build = &mut self.nodes[id].build;
         let is_wanted = std::mem::take(&mut build.is_going_back) && !self.engine.healed;

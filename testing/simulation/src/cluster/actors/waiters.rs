@@ -1,8 +1,9 @@
-//! Clients that wait for jobs at every node, from level 2 on and until the faults end.
+//! Simulates clients that block on a job queue at every node, from feature level 2 until the faults
+//! end.
 //!
-//! The shipped listeners of each node's state machine decide when a client probes, pops or sleeps.
-//! This file only carries the attempts to the leader and the replies back, as the front end does.
-//! A client may give up at any moment, even during an attempt.
+//! The production listeners of each node's state machine decide when a client probes (checks for a
+//! job with a read), pops or sleeps. This file only carries those attempts to the leader and the
+//! replies back, as the front end does. A client may give up at any time, even during an attempt.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,11 +24,11 @@ use crate::mutant::ServiceMutant;
 use crate::queues::action::{Action, Queue};
 
 const TICK_INTERVAL: Range<Duration> = millis(5)..millis(60);
-/// The share of ticks at which a client without a pop begins one.
+/// The share of ticks at which an idle client starts a blocking pop.
 const BEGIN_PERMILLE: u64 = 100;
 /// A pop times out within one of these times. The shortest often ends during an attempt.
 const TIMEOUT_WITHIN: [Duration; 3] = [millis(20), millis(200), secs(2)];
-/// The time from a bell to its client's next step.
+/// The delay between a wake-up signal and the client's next step.
 const WAKING_TAKES: Range<Duration> = Duration::ZERO..millis(3);
 
 impl Cluster {
@@ -102,8 +103,8 @@ impl Cluster {
         self.engine.record("WAIT", &[id.0, client as u64, has_taken.into()], text);
     }
 
-    /// Sends `attempt` to the leader that the node knows. An attempt that is lost ends in the
-    /// client's time-out.
+    /// Sends `attempt` to the leader that the node knows, or puts the client to sleep if there is
+    /// no attempt. If the attempt is lost, the client eventually times out.
     fn attempt_or_sleep(&mut self, id: PeerId, client: usize, attempt: Option<Attempt>) {
         let WaitingClient { wait, attempts, .. } = self.client(id, client);
         let wait = wait.as_mut().expect("the client waits");
@@ -197,8 +198,8 @@ impl Cluster {
         self.serve_waiters(id);
     }
 
-    /// Follows each step of a peer or of its waiters: sends the replies to attempts, and lets the
-    /// clients run whose bells have rung.
+    /// Must be called after each step of a peer or its blocked clients. Sends the replies to
+    /// attempts, and schedules the clients that have been woken.
     pub(crate) fn serve_waiters(&mut self, id: PeerId) {
         let Some(queue) = self.config.workload.awaited_queue else { return };
         let replies = std::mem::take(&mut self.outbox.lock().waiter_replies);

@@ -1,7 +1,7 @@
-//! The producers and workers of the job queues, from level 2 on.
+//! The producers and workers of the job queues, from feature level 2 on.
 //!
 //! Each of their requests is submitted once, to a node that believes that it leads. So a pop may be
-//! committed after its node has died, and a confirmation may be lost or come late.
+//! committed after its node has died, and an ack may be lost or delayed.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::queues::model::ActionId;
 const TICK_INTERVAL: Range<Duration> = millis(10)..millis(150);
 
 impl Cluster {
-    /// Each leader gets a request about a queue, until the faults end.
+    /// Submits a queue request to each leader, until the faults end.
     pub(crate) fn on_queue_tick(&mut self) {
         if self.engine.healed {
             return;

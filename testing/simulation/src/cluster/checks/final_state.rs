@@ -22,7 +22,8 @@ impl Cluster {
         self.check_history();
     }
 
-    /// Every live member has a short log, the same state, and the values of the reference model.
+    /// Checks that every live member has a compacted log, the same state, and the values of the
+    /// reference model.
     fn check_final_stores(&mut self) {
         let members: Vec<PeerId> = self.live_members().map(|node| node.id).collect();
         let log_bytes_max = self.config.snapshot_log_bytes;
@@ -55,7 +56,7 @@ impl Cluster {
         }
     }
 
-    /// Every running node whose data was lost or rolled back reports that.
+    /// Checks that every running node whose data was lost or rolled back reports the loss.
     fn check_losses_are_noticed(&mut self) {
         for node in self.nodes.iter().filter(|node| node.disk.lost_state.is_some()) {
             let Some(peer) = node.peer() else { continue };

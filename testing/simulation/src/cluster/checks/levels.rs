@@ -1,4 +1,5 @@
-//! The checks that no node gets anything above the level that its build knows: invariant 47.
+//! Checks that no node receives anything above the feature level that its build supports (invariant
+//! 47).
 
 use oarlock_kvserver::{Batch, Level};
 use oarlock_raft::{Index, PeerId};
@@ -8,7 +9,7 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 
 impl Cluster {
-    /// A node applies a batch only if its build knows batches.
+    /// Checks that a node applies a batch only if its build supports batches.
     pub(crate) fn check_batch_is_known(&mut self, id: PeerId, index: Index) {
         self.engine.count(Counter::Batches);
         let known = self.nodes[id].build.level;
@@ -17,7 +18,8 @@ impl Cluster {
         });
     }
 
-    /// An old build holds no entry that raises the level, and no state of a higher level.
+    /// Checks that an old build holds no entry that raises the feature level, and no state of a
+    /// higher level.
     pub(crate) fn check_level_is_known(&mut self, id: PeerId) {
         let known = self.nodes[id].build.level;
         if known == Level::HIGHEST {

@@ -6,7 +6,7 @@ use crate::cluster::world::Cluster;
 use crate::engine::invariant::Invariant;
 
 impl Cluster {
-    /// `node` reports that `change` is done and has led to `configuration`.
+    /// Checks the report of `node` that `change` has completed and resulted in `configuration`.
     pub(crate) fn check_change_done(
         &mut self,
         node: PeerId,
@@ -24,7 +24,7 @@ impl Cluster {
         self.administrator.confirmed_retired.extend(configuration.retired());
     }
 
-    /// A node has refused `change` for good. The reason that it gives must be true.
+    /// Checks that the reason for which a node permanently refused `change` is true.
     pub(crate) fn check_change_refused(&mut self, change: &Change, error: &ChangeError) {
         let is_justified = match error {
             ChangeError::Retired { id } => {

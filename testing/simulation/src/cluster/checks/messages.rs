@@ -53,7 +53,7 @@ impl BeforeReply {
 }
 
 impl Cluster {
-    /// The sender's term, and a candidate's own vote, must be on its disk.
+    /// Checks that the sender's term, and a candidate's own vote, are on its disk.
     pub(crate) fn check_request_sent(&mut self, from: PeerId, to: PeerId, request: &Request) {
         self.engine.count(Counter::Messages);
         let on_disk = self.nodes[from].disk.witness.lock().acknowledged.hard_state;
@@ -109,8 +109,9 @@ impl Cluster {
             });
         }
 
-        // A new term, a new role, the end of the rollback check or an expired timer explains a new
-        // deadline by itself. After a pause, the last two can fall into the step of a request.
+        // A new term, a new role, the end of the rollback check or an expired timer each justify a
+        // new deadline, whatever the request was. After a process pause, the last two can happen in
+        // the same step as the request.
         let is_unchanged = peer.current_term() == before.term
             && peer.role() == before.role
             && peer.is_checking_rollback() == before.is_checking_rollback;
@@ -127,7 +128,7 @@ impl Cluster {
         was_reset && is_vote
     }
 
-    /// Every term, vote and entry that a reply confirms must be on the sender's disk.
+    /// Checks that every term, vote and entry that a reply confirms is on the sender's disk.
     pub(crate) fn check_reply_sent(&mut self, incoming: &IncomingCall, reply: &Reply) {
         let id = incoming.call.callee;
         let request = &incoming.call.request;
@@ -268,7 +269,7 @@ impl Cluster {
     }
 
     fn check_probe_count(&mut self, leader: PeerId, follower: PeerId, count: usize, last: EntryId) {
-        /// Allows for lost and reordered messages.
+        /// The number of additional probes that are allowed because of lost and reordered messages.
         const SPARE_PROBES: usize = 4;
 
         let terms_in_log = |id: PeerId| {

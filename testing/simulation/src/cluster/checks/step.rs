@@ -19,9 +19,10 @@ use crate::engine::invariant::Invariant;
 use crate::engine::random::{Draw, millis, secs};
 
 /// A leader that hears from no majority for this long must have stepped down. It is twice the
-/// longest election time-out.
+/// longest election timeout.
 const SILENCE_MAX: Duration = secs(1);
-/// A fault that follows a new configuration comes within one of these times.
+/// A fault that is aimed at a membership change occurs within one of these times after the new
+/// configuration is appended.
 const FAULT_AFTER_CHANGE_WITHIN: [Duration; 2] = [Duration::ZERO, millis(4)];
 
 impl Cluster {
@@ -93,7 +94,7 @@ impl Cluster {
         });
     }
 
-    /// A leader has advanced its commit index, by the configuration that it had before the step.
+    /// Checks a leader's new commit index against the configuration that it had before the step.
     fn check_leader_commit(&mut self, id: PeerId) {
         let process = self.nodes[id].process.as_ref().expect("the leader is running");
         let Process { peer, last_step, .. } = process;
@@ -216,14 +217,15 @@ impl Cluster {
         });
     }
 
-    /// A peer uses a new configuration. If the peer leads, a fault may hit it now.
+    /// Called when a peer switches to a new configuration. If the peer is the leader, this may
+    /// schedule a fault for it.
     fn on_new_configuration(&mut self, id: PeerId) {
         let Process { peer, leader_record, .. } = self.nodes[id].running();
         let configuration = peer.configuration();
         self.engine.record("CONF", &[id.0], format_args!("S{id} {configuration}"));
         let Some(LeaderRecord { last_heard, .. }) = leader_record else { return };
 
-        // The silence of a new member counts from now.
+        // Treat a new member as if it had just replied.
         let members = configuration.members();
         last_heard.retain(|member, _| members.contains(member));
         for member in members {

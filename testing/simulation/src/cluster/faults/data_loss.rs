@@ -22,11 +22,12 @@ use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::millis;
 
-/// After a rollback, faults are suspended for this long, so that the node can hear of its loss.
+/// After a rollback, faults are suspended for this long, so that the node can learn that it has
+/// lost data.
 const CALM_AFTER_ROLLBACK: Duration = millis(1_500);
 
 impl Cluster {
-    /// Kills `victim` and deletes its data directory, if the cluster can bear that.
+    /// Kills `victim` and deletes its data directory, if the cluster can tolerate that.
     pub(super) fn lose_directory(&mut self, victim: PeerId) {
         if !self.can_bear_loss_of(victim) {
             return;
@@ -37,7 +38,7 @@ impl Cluster {
         self.engine.record("LOST", &[victim.0], format_args!("S{victim} has lost its directory"));
     }
 
-    /// Restarts `victim` from its backup, if the cluster can bear and notice that.
+    /// Restarts `victim` from its backup, if the cluster can tolerate and detect the rollback.
     pub(super) fn roll_back_directory(&mut self, victim: PeerId) {
         let node = &self.nodes[victim];
         let Some(backup) = &node.disk.backup else { return };
@@ -45,7 +46,7 @@ impl Cluster {
             return;
         }
         let fs = backup.after_kill();
-        // A backup that was taken after a crash during recovery need not open.
+        // A backup that was taken after a crash during recovery may fail to open.
         let Ok(mut persister) = node.open(&fs, self.config.disk.segment_bytes) else { return };
         let old_state = DurableState::of(&persister.load());
         drop(persister);
@@ -70,7 +71,7 @@ impl Cluster {
         self.engine.schedule(millis(1), Event::Start(victim));
     }
 
-    /// Before about every second start, checks that the node refuses the next node's directory.
+    /// Before about half of all starts, checks that the node refuses the next node's directory.
     pub(super) fn try_foreign_directory(&mut self, id: PeerId) {
         let node = &self.nodes[id];
         let Some(neighbour) = self.nodes.iter().find(|other| other.id > id) else { return };
@@ -88,8 +89,8 @@ impl Cluster {
         });
     }
 
-    /// Gives a stopped node the file system `fs`, which holds `state`. The checks no longer hold
-    /// the node to its earlier messages.
+    /// Gives a stopped node the file system `fs`, which holds `state`. The checks no longer require
+    /// the node to be consistent with the messages that it sent earlier.
     pub(crate) fn replace_directory(&mut self, id: PeerId, fs: SimFs, state: DurableState) {
         let fs = self.with_mutant(fs);
         self.terms.forget_votes_of(id);
@@ -114,7 +115,7 @@ impl Cluster {
         };
         let intact_voters = configuration.voters().iter().filter(|&&id| keeps_data(id)).count();
 
-        // Without an entry of each new leader, Raft does not track storage ids.
+        // Raft tracks storage ids only if each new leader appends an entry.
         self.config.raft.no_op_on_election
             && self.config.membership.interval_max.is_none()
             && self.config.faults.dead_disks_max == 0
@@ -128,7 +129,8 @@ impl Cluster {
         node.peer().filter(|_| node.is_responsive(self.engine.now))
     }
 
-    /// Whether the leader of the term of `victim` has heard that `victim` has more than `backup`.
+    /// Whether the leader of the current term of `victim` knows that `victim` has a later term or a
+    /// longer log than `backup`.
     fn leader_remembers_more(&self, victim: PeerId, backup: &DurableState) -> bool {
         let Some(term) = self.nodes[victim].peer().map(Peer::current_term) else { return false };
         self.nodes.iter().filter_map(|node| self.responsive_peer(node)).any(|leader| {

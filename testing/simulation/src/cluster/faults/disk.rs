@@ -1,4 +1,5 @@
-//! Disks and crashes: how long a write takes, what a crash leaves of it, and the restart from that.
+//! Simulates disks and crashes: the duration of writes, which data survives a crash, and the
+//! restart afterwards.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ const WRITE_MIN: Duration = micros(50);
 const STALL_MIN: Duration = millis(1);
 const HEALED_WRITE: Range<Duration> = micros(100)..micros(1_500);
 const FAST_SNAPSHOT: Range<Duration> = Duration::ZERO..micros(1_500);
-/// As long as a large state takes. Meanwhile the log grows, or a leader's snapshot replaces it.
+/// The duration of a snapshot of a large state. Meanwhile the log grows, or a leader's snapshot
+/// supersedes this one.
 const SLOW_SNAPSHOT: Range<Duration> = Duration::ZERO..secs(2);
 const RESTART_DELAY: Range<Duration> = millis(1)..secs(4);
 /// A planned crash comes within this many disk operations.
@@ -85,7 +87,8 @@ impl Cluster {
         self.after_step(id);
     }
 
-    /// A write of the log has failed: by a planned crash, or by an error that stops the peer.
+    /// Handles a failed log write. The cause is either a planned crash, or a disk error that stops
+    /// the peer.
     fn on_disk_error(&mut self, id: PeerId, error: &StorageError) {
         if self.nodes[id].disk.is_crash_planned {
             self.engine.count(Counter::TornWrites);
@@ -124,7 +127,7 @@ impl Cluster {
         operations
     }
 
-    /// Stops a node now, unless it is down. Writes in progress are carried out in part.
+    /// Stops a node now, unless it is down. Writes in progress may be partially completed.
     pub(crate) fn crash(&mut self, id: PeerId, kind: CrashKind) {
         let Some(mut process) = self.nodes[id].process.take() else { return };
         if process.peer.is_writing_log() {
@@ -140,7 +143,7 @@ impl Cluster {
         self.after_stop(id, kind);
     }
 
-    /// Leaves on the disk what survives the stop, and schedules the restart.
+    /// Reduces the disk to the data that survives the stop, and schedules the restart.
     fn after_stop(&mut self, id: PeerId, kind: CrashKind) {
         *self.outbox.lock() = Outbox::default();
         self.engine.count(Counter::Crashes);

@@ -23,12 +23,12 @@ const PAUSE_DURATION: Range<Duration> = millis(10)..millis(2_500);
 const DISK_FULL_DURATION: Range<Duration> = millis(100)..secs(6);
 /// How long a leader tries to transfer its leadership.
 const TRANSFER_TIMEOUT: Range<Duration> = millis(1)..millis(500);
-/// The most free space on a disk that is about to be full.
+/// The maximum free space that the disk-full fault leaves.
 const FREE_BYTES_MAX: usize = 40_000;
 /// A planned disk error comes within this many operations.
 const ERROR_WITHIN_OPERATIONS: u64 = 30;
 
-/// The share of faults that hit a leader on purpose.
+/// The share of faults that deliberately target a leader.
 const HIT_LEADER_PERMILLE: u64 = 400;
 /// The share of faults that also close connections of their victim, and the share of the other
 /// nodes whose connection closes then.
@@ -36,7 +36,7 @@ const HANG_UP_PERMILLE: u64 = 100;
 const HANG_UP_PER_NODE_PERMILLE: u64 = 700;
 /// The share of pairs of nodes that a partial partition disconnects.
 const CUT_PAIR_PERMILLE: u64 = 400;
-/// The share of disk errors that are permanent, as long as a disk may die.
+/// The share of disk errors that are permanent, while another permanent failure is allowed.
 const DISK_DIES_PERMILLE: u64 = 300;
 /// The share of temporary disk faults that are errors. The others are short writes.
 const ERROR_PERMILLE: u64 = 800;
@@ -198,7 +198,8 @@ impl Cluster {
     /// The disk of `victim` dies, or fails in one of its next operations.
     fn fail_disk(&mut self, victim: PeerId) {
         let dead_disks = self.nodes.iter().filter(|node| node.disk.is_dead).count();
-        // Until the bootstrap is complete, the cluster needs all voters of its first leader.
+        // Until the bootstrap is complete, the cluster needs every node that voted for its first
+        // leader.
         let can_spare_a_voter =
             !self.config.raft.no_op_on_election || is_bootstrapped(self.committed_configuration());
         let may_die = dead_disks < self.config.faults.dead_disks_max && can_spare_a_voter;
@@ -230,7 +231,7 @@ impl Cluster {
         }
     }
 
-    /// Ends all faults for good, and starts the nodes that are down.
+    /// Ends all faults permanently, and starts the nodes that are down.
     pub(crate) fn heal(&mut self) {
         self.engine.healed = true;
         self.engine.network.reconnect_all();
@@ -245,8 +246,8 @@ impl Cluster {
             let node = &mut self.nodes[id];
             node.disk.clear_faults();
             if node.resumes_at(self.engine.now).is_some() {
-                // The events that were postponed to the end of the pause stay there, the timer
-                // among them. So the process needs a new timer.
+                // Events that were postponed until the end of the pause, including the timer, are
+                // still scheduled for that time. The process therefore needs a new timer.
                 node.running().paused_until = None;
                 node.running().timer = None;
                 self.set_timer(id);

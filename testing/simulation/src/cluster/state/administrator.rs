@@ -21,7 +21,7 @@ pub(crate) struct Administrator {
     pub(crate) pending: Option<PendingChange>,
     /// Identifies the latest change; the first is 1.
     pub(crate) change_id: u64,
-    /// Identifies the latest request, so that the time-outs of earlier ones are ignored.
+    /// Identifies the latest request, so that the timeouts of earlier ones are ignored.
     pub(crate) attempt: u64,
     /// The node that was last named as the leader.
     pub(crate) leader_hint: Option<PeerId>,

@@ -25,7 +25,7 @@ pub(crate) struct Clerk {
     next_seq: u64,
     /// The sequence numbers of the session's open operations.
     pub(crate) open_seqs: BTreeSet<u64>,
-    /// The node that the clerk takes for the leader.
+    /// The node that the clerk believes to be the leader.
     pub(crate) leader_guess: PeerId,
 }
 

@@ -46,7 +46,8 @@ pub(crate) struct LastStep {
 /// The process that runs on a node.
 pub(crate) struct Process {
     pub(crate) peer: Peer<Store>,
-    /// The requests that wait for the peer's reply, by the numbers that the peer was given.
+    /// The requests that wait for the peer's reply, keyed by the `reply_to` number that the peer
+    /// was given.
     pub(crate) incoming: BTreeMap<u64, IncomingCall>,
     pub(crate) next_incoming: u64,
     /// When the earliest scheduled timer event is due.
@@ -91,7 +92,7 @@ pub(crate) struct Disk {
     pub(crate) fs: SimFs,
     /// Shared with the persister of the running process.
     pub(crate) witness: Arc<Mutex<DiskWitness>>,
-    /// Whether the disk has failed for good.
+    /// Whether the disk has failed permanently.
     pub(crate) is_dead: bool,
     /// Whether the machine will crash during one of the next operations.
     pub(crate) is_crash_planned: bool,
@@ -104,7 +105,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Cancels planned crashes and errors, and makes room.
+    /// Cancels planned crashes and errors, and removes the capacity limit.
     pub(crate) fn clear_faults(&mut self) {
         self.is_crash_planned = false;
         self.fs.plan_nothing();

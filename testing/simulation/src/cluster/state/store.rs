@@ -18,7 +18,7 @@ use crate::queues::observation::has_jobs;
 
 /// The peers' whole states are compared at every index that is a multiple of this.
 const STATE_COMPARED_EVERY: Index = 8;
-/// One snapshot in so many is written by the applier itself, as small states are.
+/// One snapshot in this many is written by the applier itself, as it does for small states.
 const INLINE_SNAPSHOT_EVERY: u64 = 3;
 
 /// A command that a peer has applied.
@@ -41,9 +41,9 @@ pub(crate) enum StoreEvent {
     Applied(AppliedCommand),
     /// The state was replaced by a snapshot.
     Restored,
-    /// A snapshot of this state machine has become the current one.
+    /// A snapshot of this state machine has become the peer's current snapshot.
     Published {
-        /// Whether it reuses parts of the previous snapshot.
+        /// Whether it reuses files of the previous snapshot.
         is_incremental: bool,
     },
 }
@@ -69,8 +69,8 @@ impl Store {
         if level > Level::ONE {
             machine.apply_at(0, Request::raise_level(level)).expect("a raise is not refused");
         }
-        // Only large states reuse parts of their previous snapshot. These small ones do it too,
-        // and keep an arbitrary number of parts.
+        // In production, only large states reuse files of their previous snapshot. Force these
+        // small states to do so too, and keep an arbitrary number of the files.
         machine.set_keep(|parts, new, whole| (new ^ whole) as usize % (parts.len() + 1));
         Self {
             machine,
@@ -83,7 +83,8 @@ impl Store {
         }
     }
 
-    /// Records that the store belongs to a node that has run before, and now knows `level`.
+    /// Records that the store belongs to a node that has run before, and now supports feature level
+    /// `level`.
     pub(crate) fn note_restart(&mut self, level: Level) {
         self.is_restarted = true;
         if self.mutant == Some(ServiceMutant::ReplaysByHighestLevel) && level > Level::ONE {
@@ -120,7 +121,7 @@ impl Store {
         add_bytes(0, &self.machine.to_bytes())
     }
 
-    /// Imitates the mutants that forget sessions, by giving the request another client id.
+    /// Implements the mutants that forget sessions, by giving the request another client id.
     fn mutate(&self, id: EntryId, mut request: Request) -> Request {
         let salt = match self.mutant {
             // Every entry is from a new client.
@@ -149,7 +150,8 @@ impl StateMachine for Store {
 
     fn apply(&mut self, id: EntryId, request: Request) -> Outcome {
         let mut outcome = self.machine.apply_at(id.index, self.mutate(id, request.clone()));
-        // No state can go down a level. So the mutant takes its answers from a new one, at level 1.
+        // The feature level of a state cannot be lowered. So the mutant takes its results from a
+        // new state, which is at level 1.
         let has_lost_level =
             self.mutant == Some(ServiceMutant::SnapshotWithoutLevel) && self.restores > 0;
         if has_lost_level && request.client == PROBE_CLIENT && outcome.is_ok() {

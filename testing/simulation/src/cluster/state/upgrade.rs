@@ -1,4 +1,5 @@
-//! The builds that the nodes run during an upgrade, and the leaders' attempts to raise the level.
+//! The builds that the nodes run during an upgrade, and the leaders' attempts to raise the feature
+//! level.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -11,9 +12,9 @@ use crate::cluster::event::RoundId;
 /// The build of one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Build {
-    /// The highest level that the build knows.
+    /// The highest feature level that the build supports.
     pub(crate) level: Level,
-    /// Whether the operator wants the old build back at the next start.
+    /// Whether the operator wants to downgrade the node at its next start.
     pub(crate) is_going_back: bool,
     /// When the node last offered a level above 1 to a leader.
     pub(crate) offered_at: Option<Instant>,
@@ -30,7 +31,8 @@ impl Build {
 pub(crate) struct Upgrade {
     /// The latest round of each node that has led.
     pub(crate) rounds: BTreeMap<PeerId, (RoundId, LevelRound)>,
-    /// Every entry that raises the level, committed or not. The first one closes the way back.
+    /// Every entry that raises the level, committed or not. After the first one, no node may be
+    /// downgraded.
     pub(crate) raises: Vec<EntryId>,
     /// The number of requests whose answers depend on the level.
     pub(crate) probe_count: u64,

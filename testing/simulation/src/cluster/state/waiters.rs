@@ -1,4 +1,5 @@
-//! The clients of one process that wait for jobs. Each holds a shipped [`Waiter`] while it waits.
+//! The clients of one process that block on a job queue. Each holds a production [`Waiter`] while
+//! it waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,16 +41,16 @@ pub(crate) struct Wait {
     pub(crate) stage: Stage,
     pub(crate) deadline: Instant,
     pub(crate) has_slept: bool,
-    /// Whether anything has told this pop that there may be a job.
+    /// Whether this pop has seen any evidence that there may be a job.
     pub(crate) has_sign_of_job: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// An attempt is under way.
+    /// An attempt is in progress.
     Asking,
     Asleep,
-    /// The bell has rung, and the client has yet to run.
+    /// The client has been woken, but has not run yet.
     Woken,
 }
 
@@ -57,7 +58,7 @@ pub(crate) enum Stage {
 pub(crate) struct Bell(AtomicBool);
 
 impl Bell {
-    /// Whether the bell has rung since the last call.
+    /// Returns whether a wake-up was signalled since the last call, and clears the signal.
     pub(crate) fn take_ring(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }

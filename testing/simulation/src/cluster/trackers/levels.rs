@@ -1,12 +1,13 @@
-//! Requests whose answers depend on the level, and the answers that they must get.
+//! Requests whose results depend on the feature level (*probes*), and their expected results.
 
 use oarlock_kvserver::{Answer, Batch, ClientId, Level, Op, OpError, Request};
 
-/// The client of these requests, the *probes*. Each is submitted once.
+/// The client that sends the probes. Each probe is submitted once.
 pub(crate) const PROBE_CLIENT: ClientId = ClientId { born: 0, nonce: 2 };
 
-/// Returns 1 at level 1 and 2 above, and leaves a trace of that in the state: from level 2 on, the
-/// error for an unknown command names that command.
+/// A script that returns 1 at level 1 and 2 at higher levels, and also stores the difference in the
+/// state. It relies on the error for an unknown command, which includes the command's name from
+/// level 2 on.
 const TELL_LEVEL: &str = "local said = redis.pcall('nosuchcommand').err \
                           redis.call('SET', 'said', said) \
                           return string.find(said, 'nosuchcommand') and 2 or 1";
@@ -19,7 +20,8 @@ pub(crate) fn plain_probe(seq: u64) -> Request {
     Request { client: PROBE_CLIENT, seq, acked_below: seq, ops: vec![eval(TELL_LEVEL)] }
 }
 
-/// A batch of two clients. The first is postponed without effect, and the second is executed.
+/// A batch with the commands of two clients. The first client's commands are too slow, and are
+/// postponed without effect. The second client's commands are executed.
 pub(crate) fn batch_probe(seq: u64) -> Request {
     let mut batch = Batch::default();
     batch.push(2, false);

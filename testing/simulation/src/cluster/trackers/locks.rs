@@ -1,4 +1,4 @@
-//! Locks with a time to live, judged by the simulation's true time: invariant 44.
+//! Checks the expiry of locks with a TTL against the simulation's true time (invariant 44).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ pub(crate) const LOCK_CLIENT: ClientId = ClientId { born: 0, nonce: 1 };
 pub(crate) const LOCK_KEYS: [&str; 2] = ["lock0", "lock1"];
 /// The longest time to live of a lock.
 pub(crate) const TTL_MAX: Duration = Duration::from_secs(2);
-/// Covers the rounding of stamps to microseconds.
+/// Covers the rounding of timestamps to microseconds.
 const ROUNDING: Duration = Duration::from_millis(1);
 
 pub(crate) fn read_all_locks() -> [Op; LOCK_KEYS.len()] {
@@ -50,9 +50,10 @@ pub(crate) struct LockTracker {
     releases: BTreeMap<u64, u64>,
     /// The locks after each applied command.
     states: BTreeMap<Index, LockState>,
-    /// For each node, how far its wall clock has been ahead at most.
+    /// For each node, the maximum amount by which its wall clock has been ahead.
     highest_skews: BTreeMap<PeerId, Duration>,
-    /// The same for the leaders that had no other member, and so no other clock.
+    /// The same maximum for leaders that were the only member, and so had no other clock to compare
+    /// with.
     highest_lone_skew: Duration,
     pub(crate) expired_count: u64,
     pub(crate) released_count: u64,
@@ -80,8 +81,9 @@ impl LockTracker {
         self.highest_lone_skew = skew.max(self.highest_lone_skew);
     }
 
-    /// Checks that the Unix time of `state` is no further ahead of `true_time` than two wall clocks
-    /// have been. A key with an absolute expiry would go early by the difference.
+    /// Checks that the replicated Unix time in `state` is ahead of `true_time` by no more than at
+    /// least two wall clocks have been. Any such lead makes keys with an absolute expiry time
+    /// expire early.
     pub(crate) fn check_unix_time(
         &self,
         state: LockState,

@@ -42,7 +42,8 @@ impl LogMirror {
         self.at(index).map(|entry| entry.id)
     }
 
-    /// Follows the peer to a new snapshot. One that the log does not contain replaces the log.
+    /// Updates the copy for a new snapshot. If the log does not contain the snapshot's last entry,
+    /// the snapshot replaces the whole log.
     fn set_base(&mut self, base: EntryId) {
         if base != self.base && self.id_at(base.index) != Some(base) {
             self.entries.clear();

@@ -123,8 +123,8 @@ impl Oracle {
                 },
             );
         }
-        // The lock tracker checks the clock's ticks, which have no number, and the locks. The queues
-        // have a tracker, too.
+        // Skip clock ticks, which have no sequence number, and lock requests: the lock tracker
+        // checks both. Queue requests have their own tracker too.
         if *seq == 0 || *client == LOCK_CLIENT || *client == QUEUE_CLIENT {
             return;
         }

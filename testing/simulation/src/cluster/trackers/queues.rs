@@ -9,7 +9,8 @@ use crate::queues::action::Queue;
 use crate::queues::model::{Applied, Queues};
 use crate::queues::observation::Observation;
 
-/// The client that works on the queues. A request's number is one more than its action's id.
+/// The client that works on the queues. A request's sequence number is one more than its action's
+/// id.
 pub(crate) const QUEUE_CLIENT: ClientId = ClientId { born: 0, nonce: 3 };
 
 /// The queues of a state machine, and the result of a check of its chunks.

@@ -1,4 +1,4 @@
-//! The leaders, votes and election time-outs of a whole run: invariants 1, 8, 26 and 39.
+//! The leaders, votes and election timeouts of a whole run: invariants 1, 8, 26 and 39.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use oarlock_raft::{Configuration, PeerId, Term};
 use super::majority::has_majority;
 use crate::engine::invariant::{Checks, Invariant};
 
-/// This many election time-outs in a row are not equal by chance.
+/// It is practically impossible for this many consecutive election timeouts to be equal by chance.
 const TIMEOUTS_COMPARED: usize = 8;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct TermTracker {
     votes: BTreeMap<(PeerId, Term), PeerId>,
     /// Voter, term and candidate of the votes that were on a directory that was lost afterwards.
     forgotten_votes: BTreeSet<(PeerId, Term, PeerId)>,
-    /// The election time-outs with which the latest processes started.
+    /// The election timeouts with which the latest processes started.
     recent_timeouts: VecDeque<Duration>,
 }
 
@@ -62,7 +62,8 @@ impl TermTracker {
         });
     }
 
-    /// `voter` has lost its data. It may vote again, and its old votes still count for elections.
+    /// Records that `voter` has lost its data. It may vote again, and its old votes still count for
+    /// elections.
     pub(crate) fn forget_votes_of(&mut self, voter: PeerId) {
         self.votes.retain(|&(peer, term), &mut candidate| {
             if peer == voter {

@@ -1,4 +1,5 @@
-//! Makes backups while the [chain](super::chain) is written. A backup must have the beginning of the chain.
+//! Makes backups while the [chain](super::chain) is written. A backup must contain a prefix of the
+//! chain.
 
 use std::{fs, thread};
 
@@ -34,7 +35,8 @@ fn back_up(world: &World, number: u64, chain: &Chain) {
     let links = chain.links_in(&destination);
     fs::remove_dir_all(&destination).expect("the backup was just read");
 
-    // Faults may keep the maker from finding one moment, and it then says so. But no node here is old.
+    // Faults may prevent a consistent cut across the groups, and the backup then reports that.
+    // `OlderNodes` is not a valid reason here, because all nodes run the current build.
     let is_of_one_moment = matches!(no_cut, None | Some(NoCut::OlderNodes));
     let newest = links.last().copied().filter(|_| is_of_one_moment).unwrap_or(0);
     let missing = (1..=acknowledged.max(newest)).find(|link| !links.contains(link));

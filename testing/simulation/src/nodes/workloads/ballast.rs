@@ -9,7 +9,8 @@ use crate::nodes::world::{Fault, World};
 
 const VALUE_BYTES: usize = 24 << 10;
 
-/// How much is written at the beginning of such a fault: more than all segments that a node has ready.
+/// How much is written at the beginning of such a fault: more than all segments that a node has
+/// preallocated.
 const BURST_BYTES: usize = 1 << 20;
 
 pub(super) fn run(world: &'static World) {
@@ -30,7 +31,8 @@ pub(super) fn run(world: &'static World) {
             continue;
         }
 
-        // A message is an entry of one group and of no state, so no snapshot or move has to carry it.
+        // A pub/sub message is a log entry in one group, but is not part of any state. So no
+        // snapshot or slot migration has to carry it.
         if world.permille(500) {
             client.ask_words(&["PUBLISH", "{a}ballast", &value]);
         } else {

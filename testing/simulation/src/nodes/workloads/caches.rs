@@ -1,6 +1,7 @@
-//! Increments a few keys at any node, and caches them at every node with `CLIENT TRACKING`.
+//! Increments a few keys at random nodes, and caches them at every node with `CLIENT TRACKING`.
 //!
-//! A key's value is its version, so a cached value is stale once a higher one was answered.
+//! A key's value is its version, so a cached value is stale once a higher one has been
+//! acknowledged. A *tracker* is a connection with `CLIENT TRACKING` and its cache.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -17,7 +18,8 @@ use crate::nodes::client::{Client, Clients, Outcome, TAGS, text_of};
 use crate::nodes::excuse::Excuse;
 use crate::nodes::world::{Fault, Phase, World, name_of};
 
-/// A tracker is told of a change this long after the reply to its write, also at a node that is cut off.
+/// A tracker must be told of a change within this time after the write was acknowledged, even at a
+/// node that is cut off.
 const DELAY_MAX: Duration = secs(6);
 
 /// Of two packets that a node sends together on two connections, one arrives at most this much later.
@@ -25,7 +27,7 @@ const SKEW_MAX: Duration = millis(1);
 
 struct Caches {
     world: &'static World,
-    /// For each key, when each of its versions was answered.
+    /// For each key, when each of its versions was acknowledged.
     versions: Mutex<BTreeMap<String, BTreeMap<u64, Duration>>>,
 }
 
@@ -61,7 +63,7 @@ impl Caches {
         }
     }
 
-    /// Returns whether the write was answered.
+    /// Returns whether the write was acknowledged.
     fn increment(&self, client: &mut Client, key: &str) -> bool {
         let Outcome::Done(reply) = client.ask(&format!("INCR {key}")) else { return false };
         let version = reply.count().expect("INCR replies with a number");
@@ -85,7 +87,7 @@ impl Caches {
         }
     }
 
-    /// A later version of `key` than `version` that was answered before `time`.
+    /// Finds a version of `key` that is newer than `version` and was acknowledged before `time`.
     fn newer_version(&self, key: &str, version: u64, time: Duration) -> Option<(u64, Duration)> {
         let versions = self.versions.lock();
         let mut later = versions.get(key)?.range(version + 1..);
@@ -146,7 +148,8 @@ impl Tracker<'_> {
         }
         self.listen_for(SKEW_MAX);
 
-        // A slow disk holds up no event loop. While a slot moves, its invalidations may come a moment later.
+        // A slow disk does not delay the event loops. During a slot migration, invalidations may
+        // arrive slightly later.
         let node = self.client.node;
         let mut faults = world.faults_during(sent_at..elapsed()).into_iter();
         let is_held_up = faults.any(|it| it.delays(node) && it != Fault::SlowDisk(node));
@@ -178,7 +181,7 @@ impl Tracker<'_> {
         })
     }
 
-    /// The cache must have no value that was overwritten before `time`.
+    /// Checks that the cache holds no value that was overwritten before `time`.
     fn check_cache(&self, excuse: Option<Excuse>, time: Duration, occasion: &str) {
         for (key, &version) in &self.cached {
             let newer = self.caches.newer_version(key, version, time);
@@ -196,7 +199,7 @@ impl Tracker<'_> {
         }
     }
 
-    /// Sends a command, and takes the invalidations that come before its reply.
+    /// Sends a command, and processes the invalidations that arrive before its reply.
     fn ask(&mut self, text: &str) -> Option<Reply> {
         let mut outcome = self.client.ask(text);
         while self.take_invalidation(&outcome) {
@@ -205,7 +208,7 @@ impl Tracker<'_> {
         if let Outcome::Done(reply) = outcome { Some(reply) } else { None }
     }
 
-    /// Takes the invalidations that come within `time`.
+    /// Processes the invalidations that arrive within `time`.
     fn listen_for(&mut self, time: Duration) {
         let end = elapsed() + time;
         while self.client.is_connected() && self.client.has_input_until(end) {
@@ -215,7 +218,8 @@ impl Tracker<'_> {
         }
     }
 
-    /// Returns whether `outcome` is an invalidation. The end of the connection empties the cache too.
+    /// Applies `outcome` to the cache if it is an invalidation, and returns whether it was. A
+    /// closed connection also empties the cache.
     fn take_invalidation(&mut self, outcome: &Outcome) -> bool {
         if !self.client.is_connected() {
             self.cached.clear();
@@ -223,7 +227,8 @@ impl Tracker<'_> {
         let Outcome::Done(reply) = outcome else { return false };
         let Some(keys) = reply.field("invalidate") else { return false };
 
-        // No client of a run flushes, and no tracker sends a script.
+        // A null invalidation needs a flush or a script from the tracker, and neither happens in a
+        // run.
         let world = self.caches.world;
         let has_names = *keys != Reply::Null;
         world.require(Invariant::InvalidationsHaveNames, has_names || self.is_broadcast, || {

@@ -1,5 +1,6 @@
-//! A chain of keys through all groups, each written after the reply to the one before. So the store of any one
-//! moment has the beginning of the chain, without a gap.
+//! A chain of keys (*links*) that spans all groups. Each link is written only after the previous
+//! one was acknowledged, so the store at any point in time contains a prefix of the chain, without
+//! gaps.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,8 +15,8 @@ use crate::engine::random::millis;
 use crate::nodes::client::{Clients, TAGS};
 use crate::nodes::world::World;
 
-/// A link's value has the chain's name and its own number between these, twice, since the header of a block may split
-/// one copy.
+/// These characters enclose the chain's name and the link's number in each value. The value holds
+/// two copies, because a block header in a file may split one of them.
 const OPENING: char = '<';
 const CLOSING: char = '>';
 
@@ -53,17 +54,18 @@ impl Chain {
         }
     }
 
-    /// The number of the last link that was answered.
+    /// The number of the last link that was acknowledged.
     pub(super) fn acknowledged(&self) -> usize {
         self.times.lock().len()
     }
 
-    /// The times of `link`, which was answered.
+    /// The time range in which the acknowledged `link` was written.
     pub(super) fn time_of(&self, link: usize) -> Range<SystemTime> {
         self.times.lock()[link - 1].clone()
     }
 
-    /// The links in the directory `path`. Values stand as they are in logs and snapshots, so no node is needed.
+    /// Finds the links in the files under `path`. Logs and snapshots store values verbatim, so no
+    /// node is needed to read them.
     pub(super) fn links_in(&self, path: &Path) -> BTreeSet<usize> {
         if let Ok(entries) = fs::read_dir(path) {
             let paths = entries.map(|entry| entry.expect("the directory can be listed").path());

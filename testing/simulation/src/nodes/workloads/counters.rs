@@ -1,8 +1,8 @@
-//! Increments counters at every node and gateway, each with one client. Each reply must be one more than the last,
-//! unless a write was in doubt.
+//! Increments counters at every node and gateway, each with one client. Each reply must be one more
+//! than the last, unless a write had an unknown outcome.
 //!
-//! The clients of most workloads send without a break. These also stay idle for seconds, as those of a quiet
-//! application do.
+//! The clients of most workloads send without a break. These also stay idle for seconds, as those
+//! of a quiet application do.
 
 use std::thread;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::nodes::availability::{is_healthy, must_hide};
 use crate::nodes::client::{Client, Outcome, TAGS};
 use crate::nodes::world::{World, name_of, time_to_beat};
 
-/// A command that took this long has met the fault.
+/// A command that took at least this long counts as delayed by a fault.
 const PAUSE_MIN: Duration = millis(50);
 
 pub(super) fn run(world: &'static World) {

@@ -1,6 +1,8 @@
-//! Writes keys with an expiry, and for some seconds sets a far lower `maxmemory` with a `volatile-` policy.
+//! Writes keys with an expiry, and for some seconds sets a far lower `maxmemory` with a `volatile-`
+//! policy.
 //!
-//! No policy spares the keys of other workloads that have an expiry, so their checks ask [`World::eviction`].
+//! The policy may also evict other workloads' keys that have an expiry, so their checks consult
+//! [`World::eviction`].
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -25,7 +27,7 @@ struct Keys {
     lasting: Vec<String>,
     /// The acknowledged keys with an expiry, which lies beyond the end of the run.
     volatile: Vec<String>,
-    /// Those of them that a read has found missing.
+    /// The volatile keys that a read has found missing.
     evicted: BTreeSet<String>,
 }
 

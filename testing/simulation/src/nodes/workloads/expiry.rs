@@ -1,4 +1,5 @@
-//! Sets keys and fields of hashes that expire, by a time to live or at an absolute time, and watches them go.
+//! Sets keys and hash fields that expire, with a TTL or at an absolute time, and checks when they
+//! disappear.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -15,22 +16,24 @@ use crate::nodes::client::{Client, Clients, Outcome, TAGS};
 use crate::nodes::excuse::Excuse;
 use crate::nodes::world::{HEALING_MAX, Phase, World, name_of};
 
-/// The names of all keys of this workload have this in them.
+/// The name of every key of this workload contains this text.
 const NAME: &str = "expires";
 const EVENTS: &str = "__keyevent@0__:expired";
 
-/// The cluster's Unix time may be ahead by this much, and by a round trip, which is short unless links are slow.
+/// The cluster's Unix time may be ahead by this much plus one round trip, which is short unless
+/// links are slow.
 const UNIX_AHEAD_MAX: Duration = millis(100);
 
-/// Keys that are set together. They expire one after the other, so that some do in every step of a move.
+/// The number of keys that are set in one pipeline. They expire at different times, so that some
+/// expire during every step of a slot migration.
 const KEYS_PER_PIPELINE: u64 = 12;
 
-/// The fields that are set with them.
+/// The number of hash fields that are set in the same pipeline.
 const FIELDS_PER_PIPELINE: u64 = 3;
 
 /// A key, or a field of a hash.
 struct Key {
-    /// For a field, the name of its hash and its own, with a space between them.
+    /// The key. For a field, this is the hash's key and the field's name, separated by a space.
     name: String,
     is_field: bool,
     /// It must not be gone before this true time.
@@ -70,7 +73,8 @@ fn set_and_read(world: &'static World, node: Host) {
         keys.extend(set_keys(world, &mut setter, &prefix, round));
         world.pause(millis(20)..millis(300));
 
-        // The key that is due next shows an early expiry best, and the newest one a wrong clock.
+        // The key that expires next is the most likely to reveal an early expiry, and the newest
+        // key is the most likely to reveal a wrong clock.
         let mut living = keys.iter().filter(|key| key.lives_until > elapsed());
         let next_due = |is_field| {
             living.clone().filter(|key| key.is_field == is_field).min_by_key(|key| key.lives_until)
@@ -80,7 +84,8 @@ fn set_and_read(world: &'static World, node: Host) {
         }
     }
 
-    // While the clocks leave a doubt, an absolute time may become a far longer time to live.
+    // Check only relative TTLs. While the clocks disagree, an absolute expiry time may be converted
+    // to a much longer TTL.
     world.wait_until_healed();
     let last_of = |is_field| keys.iter().rfind(|key| !key.is_absolute && key.is_field == is_field);
     for last in [false, true].into_iter().filter_map(last_of) {
@@ -129,7 +134,7 @@ fn read(world: &World, client: &mut Client, key: &Key) {
     let Outcome::Done(reply) = client.ask(&key.read_command()) else { return };
     let now = elapsed();
     let is_early = reply == Reply::Null && now < key.lives_until;
-    // A hash whose fields expire has no expiry itself, so no `volatile-` policy takes it.
+    // A hash whose fields expire has no expiry itself, so no `volatile-` policy evicts it.
     let eviction = world.eviction().filter(|_| !key.is_field);
     let long_round_trip =
         (key.is_absolute && world.plan.may_congest_links()).then_some(Excuse::SlowNetwork);

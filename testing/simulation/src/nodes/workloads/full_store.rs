@@ -14,7 +14,8 @@ const JOB_BYTES: usize = 8 << 10;
 const JOBS_MAX: usize = LIMIT_BYTES / JOB_BYTES + 1;
 
 pub(super) fn run(world: &'static World) {
-    // A connection that has popped a job may use the reserve above the limit. So the producers have their own.
+    // A connection that has popped a job may use the reserve above the limit. So the producers use
+    // separate connections.
     let mut producers = Clients::new(world);
     let mut workers = Clients::new(world);
     for round in (0..).take_while(|_| world.has_faults()) {

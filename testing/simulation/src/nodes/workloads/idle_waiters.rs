@@ -1,8 +1,8 @@
-//! Keeps a subscriber and a blocked pop at every node, for which nothing ever comes. Both come back as soon as they are
-//! disconnected, as the libraries do.
+//! Keeps a subscriber and a blocked pop at every node. Neither ever receives data. Both reconnect
+//! as soon as they are disconnected, as client libraries do.
 //!
-//! So a node gets subscriptions just when it has lost its leader. The [subscriber](super::subscriber) checks that
-//! none of them gets an error.
+//! As a result, a node receives subscriptions just after it has lost its leader. The
+//! [subscriber](super::subscriber) checks that none of them gets an error.
 
 use std::thread;
 

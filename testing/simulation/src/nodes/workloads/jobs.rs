@@ -1,4 +1,5 @@
-//! A job queue for each node, with one worker that waits at that node, and a producer that pushes at any.
+//! Runs one job queue per node. Each has a worker that blocks at that node, and a producer that
+//! pushes at random nodes.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -17,13 +18,15 @@ use crate::nodes::world::{Fault, Phase, World, name_of, note};
 
 const POP_TIMEOUT: Duration = secs(3);
 
-/// A waiter must have been served this long after a push, also at a node that is out of step.
+/// A blocked worker must be served within this time after a push, even at a node that is lagging.
 const WAKE_UP_MAX: Duration = secs(2);
 
-/// A job of a healed cluster returns to its queue within this time. Its delivery lasts ten seconds.
+/// In a healed cluster, a leased job returns to its queue within this time. A lease lasts ten
+/// seconds.
 const RETURN_MAX: Duration = secs(20);
 
-/// For how long after its reply a reset hands a job back, and a little more.
+/// Slightly longer than the time after a reply during which a TCP reset returns the job to its
+/// queue.
 const HOLD: Duration = millis(1500);
 
 struct Queue {
@@ -37,14 +40,16 @@ struct Queue {
 struct Jobs {
     /// The jobs are numbered from 1.
     history: oarlock_messaging::Jobs<u64, Push>,
-    /// When the worker has died with each of these jobs unread.
+    /// For each job that the worker left unread in its socket, when the worker died.
     dropped_at: BTreeMap<u64, Duration>,
-    /// Every job that was sent before this time may be in a delivery.
+    /// When the last pop ended with an unknown outcome. Any job that was pushed before then may be
+    /// leased.
     last_doubt: Duration,
 }
 
 impl Jobs {
-    /// Whether no pop of unknown result can have taken the job. Such a pop may take effect for some seconds.
+    /// Whether the job must have stayed in the queue, because no pop with an unknown outcome can
+    /// have taken it. Such a pop may still take effect a few seconds later.
     fn was_in_queue(&self, push: &Push) -> bool {
         self.last_doubt.is_zero() || push.sent_at > self.last_doubt + secs(10)
     }
@@ -95,7 +100,8 @@ impl Queue {
             self.pop(&mut client);
         }
 
-        // A node that ends confirms what has arrived, or has not seen the reset.
+        // An unread job may be lost if its node exited at about the same time. An exiting node acks
+        // the jobs whose replies have arrived, or it may never see the reset.
         let mut jobs = self.jobs.lock();
         for (job, at) in std::mem::take(&mut jobs.dropped_at) {
             let faults = self.world.faults_during(at.saturating_sub(HOLD)..at + HOLD);
@@ -133,7 +139,8 @@ impl Queue {
         }
     }
 
-    /// Now and then the worker is killed with a reply in its socket, which resets the connection.
+    /// Occasionally simulates a worker that is killed with an unread reply in its socket, which
+    /// resets the connection. Returns whether it did so.
     fn dies_before_reading(&self, client: &mut Client) -> bool {
         if !self.world.has_faults() || !self.world.permille(60) {
             return false;
@@ -176,7 +183,8 @@ impl Queue {
         }
     }
 
-    /// A node whose disk is full gets no entries, but still reaches the leaders.
+    /// Checks that the worker received its job soon after `due_since`. A full disk on its node is
+    /// no excuse: that node receives no entries, but can still reach the leaders.
     fn check_wake_up(&self, due_since: Duration) {
         let now = elapsed();
         let time = due_since.saturating_sub(WAKE_UP_MAX)..now;

@@ -1,4 +1,6 @@
-//! Kills a client in the middle of a pipeline of scripts, from any node, and then repairs what the scripts write.
+//! Kills a client with `CLIENT KILL` at a random node, in the middle of a pipeline of scripts. Then
+//! overwrites the key that the scripts write (the *repair*), and checks that no script overwrites
+//! it again.
 
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ use crate::nodes::excuse::Excuse;
 use crate::nodes::long_script::LongScript;
 use crate::nodes::world::{World, name_of, note};
 
-/// Each script is a request of its own, because it needs a turn.
+/// The number of scripts in the pipeline. Each becomes a separate request, because it needs the
+/// slow-command slot.
 const SCRIPTS: usize = 6;
 const SCRIPT_TIME: Duration = millis(10);
 
@@ -39,14 +42,16 @@ pub(super) fn run(world: &'static World) {
     }
 }
 
-/// Describes the kill, if no script may overwrite the repair.
+/// Returns a description of the kill if the repair must survive, and `None` if there is nothing to
+/// check.
 fn kill_and_repair(world: &'static World, operators: &mut Clients, key: &str) -> Option<String> {
     let mut victim = Client::victim(world, world.any_node(), Excuse::KilledClient);
     let Outcome::Done(info) = victim.ask("CLIENT INFO") else { return None };
     let info = text_of(&info);
     let addr = info.split(' ').find_map(|field| field.strip_prefix("addr="))?;
 
-    // The victim's scripts wait for their turns behind those of a bystander, so a repair can overtake them.
+    // The victim's scripts wait for the slow-command slot behind those of another client, so a
+    // repair can overtake them.
     let began = elapsed();
     let mut bystander = Client::new(world, world.any_node());
     let beside = LongScript::new(&world.plan, SCRIPT_TIME, &format!("{key}.beside"));
@@ -65,7 +70,8 @@ fn kill_and_repair(world: &'static World, operators: &mut Clients, key: &str) ->
     }
     world.count(Counter::ClientsKilled);
 
-    // A script that is in doubt may land within the bound of such writes.
+    // A script with an unknown outcome may legitimately still take effect, within the time bound
+    // for such writes.
     let outcomes: Vec<Outcome> = (0..SCRIPTS).map(|_| victim.receive()).collect();
     note(format_args!("the killed writer of {key} has got {outcomes:?}"));
     let faults = world.faults_during(began..elapsed());

@@ -11,11 +11,11 @@ use crate::engine::random::{millis, secs};
 use crate::nodes::client::{Client, Clients, Outcome, TAGS};
 use crate::nodes::world::{World, name_of};
 
-/// The hash has so many values, or fewer if they would exceed these bytes.
+/// The hash has this many fields, or fewer if their total size would exceed [`HASH_BYTES_MAX`].
 const FIELDS_MAX: usize = 8;
 const HASH_BYTES_MAX: usize = 12_000_000;
 
-/// Each client sends one command in this time.
+/// Each client sends one command per period.
 const PERIOD: Duration = secs(4);
 
 /// A write with a large reply, like the pop of a large job. Unlike a pop it needs no large push, which every replica
@@ -55,7 +55,8 @@ fn load(world: &'static World, words: Vec<String>) {
     Host::default().spawn("loader", write).join().expect("a panic ends the process");
 }
 
-/// Its period is no divisor of a buffer's size, so a piece that is lost or repeated shows.
+/// Returns a large value with a repeating pattern. The pattern's length does not divide any buffer
+/// size, so a lost or repeated piece is detected.
 fn large_value(world: &World) -> String {
     const PATTERN: &str = "abcdefghijklmnopqrstuvw";
     PATTERN.repeat(world.plan.large_bytes / PATTERN.len())
@@ -63,7 +64,7 @@ fn large_value(world: &World) -> String {
 
 /// Calls `ask` every few seconds at each node and gateway. Its reply must consist of copies of `value`.
 fn at_every_front(world: &'static World, value: &str, ask: impl Fn(&mut Client) -> Outcome + Sync) {
-    // The clients either come all at once, as after a deployment, or evenly spread.
+    // The clients send either all at once, as after a deployment, or spread evenly over the period.
     let spread = world.pick(&[millis(10), PERIOD]);
     let work = |mut client: Client, phase: Duration| loop {
         let since_last_turn = (elapsed() + phase).as_micros() % PERIOD.as_micros();

@@ -1,7 +1,8 @@
-//! Writes a new key at each beat at every node, and watches the writes that stay in doubt.
+//! Writes a new key at every node on each [beat](time_to_beat), and watches the writes whose
+//! outcome is unknown (*in doubt*).
 //!
-//! Such a write has a time by which it must have landed. A key that is missing then must still be missing in the
-//! healed cluster.
+//! Such a write has a deadline by which it must have taken effect. A key that is missing after that
+//! deadline must still be missing in the healed cluster.
 
 use std::thread::{self, Scope, sleep};
 use std::time::Duration;
@@ -17,26 +18,30 @@ use crate::nodes::client::{Client, Clients, Outcome, TAGS};
 use crate::nodes::excuse::Excuse;
 use crate::nodes::world::{Fault, Phase, World, name_of, time_to_beat};
 
-/// With so many, some writes wait in their node for the requests before them. The first client waits for every reply.
+/// With this many clients, some writes queue in their node behind earlier requests. The first
+/// client waits for every reply.
 const CLIENTS_PER_NODE: usize = 4;
 
 /// The other clients close their connection after this long without a reply.
 const PATIENCE: Duration = millis(800);
 
-/// A write in doubt lands within this time after its error or the end of its connection, or never.
+/// A write in doubt takes effect within this time after its error or the end of its connection, or
+/// never.
 const DOUBT_MAX: Duration = secs(5);
 
 /// A node notices a pause of this length.
 const PAUSE_MIN: Duration = secs(2);
 
-/// A pause begins this soon after its episode, and a node's machine knows this soon that a client has left.
+/// The maximum delay between the recorded start of a pause and its real start, and also for a
+/// client's disconnect to reach the node's machine.
 const MARGIN: Duration = millis(20);
 
 struct LateWrites {
     world: &'static World,
-    /// The writes in doubt whose keys have not been read yet, each with the time by which it must have landed.
+    /// The writes in doubt whose keys have not been read yet, each with its deadline.
     in_doubt: Mutex<Vec<(Write, Duration)>>,
-    /// The writes that must not land any more, each with its promise and the time since which that holds.
+    /// The writes that must no longer take effect, each with the invariant that says so and the
+    /// time from which it applies.
     overdue: Mutex<Vec<(Write, Invariant, Duration)>>,
 }
 
@@ -46,7 +51,7 @@ struct Write {
     tag: &'static str,
     key: String,
     sent_at: Duration,
-    /// When its client got an error, lost the connection, or left.
+    /// When its client got an error, lost the connection, or disconnected.
     ended_at: Duration,
 }
 
@@ -74,7 +79,8 @@ pub(super) fn run(world: &'static World) {
     }
 }
 
-/// Why `write` may land although a read at `read_at` has missed it. A long command of another client is no reason.
+/// Returns an excuse for `write` taking effect after a read at `read_at` found its key missing. A
+/// long command of another client is not an excuse.
 fn excuse_for(world: &World, write: &Write, read_at: Duration) -> Option<Excuse> {
     let faults = world.faults_during(write.sent_at..read_at);
     let full_disks = faults.iter().filter(|fault| matches!(fault, Fault::FullDisk(_))).count();
@@ -112,14 +118,15 @@ impl LateWrites {
         }
     }
 
-    /// Notes that `write` must never land.
+    /// Records that `write` must never take effect.
     fn forbid(&self, write: Write, invariant: Invariant) {
         let since = write.sent_at;
         self.overdue.lock().push((write, invariant, since));
     }
 
-    /// The bound for a client that leaves begins when its node can see that. A node that is held up sees it later, and
-    /// promises something only after a long pause.
+    /// Watches a write whose client disconnected without waiting for the reply. The time bound
+    /// starts when the node can see the disconnect. A delayed node sees it later, and gives a
+    /// guarantee only after a long pause.
     fn watch_after_leaving(&self, write: Write) {
         if !self.world.is_delayed(write.node, write.sent_at..write.ended_at) {
             let due = write.ended_at + MARGIN + DOUBT_MAX;
@@ -137,12 +144,12 @@ impl LateWrites {
             self.world.count(Counter::WritesLeftInPauses);
             self.forbid(write, Invariant::PausedNodesDropWrites);
         } else {
-            // The node may have sent the write before its pause, but sends it no more.
+            // The node may have sent the write before its pause, but must not send it afterwards.
             self.watch(write, start + MARGIN + DOUBT_MAX);
         }
     }
 
-    /// Has the key of `write` read as soon after `due` as any node answers.
+    /// Schedules a read of the key of `write`, as soon after `due` as any node replies.
     fn watch(&self, write: Write, due: Duration) {
         self.in_doubt.lock().push((write, due));
     }

@@ -17,7 +17,8 @@ use crate::nodes::world::{World, name_of};
 
 const TIME_TO_LIVE: Duration = secs(6);
 
-/// A lock that is being renewed outlasts any long command, if it had 3 s left when that command began.
+/// A renewal counts as timely if the lock has this much time left. A lock that is being renewed
+/// outlasts any long command if it had 3 s left when that command began.
 const TIME_LEFT_MIN: Duration = secs(4);
 
 const RENEW: &str =
@@ -59,7 +60,9 @@ impl Lock {
         }
     }
 
-    /// A reply that comes after `valid_until` proves nothing, because the lock may have passed on since.
+    /// Records that `holder` has the lock, and checks that no other client has it. A reply that
+    /// arrives after `valid_until` proves nothing, because another client may have acquired the
+    /// lock since.
     fn take_lease(&self, holder: &str, valid_until: Duration) {
         let now = elapsed();
         if now >= valid_until {
@@ -93,7 +96,8 @@ impl Lock {
         }
     }
 
-    /// Checks that the renewal of `sent_at` may have found the lock gone.
+    /// Checks that it was legitimate for the renewal that was sent at `sent_at` to find the lock
+    /// gone.
     fn check_loss(&self, holder: &str, sent_at: Duration, valid_until: Duration) {
         let now = elapsed();
         let is_early = now < valid_until;

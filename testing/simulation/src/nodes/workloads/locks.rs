@@ -1,4 +1,5 @@
-//! Takes a lock behind a long script in the same pipeline, while a rival tries to take it at any node.
+//! Acquires a lock right after a long script in the same pipeline, while another client tries to
+//! acquire it at random nodes.
 
 use std::time::Duration;
 

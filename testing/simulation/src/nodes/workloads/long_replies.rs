@@ -1,4 +1,5 @@
-//! Sends writes whose replies exceed what a session keeps, in the moment in which a node is killed or stopped.
+//! Sends writes whose replies are too large for a session to cache, at the moment when another node
+//! is killed or stopped.
 
 use std::thread;
 use std::time::Duration;
@@ -15,16 +16,16 @@ use crate::nodes::world::{Fault, World, name_of, time_to_beat};
 const SCRIPT: &str = "redis.call('INCR', KEYS[1]) return string.rep(string.rep('r', 1000), 600)";
 const REPLY_BYTES: usize = 600_000;
 
-/// The replies to so many scripts exceed the 1 MiB of a session.
+/// The replies to this many scripts exceed a session's limit of 1 MiB.
 const SCRIPTS: usize = 2;
 
-/// A node waits this long for a leader. After that, a result may be unknown for want of one.
+/// A node waits this long for a leader. After that, it may legitimately reply `UNKNOWNRESULT`.
 const REQUEST_TIMEOUT: Duration = secs(2);
 
 /// The episode of a fault that strikes at a beat begins at most this long before that beat.
 const NOTICE_MAX: Duration = millis(10);
 
-/// A fault that has ended longer ago than this makes no replica skip the request by a snapshot.
+/// This long after a fault has ended, no replica can skip the request by installing a snapshot.
 const AFTERMATH: Duration = secs(1);
 
 pub(super) fn run(world: &'static World) {
@@ -40,7 +41,8 @@ fn work(world: &'static World, node: Host) {
     while world.has_faults() {
         thread::sleep(time_to_beat());
 
-        // Long replies at every beat would take most of the real time of a run.
+        // Send the scripts only when a fault begins. Large replies on every beat would take most of
+        // a run's real time.
         let now = elapsed();
         let is_new = |fault| world.start_of(fault, now).is_some_and(|at| now < at + NOTICE_MAX);
         let mut faults = world.faults_during(now..now).into_iter();
@@ -72,7 +74,8 @@ fn ask(world: &World, client: &mut Client) {
             world.count(Counter::LongReplies);
         }
 
-        // The answers that a session has no room for do not move with their slot.
+        // Results that are too large for a session's cache are not migrated with their slot, so
+        // runs with slot migrations are not checked.
         let faults = world.faults_during(sent_at.saturating_sub(AFTERMATH)..now);
         let is_sound = faults.into_iter().all(|fault| ends_other_node(fault, client.node));
         if is_sound && now < sent_at + REQUEST_TIMEOUT && !world.plan.changes_groups() {

@@ -1,4 +1,4 @@
-//! [`Limit`]: lets the workloads that need a `maxmemory` set it in turns.
+//! [`Limit`]: lets workloads set `maxmemory`, one at a time.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -14,21 +14,23 @@ use crate::nodes::world::{OpenExcuse, World, note};
 
 pub(super) const NO_EVICTION: &str = "noeviction";
 
-/// A change of unknown result takes effect within this time, if ever. No fault lasts as long.
+/// A change with an unknown outcome takes effect within this time, if ever. No fault lasts this
+/// long.
 const DOUBT_TIME: Duration = secs(20);
 
 /// A `maxmemory` that holds in every group until it is lifted. No other workload changes the setting meanwhile.
 pub(super) struct Limit {
     world: &'static World,
     clients: Clients,
-    /// Until when a change of unknown result may still take effect.
+    /// Until when a change with an unknown outcome may still take effect.
     doubt_ends_at: Duration,
     refusals: OpenExcuse<'static>,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Limit {
-    /// Waits for the turn, and returns once the change is acknowledged.
+    /// Waits until no other workload has a limit, sets this one, and returns once the change is
+    /// acknowledged.
     pub(super) fn set(world: &'static World, policy: &str, bytes: usize) -> Self {
         let turn = world.maxmemory_turn.lock();
         if policy != NO_EVICTION {
@@ -60,7 +62,7 @@ impl Limit {
         self.change(NO_EVICTION, 0);
         check();
 
-        // A late change must not lift the next workload's limit.
+        // A delayed change must not remove the next workload's limit.
         self.wait_for_doubts();
         self.refusals.end_in(Duration::ZERO);
     }

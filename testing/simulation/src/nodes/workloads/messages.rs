@@ -20,10 +20,12 @@ use crate::nodes::excuse::Excuse;
 use crate::nodes::plan::is_gateway;
 use crate::nodes::world::{Phase, World, name_of, note};
 
-/// A subscriber has a message, or is disconnected, this long after the reply to its `PUBLISH`.
+/// A subscriber must receive a message, or be disconnected, within this time after the reply to the
+/// `PUBLISH`.
 const DELAY_MAX: Duration = secs(6);
 
-/// Longer than any fault, and the retransmissions after it.
+/// The timeout for the reply to a `PING`. It is longer than any fault plus the retransmissions
+/// after it.
 const PONG_MAX: Duration = secs(40);
 
 struct Messages {
@@ -35,14 +37,16 @@ struct Messages {
     /// The time between two messages of one publisher.
     pause: Range<Duration>,
     sent: Mutex<oarlock_messaging::Messages>,
-    /// The numbers of the messages on `channel`, as each connection has got them.
+    /// The numbers of the messages on `channel`, in the order in which each connection received
+    /// them.
     orders: Mutex<Vec<Vec<usize>>>,
 }
 
 /// What one connection has received.
 struct Subscriber {
     node: Host,
-    /// It lasts from the first of the connection's commands, and is confirmed with the last one.
+    /// It counts as requested with the connection's first subscribe command, and as confirmed with
+    /// the last one.
     subscription: Subscription,
     news: Vec<usize>,
 }
@@ -77,7 +81,7 @@ impl Messages {
             }
         });
 
-        // Around a move, messages come from two groups, which have no common order.
+        // During a slot migration, messages come from two groups, which have no common order.
         if !self.world.plan.changes_groups() {
             self.check_orders();
         }
@@ -119,7 +123,8 @@ impl Messages {
         };
         thread::scope(|scope| {
             while self.world.is_before(Phase::Healed) {
-                // New subscribers keep coming while a node that lags holds the earlier ones up.
+                // Use a new thread, so that new subscribers keep arriving while a lagging node
+                // delays the earlier ones.
                 if is_brief {
                     scope.spawn(subscribe_once);
                 } else {
@@ -146,8 +151,8 @@ impl Messages {
         Some(subscriber)
     }
 
-    /// Listens until the connection ends, or until a last `PING` is answered. That is sent in the healed cluster,
-    /// or at once if the subscription `is_brief`.
+    /// Listens until the connection ends, or until a last `PING` is answered. That `PING` is sent
+    /// in the healed cluster, or at once if the subscription `is_brief`.
     fn follow(&self, client: &mut Client, mut subscriber: Subscriber, is_brief: bool) {
         let node = subscriber.node;
         let since = subscriber.subscription.confirmed_at;
@@ -172,7 +177,8 @@ impl Messages {
                 }
             }
 
-            // A node whose machine has vanished cannot disconnect its subscribers. Those of a gateway wait through an outage.
+            // A node whose machine has vanished cannot disconnect its subscribers. A gateway's
+            // subscribers stay connected during an outage, and wait.
             let now = elapsed();
             let due = now.saturating_sub(DELAY_MAX);
             let may_wait = is_gateway(node) && !must_hide(self.world, node, due..now);
@@ -211,7 +217,8 @@ impl Messages {
         self.world.count(Counter::MessagesHeard);
     }
 
-    /// The subscriber must have each of its messages that was acknowledged before `time`.
+    /// Checks that the subscriber has received each of its messages that was acknowledged before
+    /// `time`.
     fn check_gaps(&self, excuse: Option<Excuse>, subscriber: &Subscriber, time: Duration) {
         let result = self.sent.lock().check_no_gap(&subscriber.subscription, time);
         self.world.require_unless(

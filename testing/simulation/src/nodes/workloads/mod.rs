@@ -1,7 +1,8 @@
-//! The clients of a run. Each workload has a file, and checks the promises that were made to it.
+//! The clients of a run. Each workload has a file, and checks the guarantees that apply to it.
 //!
-//! Any workloads may run together. So each has its own keys and channels, whose names begin with a hash tag, and a check
-//! that another workload may upset names its [`Excuse`](super::excuse::Excuse).
+//! Any workloads may run together. So each has its own keys and channels, whose names begin with a
+//! hash tag, and a check that another workload may cause to fail names its
+//! [`Excuse`](super::excuse::Excuse).
 
 mod backups;
 mod ballast;

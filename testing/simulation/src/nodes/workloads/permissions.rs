@@ -1,8 +1,9 @@
-//! Takes the cached keys and the channels with messages away from the restricted user, and gives them back, as an
-//! operator who corrects a wrong rule does. The workloads that use those keys and channels check that they miss nothing.
+//! Revokes the restricted user's access to the cached keys and the pub/sub channels, and then
+//! grants it again, like an operator who corrects a wrong rule. The workloads that use those keys
+//! and channels check that they miss nothing.
 //!
-//! Each round also lends the user a new key, and tries it right after the revocation. A gateway has not heard of that
-//! change yet, so only a node can refuse the write.
+//! Each round also grants the user a new key, and tries to write it right after the revocation. A
+//! gateway has not learned of the revocation yet, so only a node can refuse the write.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::nodes::excuse::Excuse;
 use crate::nodes::plan::is_restricted_gateway;
 use crate::nodes::world::{World, name_of, note};
 
-/// A node or a gateway judges some commands by its own copy of the users, which is this old at most.
+/// A node or gateway authorises some commands with its own copy of the ACL, which is at most this
+/// stale.
 const USERS_AGE_MAX: Duration = secs(2);
 
 pub(super) fn run(world: &'static World) {
@@ -28,7 +30,7 @@ pub(super) fn run(world: &'static World) {
     };
 
     for number in (0..).take_while(|_| world.has_faults()) {
-        // A grant of unknown result could take effect after the revocation.
+        // A grant with an unknown outcome could take effect after the revocation.
         let key = format!("lent.{number}");
         let is_lent = change(&format!("~{key}"));
         world.pause_during_faults(millis(500)..secs(4));
@@ -46,7 +48,8 @@ pub(super) fn run(world: &'static World) {
         }
         world.pause(millis(10)..secs(3));
 
-        // Otherwise the user may stay without its rights, or lose them later.
+        // End the excuse only if both changes were acknowledged. Otherwise the user may still lack
+        // its permissions, or lose them later.
         if change(REVOCABLE_RULES) && is_revoked {
             is_without_rights.end_in(USERS_AGE_MAX);
         }

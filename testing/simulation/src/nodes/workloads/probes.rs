@@ -1,7 +1,8 @@
 //! Probes that monitor the nodes and gateways.
 //!
-//! Each node is asked whether clients should come to it, while the probe watches how far its log is committed. At
-//! gateways, the probe measures the pause that the failure of one node or link causes.
+//! A probe watches each node's commit index, and checks that a stalled node does not advertise
+//! itself to clients. At gateways, the probe measures the pause that the failure of one node or
+//! link causes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -19,7 +20,8 @@ use crate::nodes::operator::Operator;
 use crate::nodes::plan::{is_gateway, is_restricted_gateway};
 use crate::nodes::world::{World, name_of};
 
-/// A node that has stood behind another for this long must know it, whether it hears its leader or not.
+/// A node whose commit index has been stuck behind another node's for this long must have noticed,
+/// whether or not it hears from its leader.
 const STALL_MAX: Duration = secs(3);
 
 /// The longest pause at a gateway: 1 s to detect a silent node, 2 s for an election, and 1 s for the retries. Faults
@@ -28,7 +30,7 @@ const PAUSE_MAX: Duration = secs(4);
 
 const PROBE_INTERVAL: Duration = millis(400);
 
-/// A node that stands at `index` while another has committed more.
+/// A node whose commit index is stuck at `index` while another node has committed more.
 #[derive(Clone, Copy)]
 struct Stall {
     index: u64,
@@ -49,8 +51,8 @@ pub(super) fn run(world: &'static World) {
     });
 }
 
-/// The gateway forwards `LASTSAVE` to one node, without a time-out and without hedging. So only its failure detector
-/// can end the wait for a node that hangs.
+/// The gateway forwards `LASTSAVE` to one node, without a timeout and without hedging. So only its
+/// failure detector can end the wait for a node that hangs.
 fn measure_pauses(world: &'static World, gateway: Host) {
     let mut client = Client::new(world, gateway);
     while world.has_faults() {
@@ -86,7 +88,7 @@ fn probe(world: &'static World, node: Host, highest: &AtomicU64) {
         let index = status.commit_index;
         highest.fetch_max(index, Ordering::Relaxed);
 
-        // The node has not moved between the two looks around the probes.
+        // The stall continues only if the commit index is the same before and after the probes.
         stall = stall.filter(|stall| stall.index == index);
         if let Some(Stall { since, .. }) = stall.filter(|_| is_known)
             && !world.is_delayed(node, since..elapsed())
@@ -111,7 +113,7 @@ fn probe(world: &'static World, node: Host, highest: &AtomicU64) {
     }
 }
 
-/// How the node invites clients, if it does.
+/// Returns how the node advertises itself to clients, if it does.
 fn invitation_of(world: &'static World, node: Host, operator: &Operator) -> Option<&'static str> {
     let master = Client::new(world, node).ask("SENTINEL get-master-addr-by-name oarlock");
     if matches!(master, Outcome::Done(Reply::Array(_))) {

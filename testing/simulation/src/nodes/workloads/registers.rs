@@ -1,5 +1,5 @@
-//! Reads, sets and appends to a few keys at every node. The history must be linearizable, and a cut link
-//! must leave no result unknown that does not depend on it.
+//! Reads, sets and appends to a few keys at every node. The history must be linearizable, and a cut
+//! link must not cause `UNKNOWNRESULT` for a write that does not depend on that link.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -20,13 +20,16 @@ use crate::nodes::features::Feature;
 use crate::nodes::operator::Operator;
 use crate::nodes::world::{Fault, World, name_of, time_to_beat};
 
-/// With several, commands share requests. Every second client sends pipelines, which groups divide.
+/// With several clients per node, commands are batched into shared requests. Every second client
+/// sends pipelines, which may span several groups.
 const CLIENTS_PER_NODE: usize = 4;
 
-/// The checker reads the virtual clock, which then counts its readings.
+/// The checker's time limit. It is in virtual time, which advances only a little each time the
+/// checker reads the clock.
 const CHECK_TIME_MAX: Duration = millis(5);
 
-/// For how long the groups must have been the same, before a write is taken to have found them so.
+/// The groups must be unchanged for this long before and after a write, for the check to assume
+/// that the write saw the same groups.
 const STEADY_TIME: Duration = secs(3);
 
 struct Registers {
@@ -139,8 +142,9 @@ impl Registers {
         }
     }
 
-    /// A write at one end of the only cut link, for a group whose leader is not at the other end, does not
-    /// depend on that link.
+    /// Checks that a write has a known outcome if it did not depend on the only cut link. That is
+    /// the case if its node is at one end of the link, and its group's leader is not at the other
+    /// end.
     fn check_independence(&self, write: &Write) {
         let around = write.time.start.saturating_sub(STEADY_TIME)..write.time.end + STEADY_TIME;
         let faults = self.world.faults_during(around.start..write.time.end);
@@ -150,7 +154,7 @@ impl Registers {
         };
         let Some(leader) = self.steady_leader(&write.key, around) else { return };
 
-        // Only the ids of fixed members are the numbers of their hosts.
+        // Node ids equal host numbers only if the members are fixed.
         if !self.world.plan.has(Feature::MemberList) && leader != u64::from(far_end.number()) {
             let excuse = self.world.slowdown(write.time.clone());
             self.world.require_unless(excuse, Invariant::GroupsFailAlone, write.is_known, || {
@@ -163,7 +167,8 @@ impl Registers {
         }
     }
 
-    /// The id of the node that has led the group of `key` in all reports of `time`, if no slot has moved.
+    /// The id of the node that has led the group of `key` according to all reports during `time`,
+    /// if no slot has moved.
     fn steady_leader(&self, key: &str, time: Range<Duration>) -> Option<u64> {
         let slot = key_slot(key.as_bytes());
         let reports = self.reports.lock();

@@ -1,5 +1,5 @@
-//! Restores moments of the [chain](super::chain) from the nodes' scheduled backups and their archive, which are in a
-//! directory or in a bucket.
+//! Tests point-in-time recovery. Restores the [chain](super::chain) from the nodes' scheduled
+//! backups and their archive, which are in a directory or in a bucket.
 
 use std::fs;
 use std::path::Path;
@@ -44,7 +44,7 @@ pub(super) fn run(world: &'static World) {
 fn restore_moments(world: &World, chain: &Chain) {
     let acknowledged = chain.acknowledged();
     for number in (0..RESTORES).filter(|_| acknowledged > 0) {
-        // A moment is only as exact as the clocks agree.
+        // A point-in-time restore is only as precise as the nodes' clocks agree.
         let (link, until) = if world.have_clocks_agreed() {
             let link = 1 + world.below(acknowledged as u64) as usize;
             (link, Until::Time(moment_of(chain.time_of(link).end)))
@@ -63,7 +63,7 @@ fn restore_moments(world: &World, chain: &Chain) {
         let links = chain.links_in(&destination);
         fs::remove_dir_all(&destination).expect("the directory was just read");
 
-        // The link after the last acknowledged one may be in doubt.
+        // The link after the last acknowledged one may have an unknown outcome.
         let last_allowed = if until == Until::Latest { link + 1 } else { link };
         let missing = (1..=link).find(|link| !links.contains(link));
         let surplus = links.last().filter(|&&last| last > last_allowed);

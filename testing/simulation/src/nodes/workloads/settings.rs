@@ -1,6 +1,7 @@
-//! Changes a setting back and forth, and looks whether it holds in every group once that is answered.
+//! Changes a setting back and forth, and checks that each change applies in every group once it is
+//! acknowledged.
 //!
-//! The setting is `maxmemory`, because every write shows it. It is low only for moments.
+//! The setting is `maxmemory`, because every write reveals it. It is low only for moments.
 
 use super::maxmemory::{Limit, NO_EVICTION};
 use crate::engine::invariant::Invariant;

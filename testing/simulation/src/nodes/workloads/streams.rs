@@ -21,7 +21,8 @@ const CREATE: &str = "redis.pcall('XGROUP', 'CREATE', KEYS[1], 'workers', '0', '
 struct Stream {
     world: &'static World,
     key: String,
-    /// The entries that have reached a consumer, and whether each must still be pending, if that is known.
+    /// The entries that have reached a consumer. The value says whether the entry must still be
+    /// pending, or is `None` if that is unknown.
     delivered: Mutex<BTreeMap<i64, Option<bool>>>,
 }
 

@@ -8,7 +8,7 @@ use crate::engine::invariant::Invariant;
 use crate::nodes::client::{Client, NO_CONNECTION, Outcome, text_of};
 use crate::nodes::world::name_of;
 
-/// What a subscriber has got.
+/// What a subscriber has received.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Heard {
     Message {
@@ -17,7 +17,7 @@ pub(super) enum Heard {
     },
     Pong,
     Nothing,
-    /// The lack of a right, or the end of the connection. The client has disconnected.
+    /// A permission was missing, or the connection closed. The client is now disconnected.
     End,
 }
 
@@ -60,7 +60,8 @@ pub(super) fn listen(client: &mut Client, time: Duration) -> Heard {
     Heard::End
 }
 
-/// Redis refuses a subscriber only for lack of a right, so most libraries stay deaf after any other error.
+/// Disconnects the subscriber, and checks the reason. Redis refuses a subscriber only for a missing
+/// permission, so after any other error most client libraries never subscribe again.
 fn end(client: &mut Client, outcome: &Outcome) {
     let is_expected = match outcome {
         Outcome::Refused(error) => {

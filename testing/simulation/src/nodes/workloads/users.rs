@@ -1,4 +1,5 @@
-//! Makes a user, logs it in at every node, takes a right away, and tries that right at once everywhere.
+//! Creates a user, authenticates as it at every node, revokes a permission, and immediately tries
+//! to use that permission at every node.
 
 use std::thread;
 
@@ -15,7 +16,7 @@ use crate::nodes::world::{World, name_of, note};
 const PASSWORD: &str = "secret";
 const SCRIPT: &str = "return redis.call('SET', KEYS[1], 'v')";
 
-/// How often a right is tried at each node.
+/// How many times the revoked permission is tried at each node.
 const ATTEMPTS: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,8 @@ impl Revocation {
         }
     }
 
-    /// As in Redis, a connection that has authenticated outlasts its password.
+    /// Whether existing connections keep their access. As in Redis, an authenticated connection
+    /// survives the removal of its password.
     fn spares_connections(self) -> bool {
         matches!(self, Self::RemovePassword | Self::SwitchOff)
     }
@@ -58,7 +60,7 @@ struct Session {
     subscriber: Client,
 }
 
-/// Several users have their turns side by side, because a turn waits for the slowest node.
+/// Tests several users concurrently, because each test waits for the slowest node.
 pub(super) fn run(world: &'static World) {
     thread::scope(|scope| {
         for lane in 0..3 {
@@ -73,7 +75,7 @@ pub(super) fn run(world: &'static World) {
 }
 
 fn give_and_take(world: &'static World, admins: &mut Clients, user: &str) {
-    // A creation of unknown result could take effect after the revocation.
+    // A creation with an unknown outcome could take effect after the revocation.
     let creation = format!("ACL SETUSER {user} on >{PASSWORD} ~* &* +@all");
     if !admins.any().ask(&creation).is_done() {
         return world.pause(millis(100)..millis(300));
@@ -119,7 +121,8 @@ impl Session {
     }
 }
 
-/// A client that is not logged in is disconnected, because it would have the default user's rights.
+/// Authenticates as `user`. If that fails, the client is disconnected, because it would otherwise
+/// have the default user's permissions.
 fn log_in(client: &mut Client, user: &str) -> bool {
     let is_done = client.ask(&format!("AUTH {user} {PASSWORD}")).is_done();
     if !is_done {
@@ -145,7 +148,8 @@ fn try_to_write(world: &'static World, client: &mut Client, user: &str, revocati
             client.ask_words(&["EVAL", SCRIPT, "1", &key])
         };
 
-        // A login that a node has granted by old users lapses. The client then has the default user.
+        // A login that a node granted from a stale ACL is revoked later. The client then acts as
+        // the default user.
         if outcome.is_done() && revocation.spares_connections() && !may_be_user(client, user) {
             return;
         }

@@ -1,5 +1,6 @@
-//! The administrator types `oarlock group` and `oarlock member` commands at random, without asking whether
-//! the nodes are well. Once the faults have ended, it only removes and replaces broken nodes.
+//! The administrator runs `oarlock group` and `oarlock member` commands at random, without checking
+//! whether the nodes are healthy. Once the faults have ended, it only removes and replaces broken
+//! nodes.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,14 +17,14 @@ use crate::placement::node::Fate;
 use crate::placement::world::World;
 
 const POLL_INTERVAL: Range<Duration> = millis(50)..millis(400);
-/// After this time the administrator gives up a change of the nodes, and turns to the next.
+/// After this time, the administrator abandons a membership change and moves on to the next.
 const CHANGE_TIMEOUT: Duration = secs(8);
 const CANCEL_DELAY: Range<Duration> = millis(1)..millis(900);
 
 const NODES_MIN: usize = 3;
 const NODES_MAX: usize = 6;
 const GROUPS_MAX: usize = 5;
-/// The share of commands that change the nodes.
+/// The share of commands that change the membership.
 const NODE_COMMAND_PERMILLE: u64 = 300;
 
 impl World {
@@ -56,7 +57,8 @@ impl World {
         }
     }
 
-    /// The migrator of `node` is about to report that it is done. Now and then a cancel comes just before.
+    /// Called when the migrator of `node` is about to report completion. Sometimes cancels the
+    /// change just before that.
     pub(super) fn cancel_at_last_moment(&mut self, node: PeerId) {
         if !self.engine.healed && self.engine.random.permille(self.config.cancel_permille / 2) {
             self.change_groups_at(node, GroupChange::Cancel);
@@ -113,7 +115,8 @@ impl World {
         self.node_change(adds, old.filter(|_| removes))
     }
 
-    /// The change that removes the learner of a change that was given up, or else a broken node.
+    /// Chooses a change that removes a learner left over from an abandoned change, or else a broken
+    /// node.
     fn choose_repair(&mut self) -> Option<Change> {
         if let Some(learner) = self.records.groups[&FIRST].members.learners().first() {
             return Some(Change::default().removing(*learner));

@@ -26,8 +26,8 @@ impl World {
         self.begin_request(client, &(0..SLOTS));
     }
 
-    /// A page of `slots` was exported. Random times would seldom put a write between two pages, so the
-    /// clients that wait for this moment begin a request.
+    /// Called when a page of `slots` has been exported. Random timing would rarely put a write
+    /// between two pages, so dedicated clients start a request at this moment.
     pub(in crate::placement) fn write_during_copy(&mut self, slots: &Slots) {
         for client in STEADY_CLIENTS..CLIENTS {
             if self.clients[client].open.is_none() {
@@ -36,7 +36,8 @@ impl World {
         }
     }
 
-    /// `slots` have arrived at `group`. Late copies of the last writes to them follow.
+    /// Called when `slots` have arrived at `group`. Sends delayed duplicates of the last writes to
+    /// those slots.
     pub(in crate::placement) fn repeat_last_writes(&mut self, slots: &Slots, group: GroupId) {
         let writes = self.oracle.writes.iter().rev().filter(|it| slots.contains(&it.slot));
         let request = |write: &Write| Request::Write(write.id, vec![write.op.clone()]);
@@ -46,7 +47,7 @@ impl World {
         }
     }
 
-    /// Begins a request about a queue or a key in `slots`, if they have any.
+    /// Starts a request for a queue or a key in `slots`, if those slots contain any.
     fn begin_request(&mut self, client: usize, slots: &Slots) {
         if self.are_clients_resting {
             return;

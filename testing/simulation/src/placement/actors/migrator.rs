@@ -1,7 +1,8 @@
-//! The migrator of the node that leads the first group. The shipped migrations choose its steps.
+//! The migrator, which moves slots and runs on the leader of the first group. The production
+//! migration code chooses its steps.
 //!
-//! Like the program's, it asks whether it is out of date only when a step has failed. So a deposed
-//! migrator goes on beside its successor.
+//! Like the real migrator, it checks whether it is out of date only after a step has failed. So a
+//! deposed migrator keeps running concurrently with its successor.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The threads of a node, which act by the shipped rules alone, and the clients and the administrator.
+//! The actors of the simulation: the clients, the administrator, and the threads of a node, whose
+//! decisions all come from production code.
 
 mod administrator;
 mod clients;

@@ -1,5 +1,5 @@
-//! The supervisor of a node carries out what the shipped rules say: it creates and deletes replicas,
-//! changes the groups that the node leads, and takes the planner's steps.
+//! The supervisor of a node carries out the decisions of the production rules: it creates and
+//! deletes replicas, changes the groups that the node leads, and executes the planner's steps.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::placement::node::{Folder, names};
 use crate::placement::world::World;
 
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = millis(500);
-/// The share of looks at which a node deletes its replica of a group that has left.
+/// The share of supervisor ticks at which a node deletes its replica of a removed group.
 const DELETE_DEPARTED_PERMILLE: u64 = 200;
 
 impl World {
@@ -127,7 +127,7 @@ impl World {
         });
     }
 
-    /// Takes the planner's step, as the leader of the first group.
+    /// Executes the planner's step, as the leader of the first group.
     fn act(&mut self, first: Run, input: PlannerInput<'_>, action: &Action) {
         self.engine.record("PLAN", &[first.node.0], format_args!("S{} {action}", first.node));
         match action {

@@ -1,4 +1,5 @@
-//! The surveyor of a node keeps its observed placement, by asking the other nodes over the network.
+//! The surveyor of a node maintains its observed placement, by polling the other nodes over the
+//! network.
 
 use oarlock_raft::{Change, ChangeError, PeerId};
 use oarlock_shards::node::FIRST;
@@ -10,7 +11,7 @@ use crate::placement::event::{Event, Run};
 use crate::placement::world::World;
 
 impl World {
-    /// Asks each node that has no question of the process `me` yet.
+    /// Requests a report from each node to which the process `me` has no outstanding request.
     pub(super) fn survey(&mut self, me: (PeerId, ProcessId)) {
         let (id, _) = me;
         let now = self.engine.now;
@@ -43,7 +44,7 @@ impl World {
         id: PeerId,
     ) {
         let report = self.report_of(id);
-        // A machine that is down may refuse the connection, or say nothing.
+        // A machine that is down may refuse the connection, or not respond at all.
         let is_silent = report.is_none() && self.engine.random.permille(500);
         if is_silent || self.engine.draw_copies_on_link(id, asker.0) == 0 {
             return self.time_out_question(asker, id);
@@ -68,7 +69,7 @@ impl World {
         }
     }
 
-    /// What the node `id` says of itself; `None` if it is down.
+    /// The report of node `id` about itself, or `None` if it is down.
     fn report_of(&mut self, id: PeerId) -> Option<NodeReport> {
         let node = &self.nodes[&id];
         let first = node.first()?;
@@ -88,7 +89,8 @@ impl World {
     }
 
     fn report_of_replica(&mut self, run: Run) -> Option<ReplicaReport> {
-        // A follower would only say that it does not lead, and the step costs time.
+        // Skip the step on a follower. It would only reply that it is not the leader, and the step
+        // costs time.
         let idle_change = if self.replica(run)?.peer.is_leader() {
             self.step_peer(run, |peer, now| peer.pursue_change(&Change::default(), now))?
         } else {
