@@ -69,6 +69,7 @@ pub mod session {
 pub mod sharding {
     pub use crate::machine::sharded::{CommandCheck, CommandOps, ShardState};
     pub use crate::machine::tap::LogTap;
+    pub use crate::service::feed_poll::KV_NEWS;
     pub use crate::service::group::gateways::Counted;
     pub use crate::service::group::{ClientContext, GroupClient, LocalMember};
     pub use crate::service::leader_cache::{LeaderHint, Soundness};
@@ -79,7 +80,6 @@ pub mod sharding {
     pub use crate::service::maintenance::Maintenance as Upkeep;
     pub use crate::service::maintenance::Maintenance;
     pub use crate::service::messages::{KV_LONG_REQUEST, with_batch};
-    pub use crate::service::news::KV_NEWS;
     pub use crate::service::node::EndTo;
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};

@@ -20,19 +20,19 @@ use parking_lot::Mutex;
 use crate::machine::KvMachine;
 use crate::machine::sharded::{CommandOps, ShardState};
 use crate::machine::tap::LogTap;
-use crate::service::capacity::{Capacity, CapacityKeeper, CapacitySection, Host};
+use crate::service::capacity::{Capacity, CapacitySection, CapacityTracker, Host};
 use crate::service::client::LocalClient;
 use crate::service::evictor::Evictor;
 use crate::service::executor::Executor;
+use crate::service::freshness::SharedFreshness;
 use crate::service::handler::KvService;
 use crate::service::in_doubt::WritesInDoubt;
-use crate::service::level::keeper::{LevelKeeper, LevelSource};
+use crate::service::level::manager::{LevelManager, LevelSource};
 use crate::service::level::report::LevelReport;
-use crate::service::limits::LimitKeeper;
+use crate::service::limits::LimitManager;
 use crate::service::node::Node;
 use crate::service::queue::RequestQueue;
 use crate::service::status::StatusReporter;
-use crate::service::step::SharedStep;
 use crate::service::timekeeper::Timekeeper;
 use crate::service::waits::Waits;
 use crate::service::workload::WorkloadWatch;
@@ -126,7 +126,7 @@ impl KvExtras {
         match &self.first_group {
             None => LevelSource::Offers { hold: self.hold_level },
             Some(first) => LevelSource::FirstGroup {
-                level: Arc::clone(&first.inner.node.level_keeper.level),
+                level: Arc::clone(&first.inner.node.level_manager.level),
                 raft: first.replicated().raft().clone(),
             },
         }
@@ -199,7 +199,7 @@ impl KvServer {
         extras: KvExtras,
     ) -> Result<Self, OpenError> {
         let mut machine = KvMachine::new(options.limits);
-        let level_keeper = LevelKeeper::new(me, extras.level_source(), &machine);
+        let level_manager = LevelManager::new(me, extras.level_source(), &machine);
         let mut command_ops: CommandOps = |_| None;
         if let Some(shard_state) = extras.shard_state {
             command_ops = shard_state.command_ops();
@@ -219,9 +219,9 @@ impl KvServer {
         let workload = WorkloadWatch::new(Arc::clone(&machine.keyspace().long_commands), long_work);
         let host = first
             .map_or_else(|| Host::new(extras.capacity), |it| Arc::clone(&it.limits.capacity.host));
-        let capacity = CapacityKeeper::new(host, Arc::clone(&machine.published_maintenance));
+        let capacity = CapacityTracker::new(host, Arc::clone(&machine.published_maintenance));
         machine.tap = extras.log_tap.map(|tap| (tap, extras.group_number + 1));
-        let timekeeper = Timekeeper::of(&mut machine, first.is_none());
+        let timekeeper = Timekeeper::new(&mut machine, first.is_none());
 
         let replicated_options = ReplicatedOptions {
             raft: options.raft,
@@ -239,11 +239,11 @@ impl KvServer {
             None => Heartbeat::among(raft.clone()),
         };
         let evictor = Evictor::new(replicated.clone(), Arc::clone(&capacity.state), gauges);
-        let limits = Arc::new(LimitKeeper {
+        let limits = Arc::new(LimitManager {
             settings,
             capacity,
             heartbeat,
-            level_keeper: Arc::clone(&level_keeper),
+            level_manager: Arc::clone(&level_manager),
             is_first_group: first.is_none(),
         });
         let executor =
@@ -255,14 +255,14 @@ impl KvServer {
             replicated,
             end_to: Box::new(move |member| raft.end_to(member)),
             queue: RequestQueue::new(executor, in_doubt, slots, extras.group_number),
-            level_keeper,
+            level_manager,
             limits,
             workload,
             reporter,
             listeners,
             journal,
             is_first_group: first.is_none(),
-            step: SharedStep::default(),
+            freshness: SharedFreshness::default(),
             pauses: first.map(|first| Arc::clone(&first.pauses)).unwrap_or_default(),
             on_new_leader: OnceLock::new(),
         };
@@ -285,8 +285,8 @@ impl KvServer {
             Thread::needed(format!("kv{me}-watch")).spawn(client.leader_watcher())?;
 
         let capacity_section = CapacitySection {
-            keeper: Arc::clone(&node.limits.capacity),
-            levels: Arc::clone(&node.level_keeper),
+            tracker: Arc::clone(&node.limits.capacity),
+            levels: Arc::clone(&node.level_manager),
             raft: node.replicated.raft().clone(),
             group: node.queue.group,
         };
@@ -349,26 +349,26 @@ impl KvServer {
 
     /// The level of this node's state. The leader's is at least as high.
     pub fn level(&self) -> Level {
-        self.inner.node.level_keeper.level.get()
+        self.inner.node.level_manager.level.get()
     }
 
     /// This node's version and levels.
     pub fn level_report(&self) -> LevelReport {
-        self.inner.node.level_keeper.report()
+        self.inner.node.level_manager.report()
     }
 
     /// Like [`LocalClient::check_level`], but asks the members now, and waits up to half a second.
     #[doc(hidden)]
     pub fn check_level_afresh(&self, needed: Level) -> Result<(), String> {
         let node = &self.inner.node;
-        node.level_keeper.check_afresh(needed, node.replicated.raft())
+        node.level_manager.check_afresh(needed, node.replicated.raft())
     }
 
     /// The level that a new member must [offer](LevelReport::offer): that of this node's state, or
     /// the one to which this node is raising the store. [`LevelQuestion`](crate::LevelQuestion) asks a
     /// node for its offer.
     pub fn required_level(&self) -> Level {
-        self.inner.node.level_keeper.required()
+        self.inner.node.level_manager.required()
     }
 
     /// The current status of this node.

@@ -86,7 +86,7 @@ pub struct Transfer {
 
 impl Transfer {
     /// Registers the transfer of a message of `bytes`, or returns `None` if the message is small. Never blocks.
-    pub fn of(bytes: usize) -> Option<Self> {
+    pub fn begin_if_large(bytes: usize) -> Option<Self> {
         (bytes >= TRANSFER_BYTES_MIN).then(|| PERMIT.begin_transfer(Instant::now() + TRANSFER_MAX))
     }
 }

@@ -13,7 +13,7 @@ use oarlock_sessions::table::ClientId;
 
 use crate::service::clerk::{Clerk, earlier, pause_until};
 use crate::service::messages::with_batch;
-use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall, WaitReply};
+use crate::service::waits::messages::{HOLD, KV_WAIT, WaitCall, WaitReply, WaitStep};
 
 /// The pause after a server has failed to keep the clerk's place. It doubles with each such failure in
 /// a row, up to [`HOLD`].
@@ -42,42 +42,42 @@ impl Clerk {
 
 struct ClerkLink<'a> {
     clerk: &'a mut Clerk,
-    place: Option<Place>,
+    registration: Option<Registration>,
     /// How many places the call has lost. Each time it goes to the next server.
-    places_lost: usize,
+    registrations_lost: usize,
     pause: Duration,
 }
 
 /// A place among the waiters of one node. Dropping it gives the place up.
-struct Place {
+struct Registration {
     end: Arc<dyn End>,
     ticket: u64,
     has_taken: bool,
 }
 
-impl Place {
-    fn send(&self, step: Step) -> Option<Call> {
+impl Registration {
+    fn send(&self, step: WaitStep) -> Option<Call> {
         let args = codec::encode(&WaitCall { ticket: self.ticket, step }).ok()?;
         Some(self.end.call(KV_WAIT, args))
     }
 
     /// Sends `step`, and waits for the reply. Without one by `until`, the place counts as lost.
-    fn ask(&self, step: Step, until: Instant) -> WaitReply {
+    fn ask(&self, step: WaitStep, until: Instant) -> WaitReply {
         let reply = self.send(step).and_then(|call| call.wait_until(until).ok().flatten());
         reply.and_then(|bytes| codec::decode(&bytes).ok()).unwrap_or(WaitReply::NoPlace)
     }
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     /// If the message is lost, the place lapses.
     fn drop(&mut self) {
-        self.send(Step::Leave { has_taken: self.has_taken });
+        self.send(WaitStep::Leave { has_taken: self.has_taken });
     }
 }
 
 impl<'a> ClerkLink<'a> {
     fn new(clerk: &'a mut Clerk) -> Self {
-        Self { clerk, place: None, places_lost: 0, pause: FIRST_PAUSE }
+        Self { clerk, registration: None, registrations_lost: 0, pause: FIRST_PAUSE }
     }
 }
 
@@ -102,31 +102,31 @@ impl Link for ClerkLink<'_> {
         finding: Finding,
         deadline: Option<Instant>,
     ) -> Result<Option<Attempt>, Error> {
-        let (mut step, hold) = match self.place {
-            Some(_) => (Step::Report { is_ready: finding == Finding::Ready }, HOLD),
+        let (mut step, hold) = match self.registration {
+            Some(_) => (WaitStep::Report { is_ready: finding == Finding::Ready }, HOLD),
             // A node that cannot keep a place must not keep the clerk from data that is there.
             None if finding == Finding::Ready => return Ok(Some(Attempt::Take)),
-            None => (Step::Join(call.arguments().to_vec()), Duration::ZERO),
+            None => (WaitStep::Join(call.arguments().to_vec()), Duration::ZERO),
         };
-        let place = self.place.get_or_insert_with(|| Place {
-            end: self.clerk.server_after_last(self.places_lost),
+        let registration = self.registration.get_or_insert_with(|| Registration {
+            end: self.clerk.server_after_last(self.registrations_lost),
             ticket: ClientId::random(0).nonce,
             has_taken: false,
         });
 
         loop {
             let until = earlier(Instant::now() + hold + self.clerk.try_timeout, deadline);
-            match place.ask(step, until) {
+            match registration.ask(step, until) {
                 WaitReply::Probe => return Ok(Some(Attempt::Probe)),
                 WaitReply::Take => return Ok(Some(Attempt::Take)),
-                WaitReply::Sleep => step = Step::Renew,
+                WaitReply::Sleep => step = WaitStep::Renew,
                 WaitReply::NoPlace => break,
             }
             self.pause = FIRST_PAUSE;
         }
 
-        self.place = None;
-        self.places_lost += 1;
+        self.registration = None;
+        self.registrations_lost += 1;
         pause_until(earlier(Instant::now() + self.pause, deadline));
         self.pause = (2 * self.pause).min(HOLD);
 
@@ -135,8 +135,8 @@ impl Link for ClerkLink<'_> {
     }
 
     fn set_taken(&mut self) {
-        if let Some(place) = &mut self.place {
-            place.has_taken = true;
+        if let Some(registration) = &mut self.registration {
+            registration.has_taken = true;
         }
     }
 }

@@ -15,23 +15,25 @@ use oarlock_storage::MemoryPersister;
 
 use super::{Error, Value};
 use crate::server::tests::{Cluster, steady};
-use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall};
+use crate::service::waits::messages::{HOLD, KV_WAIT, WaitCall, WaitStep};
 use crate::{Clerk, KV_REQUEST, KvCall, KvExtras, KvOptions, KvServer};
 use oarlock_front_end::command::parse::value_of;
 
 const LONG: Duration = Duration::from_secs(30);
 
 /// An end that passes each call to a function.
-struct Tap<F>(F);
+struct InterceptingEnd<F>(F);
 
-impl<F: Fn(Method, Vec<u8>, Completion) + Send + Sync + 'static> End for Tap<F> {
+impl<F: Fn(Method, Vec<u8>, Completion) + Send + Sync + 'static> End for InterceptingEnd<F> {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
         self.0(method, args, done);
     }
 }
 
-fn tap(f: impl Fn(Method, Vec<u8>, Completion) + Send + Sync + 'static) -> Arc<dyn End> {
-    Arc::new(Tap(f))
+fn intercepting_end(
+    f: impl Fn(Method, Vec<u8>, Completion) + Send + Sync + 'static,
+) -> Arc<dyn End> {
+    Arc::new(InterceptingEnd(f))
 }
 
 fn has_batch(method: Method, args: &[u8]) -> bool {
@@ -57,7 +59,7 @@ impl Worker {
             let end = cluster.end(&format!("{name}>{server}"), *server);
             let (on_sleep, requests, is_cut_off) =
                 (on_sleep.clone(), Arc::clone(&requests), Arc::clone(&is_cut_off));
-            tap(move |method, args, done| {
+            intercepting_end(move |method, args, done| {
                 if is_cut_off.load(Ordering::SeqCst) {
                     return;
                 }
@@ -65,7 +67,7 @@ impl Worker {
                 let is_report = method == KV_WAIT
                     && matches!(
                         codec::decode(&args),
-                        Ok(WaitCall { step: Step::Report { .. }, .. })
+                        Ok(WaitCall { step: WaitStep::Report { .. }, .. })
                     );
                 end.start(method, args, done);
                 if is_report {
@@ -191,7 +193,7 @@ fn a_store_at_level_one_names_the_level_and_is_sent_nothing_new() {
     let disk = Box::new(MemoryPersister::new());
     let server = KvServer::open_with(me, alone, disk, KvOptions::default(), extras).unwrap();
     let service = server.service();
-    let mut clerk = Clerk::new(vec![tap(move |method, args, done| {
+    let mut clerk = Clerk::new(vec![intercepting_end(move |method, args, done| {
         assert!(method == KV_REQUEST && !has_batch(method, &args));
         service.handle(method.name, &args, done).unwrap();
     })]);
@@ -237,8 +239,8 @@ fn a_clerk_that_its_node_never_wakes_takes_the_job_at_its_time_out() {
     // The job comes while the clerk waits at a node that is silent for longer than the pop lasts.
     let end = cluster.end("w", 0);
     let (hold, held_calls) = unbounded();
-    let silent = tap(move |method, args, done| match codec::decode(&args) {
-        Ok(WaitCall { step: Step::Report { .. }, .. }) if method == KV_WAIT => {
+    let silent = intercepting_end(move |method, args, done| match codec::decode(&args) {
+        Ok(WaitCall { step: WaitStep::Report { .. }, .. }) if method == KV_WAIT => {
             client.command(["RPUSH", "jobs", "a"]).unwrap();
             hold.send(done).unwrap();
         }
@@ -323,7 +325,7 @@ fn a_pop_whose_reply_is_lost_takes_one_element_and_loses_none() {
     let losing = |name: &str, count: usize| {
         let end = cluster.end(name, 0);
         let takes = AtomicUsize::new(0);
-        Clerk::new(vec![tap(move |method, args, done| {
+        Clerk::new(vec![intercepting_end(move |method, args, done| {
             if has_batch(method, &args) && takes.fetch_add(1, Ordering::SeqCst) < count {
                 return end.start(method, args, Completion::new(|_| drop(done)));
             }

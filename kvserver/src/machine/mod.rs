@@ -238,7 +238,7 @@ impl KvMachine {
         bytes: &[u8],
         entry: LogEntry<'_>,
     ) -> Result<ApplyResult, CodecError> {
-        let request = ServiceRequest::of_entry(decode_request(bytes)?);
+        let request = ServiceRequest::from_entry(decode_request(bytes)?);
         if request.has_outdated_callers(&self.keyspace) {
             drop(request);
             return self.apply_owned(index, codec::decode_as::<AnyLength, _>(bytes)?);
@@ -249,7 +249,7 @@ impl KvMachine {
     /// Applies an owned request. Rechecking the callers' permissions may modify the operations, which is impossible in
     /// a borrowed one.
     fn apply_owned(&mut self, index: u64, request: Request) -> Result<ApplyResult, CodecError> {
-        let mut request = ServiceRequest::of_entry(request);
+        let mut request = ServiceRequest::from_entry(request);
         request.check_callers(&self.keyspace);
         self.apply_request(index, &request, None)
     }
@@ -355,13 +355,13 @@ impl KvMachine {
     ///
     /// If an operation writes: writes must go through the log.
     pub fn read(&self, ops: &[Op]) -> Answers {
-        self.read_work(&Work::of_list(ops), None)
+        self.read_work(&Work::from_list(ops), None)
     }
 
     /// Like [`read`](Self::read), at a leader. TTLs are evaluated at the leader's timestamp `stamp`, instead of the
     /// last timestamp in the log.
     pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
-        self.read_work(&Work::of_list(ops), Some(stamp))
+        self.read_work(&Work::from_list(ops), Some(stamp))
     }
 
     /// Like [`read_at`](Self::read_at), for a request with its metadata. Rechecks the callers' permissions if the ACL

@@ -159,9 +159,9 @@ fn damaged_snapshot_leaves_the_state_as_it_was() {
 }
 
 /// A snapshot in which the disk has corrupted one byte.
-struct Spoilt(Vec<u8>, usize);
+struct Corrupted(Vec<u8>, usize);
 
-impl SnapshotBytes for Spoilt {
+impl SnapshotBytes for Corrupted {
     fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -183,11 +183,11 @@ fn a_damaged_snapshot_has_no_digest_and_is_not_copied_into_the_next() {
             machine.apply_at(seq, request).unwrap();
         }
         let bytes = machine.to_bytes();
-        for spoilt_at in [usize::MAX, 1000, bytes.len() / 2, bytes.len() * 9 / 10] {
-            let content = Arc::new(Spoilt(bytes.clone(), spoilt_at));
+        for corrupted_at in [usize::MAX, 1000, bytes.len() / 2, bytes.len() * 9 / 10] {
+            let content = Arc::new(Corrupted(bytes.clone(), corrupted_at));
             machine.restore_from(&Snapshot::new(SnapshotMeta::default(), content)).unwrap();
             let damage = digest_of(&mut machine).err().map(|error| error.kind());
-            assert_eq!(damage, (spoilt_at != usize::MAX).then_some(io::ErrorKind::InvalidData));
+            assert_eq!(damage, (corrupted_at != usize::MAX).then_some(io::ErrorKind::InvalidData));
 
             let written = match machine.freeze(None, Room::Enough) {
                 None => Ok(machine.snapshot()),
@@ -196,11 +196,11 @@ fn a_damaged_snapshot_has_no_digest_and_is_not_copied_into_the_next() {
                     frozen.write_to(&mut out).map(|()| out)
                 }
             };
-            if spoilt_at == usize::MAX {
+            if corrupted_at == usize::MAX {
                 assert!(written.unwrap() == bytes);
             } else {
                 let error = written.map(drop).unwrap_err();
-                assert_eq!(error.kind(), io::ErrorKind::InvalidData, "spoilt at {spoilt_at}");
+                assert_eq!(error.kind(), io::ErrorKind::InvalidData, "corrupted at {corrupted_at}");
             }
         }
     }

@@ -10,8 +10,8 @@ use oarlock_keyspace::{Answers, Batch, Callers, Level, Op, Settings, SizeLimits}
 use oarlock_sync::threads::ThreadSupervisor;
 
 use crate::service::client::LocalClient;
+use crate::service::freshness::Freshness;
 use crate::service::request::{Action, ServiceRequest};
-use crate::service::step::Step;
 
 impl Store for LocalClient {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
@@ -46,11 +46,11 @@ impl Store for LocalClient {
     }
 
     fn is_in_step(&self) -> bool {
-        self.node.step.get() != Step::Stalled
+        self.node.freshness.get() != Freshness::Stalled
     }
 
     fn is_current(&self) -> bool {
-        self.node.step.get().is_current()
+        self.node.freshness.get().is_current()
     }
 
     fn last_pause_end(&self, now: Instant) -> Option<Instant> {

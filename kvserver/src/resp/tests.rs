@@ -22,7 +22,7 @@ use crate::server::tests::{Cluster, get, steady};
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
-const RIGHT_IS_GONE: &str =
+const PERMISSION_REVOKED: &str =
     "-NOPERM the user has lost the right to this command, or to its keys or channels";
 
 /// A node that applies no further change of the users, and does not know that it lags.
@@ -123,13 +123,13 @@ impl Node {
 }
 
 /// A cluster with the user `app`, and an admin's connection to its leader.
-struct Scene {
+struct Fixture {
     admin: Client,
     leader: Node,
     cluster: Cluster,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let cluster = Cluster::new(3, steady());
         let leader = Node::on(cluster.servers[cluster.leader()].client());
@@ -180,16 +180,16 @@ impl Scene {
 
 #[virtual_time::test]
 fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let mut cases = vec![
-        ("-set", "PING", "SET k v", RIGHT_IS_GONE),
-        ("-get", "PING", "GET k", RIGHT_IS_GONE),
-        ("resetkeys ~other", "PING", "LPUSH q job", RIGHT_IS_GONE),
-        ("-@blocking", "PING", "BLPOP q 0", RIGHT_IS_GONE),
-        ("resetchannels", "PING", "PUBLISH news m", RIGHT_IS_GONE),
-        ("-del", "MULTI; SET k v; DEL j", "EXEC", RIGHT_IS_GONE),
-        ("-acl", "PING", "ACL SETUSER app +@all", RIGHT_IS_GONE),
-        ("-config", "PING", "CONFIG GET maxmemory", RIGHT_IS_GONE),
+        ("-set", "PING", "SET k v", PERMISSION_REVOKED),
+        ("-get", "PING", "GET k", PERMISSION_REVOKED),
+        ("resetkeys ~other", "PING", "LPUSH q job", PERMISSION_REVOKED),
+        ("-@blocking", "PING", "BLPOP q 0", PERMISSION_REVOKED),
+        ("resetchannels", "PING", "PUBLISH news m", PERMISSION_REVOKED),
+        ("-del", "MULTI; SET k v; DEL j", "EXEC", PERMISSION_REVOKED),
+        ("-acl", "PING", "ACL SETUSER app +@all", PERMISSION_REVOKED),
+        ("-config", "PING", "CONFIG GET maxmemory", PERMISSION_REVOKED),
         // These leave the command allowed, and must not disturb it.
         ("-flushall", "PING", "INCR n", ":1"),
         ("-exists", "PING", "WATCH k", "+OK"),
@@ -201,39 +201,39 @@ fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
     }
 
     for (rules, before, command, expected) in cases {
-        scene.admin.ask("ACL SETUSER app on >a ~* &* +@all");
-        let (_node, mut app) = scene.frozen_client(&format!("AUTH app a; {before}"));
-        assert_eq!(scene.admin.ask(&format!("ACL SETUSER app {rules}")), "+OK");
+        fixture.admin.ask("ACL SETUSER app on >a ~* &* +@all");
+        let (_node, mut app) = fixture.frozen_client(&format!("AUTH app a; {before}"));
+        assert_eq!(fixture.admin.ask(&format!("ACL SETUSER app {rules}")), "+OK");
 
         let reply = app.ask(command);
         assert!(reply.contains(expected), "after {rules}, {command} gives {reply}");
-        assert_eq!(scene.admin.ask("EXISTS k q"), ":0", "after {rules}, {command} has written");
+        assert_eq!(fixture.admin.ask("EXISTS k q"), ":0", "after {rules}, {command} has written");
     }
 }
 
 #[virtual_time::test]
 fn a_node_that_is_out_of_step_grants_no_right_by_wrong_users_of_the_present_version() {
-    let [mut scene, mut diverged] = [(); 2].map(|()| Scene::new());
-    scene.admin.ask("ACL SETUSER app -set");
+    let [mut fixture, mut diverged] = [(); 2].map(|()| Fixture::new());
+    fixture.admin.ask("ACL SETUSER app -set");
     diverged.admin.ask("ACL SETUSER app -del");
-    assert_eq!(scene.settings().changes(), diverged.settings().changes());
+    assert_eq!(fixture.settings().changes(), diverged.settings().changes());
 
-    let store = scene.frozen_store();
+    let store = fixture.frozen_store();
     *store.settings.lock() = diverged.settings();
     store.is_in_step.store(false, Ordering::SeqCst);
     let node = Node::on(store);
-    assert_eq!(node.connect().ask("AUTH app a; SET k v"), RIGHT_IS_GONE);
+    assert_eq!(node.connect().ask("AUTH app a; SET k v"), PERMISSION_REVOKED);
 }
 
 #[virtual_time::test]
 fn a_denial_leaves_the_other_commands_of_the_request_alone() {
-    let mut scene = Scene::new();
-    let (_node, mut app) = scene.frozen_client("AUTH app a");
-    scene.admin.ask("ACL SETUSER app -set");
+    let mut fixture = Fixture::new();
+    let (_node, mut app) = fixture.frozen_client("AUTH app a");
+    fixture.admin.ask("ACL SETUSER app -set");
 
     app.send("INCR n\r\nSET k v\r\nINCR n");
     let replies = [(); 3].map(|()| app.reply());
-    assert_eq!(replies, [":1", RIGHT_IS_GONE, ":2"]);
+    assert_eq!(replies, [":1", PERMISSION_REVOKED, ":2"]);
 
     // The node has learnt from the denial.
     assert_eq!(app.ask("SET k v"), "-NOPERM User app has no permissions to run the 'set' command");
@@ -241,59 +241,59 @@ fn a_denial_leaves_the_other_commands_of_the_request_alone() {
 
 #[virtual_time::test]
 fn a_deleted_user_gets_nothing_at_such_a_node_even_if_its_name_is_used_again() {
-    let mut scene = Scene::new();
-    let (_node, mut app) = scene.frozen_client("AUTH app a");
-    scene.admin.ask("ACL DELUSER app; ACL SETUSER app on >b ~* +@all");
+    let mut fixture = Fixture::new();
+    let (_node, mut app) = fixture.frozen_client("AUTH app a");
+    fixture.admin.ask("ACL DELUSER app; ACL SETUSER app on >b ~* +@all");
 
     assert_eq!(app.ask("SET k v"), NOAUTH);
     assert_eq!(app.ask("PING"), "", "the connection is closed");
-    assert_eq!(scene.admin.ask("EXISTS k"), ":0");
+    assert_eq!(fixture.admin.ask("EXISTS k"), ":0");
 }
 
 #[virtual_time::test]
 fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_default_user() {
-    let mut scene = Scene::new();
-    let store = scene.frozen_store();
+    let mut fixture = Fixture::new();
+    let store = fixture.frozen_store();
     let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
     let mut app = node.connect();
     *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
     assert_eq!(app.ask("AUTH app a"), "+OK");
 
-    scene.admin.ask("ACL DELUSER app");
+    fixture.admin.ask("ACL DELUSER app");
     assert_eq!(app.ask("INCR n"), "", "the connection is closed");
-    assert_eq!(scene.admin.ask("EXISTS n"), ":0");
+    assert_eq!(fixture.admin.ask("EXISTS n"), ":0");
 }
 
 #[virtual_time::test]
 fn a_login_that_has_lapsed_does_not_become_the_default_user_when_that_loses_its_password() {
-    let mut scene = Scene::new();
-    scene.admin.ask("ACL SETUSER default >secret");
-    let store = scene.frozen_store();
+    let mut fixture = Fixture::new();
+    fixture.admin.ask("ACL SETUSER default >secret");
+    let store = fixture.frozen_store();
     let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
     let mut app = node.connect();
     *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
     assert_eq!(app.ask("AUTH app a"), "+OK");
-    scene.admin.ask("ACL DELUSER app");
+    fixture.admin.ask("ACL DELUSER app");
     assert_eq!(app.ask("INCR n"), NOAUTH);
 
-    scene.admin.ask("ACL SETUSER default nopass");
-    *store.settings.lock() = scene.settings();
+    fixture.admin.ask("ACL SETUSER default nopass");
+    *store.settings.lock() = fixture.settings();
     assert_eq!(app.ask("INCR n"), "", "the connection is closed");
-    assert_eq!(scene.admin.ask("EXISTS n"), ":0");
+    assert_eq!(fixture.admin.ask("EXISTS n"), ":0");
 }
 
 #[virtual_time::test]
 fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     for command in ["PING", "RESET"] {
-        scene.admin.ask("ACL SETUSER app on >a ~* +@all");
-        let store = scene.frozen_store();
+        fixture.admin.ask("ACL SETUSER app on >a ~* +@all");
+        let store = fixture.frozen_store();
         let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
         let mut app = node.connect();
         assert_eq!(app.ask("AUTH app a"), "+OK");
-        scene.admin.ask("ACL DELUSER app");
+        fixture.admin.ask("ACL DELUSER app");
 
-        *store.late_settings.lock() = Some(scene.settings());
+        *store.late_settings.lock() = Some(fixture.settings());
         app.send(&format!("INFO keyspace\r\n{command}\r\nINCR n"));
         assert!(app.reply().starts_with("# Keyspace"));
         assert_eq!([app.reply(), app.reply()], ["", ""], "{command}");
@@ -302,10 +302,10 @@ fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected
 
 #[virtual_time::test]
 fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_that_is_off() {
-    let mut scene = Scene::new();
-    let (node, mut old) = scene.frozen_client("SET k v");
-    let other_node = scene.frozen_node();
-    scene.admin.ask("ACL SETUSER app >b <a; ACL SETUSER default off");
+    let mut fixture = Fixture::new();
+    let (node, mut old) = fixture.frozen_client("SET k v");
+    let other_node = fixture.frozen_node();
+    fixture.admin.ask("ACL SETUSER app >b <a; ACL SETUSER default off");
 
     // An error that no group has given must not count as the store's consent.
     let mut new = node.connect();
@@ -320,30 +320,30 @@ fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_
 
 #[virtual_time::test]
 fn a_command_that_waits_behind_a_pipeline_is_judged_by_the_users_that_arrive_meanwhile() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     for command in ["BLPOP q 0", "CONFIG GET maxmemory"] {
-        scene.admin.ask("ACL SETUSER app +@all; DEL n q; RPUSH q job");
-        let store = scene.frozen_store();
+        fixture.admin.ask("ACL SETUSER app +@all; DEL n q; RPUSH q job");
+        let store = fixture.frozen_store();
         let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
         let mut app = node.connect();
         assert_eq!(app.ask("AUTH app a"), "+OK");
-        assert_eq!(scene.admin.ask("ACL SETUSER app -blpop -config"), "+OK");
+        assert_eq!(fixture.admin.ask("ACL SETUSER app -blpop -config"), "+OK");
 
-        *store.late_settings.lock() = Some(scene.settings());
+        *store.late_settings.lock() = Some(fixture.settings());
         app.send(&format!("INCR n\r\n{command}"));
         assert_eq!(app.reply(), ":1");
         let reply = app.reply();
         assert!(reply.starts_with("-NOPERM User app"), "{command} gives {reply}");
-        assert_eq!(scene.admin.ask("LLEN q"), ":1");
+        assert_eq!(fixture.admin.ask("LLEN q"), ":1");
     }
 }
 
 #[virtual_time::test]
 fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked() {
-    let mut scene = Scene::new();
-    let store = scene.frozen_store();
+    let mut fixture = Fixture::new();
+    let store = fixture.frozen_store();
     let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
-    assert_eq!(scene.admin.ask("ACL SETUSER app >b <a"), "+OK");
+    assert_eq!(fixture.admin.ask("ACL SETUSER app >b <a"), "+OK");
 
     // The read of the users fails, and the request of `CONFIG GET` is answered.
     *store.failure.lock() = Some(ExecuteError::Busy);
@@ -357,8 +357,8 @@ fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked()
 
 #[virtual_time::test]
 fn a_subscription_reads_the_users_again_if_that_has_failed_for_the_command_before() {
-    let scene = Scene::new();
-    let store = scene.frozen_store();
+    let fixture = Fixture::new();
+    let store = fixture.frozen_store();
     let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
     let mut app = node.connect();
     *store.failure.lock() = Some(ExecuteError::NoLeader { reason: "election".to_owned() });
@@ -369,11 +369,11 @@ fn a_subscription_reads_the_users_again_if_that_has_failed_for_the_command_befor
 
 #[virtual_time::test]
 fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
-    let mut scene = Scene::new();
-    let node = scene.frozen_node();
+    let mut fixture = Fixture::new();
+    let node = fixture.frozen_node();
     let visitor =
         || Visitor::new(Arc::clone(&node.front), Claim::Password("app", b"a"), String::new());
-    let follower = scene.cluster.end("visitor", scene.cluster.a_follower());
+    let follower = fixture.cluster.end("visitor", fixture.cluster.a_follower());
     let read_as = |visitor: &Visitor| {
         let args = codec::encode(&KvCall::reading(get("k"))).unwrap();
         let args = visitor.check_call(KV_REQUEST.name, &args)?.into_owned();
@@ -385,14 +385,14 @@ fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
 
     let clerk = visitor();
     assert_eq!(read_as(&clerk), answered(Answer::Nil));
-    scene.admin.ask("ACL SETUSER app -get");
+    fixture.admin.ask("ACL SETUSER app -get");
     assert_eq!(read_as(&clerk), answered(Answer::Error(OpError::RightIsGone)));
 
     assert_eq!(clerk.check(AdminRight::Backup), Ok(()));
-    scene.admin.ask("ACL SETUSER app -@admin");
+    fixture.admin.ask("ACL SETUSER app -@admin");
     assert!(matches!(clerk.check(AdminRight::Backup), Err(NotAllowed::NoRight(_))));
 
-    scene.admin.ask("ACL SETUSER app +get resetpass");
+    fixture.admin.ask("ACL SETUSER app +get resetpass");
     assert_eq!(read_as(&visitor()), Err(NotAllowed::WrongPassword));
 }
 
@@ -401,9 +401,9 @@ fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_othe
     const JOBS: usize = 30;
     const FIND_MASTER: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
-    let mut scene = Scene::new();
-    let follower = scene.cluster.a_follower();
-    let node = Node::on(scene.cluster.servers[follower].client());
+    let mut fixture = Fixture::new();
+    let follower = fixture.cluster.a_follower();
+    let node = Node::on(fixture.cluster.servers[follower].client());
     let [mut subscriber, mut observer, mut app] = [(); 3].map(|()| node.connect());
     assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
     assert_eq!(app.ask("AUTH app a"), "+OK");
@@ -414,9 +414,11 @@ fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_othe
     observer.wait_for("INFO clients", |info| info.contains(&format!("blocked_clients:{JOBS}\r")));
     assert!(observer.ask(FIND_MASTER).starts_with("127.0.0.1"));
 
-    scene.cluster.starve(follower);
-    let applied = scene.cluster.servers[follower].status().last_applied;
-    scene.admin.ask(&format!("RPUSH jobs{}; PUBLISH news m; ACL DELUSER app", " job".repeat(JOBS)));
+    fixture.cluster.starve(follower);
+    let applied = fixture.cluster.servers[follower].status().last_applied;
+    fixture
+        .admin
+        .ask(&format!("RPUSH jobs{}; PUBLISH news m; ACL DELUSER app", " job".repeat(JOBS)));
 
     for worker in &mut workers {
         assert_eq!(worker.reply(), "jobs job");
@@ -430,11 +432,11 @@ fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_othe
     assert_eq!(reply, "", "this node cannot tell who may get the next message");
     assert_eq!(app.ask("CLIENT LIST"), "", "the node has read the users from the leader");
     assert!(
-        scene.cluster.servers[follower].status().last_applied <= applied + 1,
+        fixture.cluster.servers[follower].status().last_applied <= applied + 1,
         "it has not lagged"
     );
 
-    scene.cluster.feed(follower);
+    fixture.cluster.feed(follower);
     observer.wait_for(FIND_MASTER, |reply| reply.starts_with("127.0.0.1"));
 }
 
@@ -442,21 +444,21 @@ fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_othe
 fn a_worker_is_woken_while_the_messages_of_its_node_wait_for_a_change_of_users() {
     // With the long messages, the job is not in the first batch of the change feed.
     for message_bytes in [1, 600_000] {
-        let mut scene = Scene::new();
-        let follower = scene.cluster.a_follower();
-        let node = Node::on(scene.cluster.servers[follower].client());
+        let mut fixture = Fixture::new();
+        let follower = fixture.cluster.a_follower();
+        let node = Node::on(fixture.cluster.servers[follower].client());
         let [mut subscriber, mut worker, mut observer] = [(); 3].map(|()| node.connect());
         assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
         worker.send("BLPOP jobs 0");
         observer.wait_for("INFO clients", |info| info.contains("blocked_clients:1\r"));
 
-        scene.cluster.starve(follower);
-        scene.admin.ask("ACL SETUSER other on");
+        fixture.cluster.starve(follower);
+        fixture.admin.ask("ACL SETUSER other on");
         let publish = format!("EVAL \"redis.call('PUBLISH','c',('m'):rep({message_bytes}))\" 0");
         for _ in 0..3 {
-            assert_eq!(scene.admin.ask(&publish), "$-1");
+            assert_eq!(fixture.admin.ask(&publish), "$-1");
         }
-        scene.admin.ask("RPUSH jobs job");
+        fixture.admin.ask("RPUSH jobs job");
 
         let pushed_at = Instant::now();
         assert_eq!(worker.reply(), "jobs job");
@@ -467,13 +469,13 @@ fn a_worker_is_woken_while_the_messages_of_its_node_wait_for_a_change_of_users()
 
 #[virtual_time::test]
 fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     for command in ["MONITOR", "SYNC"] {
-        let store = scene.frozen_store();
+        let store = fixture.frozen_store();
         let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
         let mut app = node.connect();
         assert_eq!(app.ask("AUTH app a; REPLCONF RDB-ONLY 1"), "+OK");
-        assert_eq!(scene.admin.ask(&format!("ACL SETUSER app -{command}")), "+OK");
+        assert_eq!(fixture.admin.ask(&format!("ACL SETUSER app -{command}")), "+OK");
 
         *store.failure.lock() = Some(ExecuteError::Busy);
         for code in ["-TRYAGAIN", "-NOPERM"] {
@@ -485,37 +487,37 @@ fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
 
 #[virtual_time::test]
 fn a_node_that_is_cut_off_disconnects_its_monitors() {
-    let scene = Scene::new();
-    let follower = scene.cluster.a_follower();
-    let node = Node::on(scene.cluster.servers[follower].client());
+    let fixture = Fixture::new();
+    let follower = fixture.cluster.a_follower();
+    let node = Node::on(fixture.cluster.servers[follower].client());
     let mut monitor = node.connect();
     monitor.wait_for("MONITOR", |reply| reply == "+OK");
 
-    scene.cluster.connect(follower, false);
+    fixture.cluster.connect(follower, false);
     assert_eq!(monitor.reply(), "");
 }
 
 #[virtual_time::test]
 #[cfg(feature = "scripts")]
 fn only_the_leader_shows_the_calls_of_a_script_and_each_once() {
-    let mut scene = Scene::new();
-    let follower = Node::on(scene.cluster.servers[scene.cluster.a_follower()].client());
-    let [mut at_leader, mut at_follower] = [scene.leader.connect(), follower.connect()];
+    let mut fixture = Fixture::new();
+    let follower = Node::on(fixture.cluster.servers[fixture.cluster.a_follower()].client());
+    let [mut at_leader, mut at_follower] = [fixture.leader.connect(), follower.connect()];
     assert_eq!([at_leader.ask("MONITOR"), at_follower.ask("MONITOR")], ["+OK"; 2]);
 
     // The script outlasts its trial, and runs again in a turn.
     let script = "redis.call('incr','n') for i=1,1500000 do end return redis.call('get','n')";
-    assert_eq!(scene.admin.ask(&format!("EVAL \"{script}\" 0")), "1");
-    scene.admin.ask("ECHO end");
+    assert_eq!(fixture.admin.ask(&format!("EVAL \"{script}\" 0")), "1");
+    fixture.admin.ask("ECHO end");
     assert!(at_leader.reply().contains("EVAL"));
     for expected in [r#"[0 lua] "incr" "n""#, r#"[0 lua] "get" "n""#, r#""ECHO" "end""#] {
         let line = at_leader.reply();
         assert!(line.ends_with(expected), "{line}");
     }
 
-    let applied = scene.cluster.servers[scene.cluster.leader()].status().last_applied;
+    let applied = fixture.cluster.servers[fixture.cluster.leader()].status().last_applied;
     let deadline = Instant::now() + PATIENCE;
-    while scene.cluster.servers.iter().any(|it| it.status().last_applied < applied) {
+    while fixture.cluster.servers.iter().any(|it| it.status().last_applied < applied) {
         assert!(Instant::now() < deadline, "a node does not catch up");
         std::thread::yield_now();
     }
@@ -525,16 +527,16 @@ fn only_the_leader_shows_the_calls_of_a_script_and_each_once() {
 
 #[virtual_time::test]
 fn a_node_whose_applier_lags_invalidates_the_keys_of_its_trackers() {
-    let mut scene = Scene::new();
-    let follower = scene.cluster.a_follower();
-    let node = Node::on(scene.cluster.servers[follower].client());
+    let mut fixture = Fixture::new();
+    let follower = fixture.cluster.a_follower();
+    let node = Node::on(fixture.cluster.servers[follower].client());
     let mut tracker = node.connect();
     tracker.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
     assert_eq!(tracker.ask("GET k"), "_");
 
     // The follower applies no entry during this read.
-    let told = scene.cluster.node(follower).replicated.read_stale(|_| {
-        scene.admin.ask("SET k v");
+    let told = fixture.cluster.node(follower).replicated.read_stale(|_| {
+        fixture.admin.ask("SET k v");
         tracker.reply()
     });
     assert_eq!(told.unwrap(), "invalidate k");
@@ -542,21 +544,21 @@ fn a_node_whose_applier_lags_invalidates_the_keys_of_its_trackers() {
 
 #[virtual_time::test]
 fn a_node_that_gets_no_entries_reads_the_changes_and_messages_at_another_replica() {
-    let mut scene = Scene::new();
-    let follower = scene.cluster.a_follower();
-    let client = scene.cluster.servers[follower].client();
+    let mut fixture = Fixture::new();
+    let follower = fixture.cluster.a_follower();
+    let client = fixture.cluster.servers[follower].client();
     let node = Node::on(Arc::clone(&client) as Arc<dyn Store>);
     let [mut subscriber, mut tracker] = [(); 2].map(|()| node.connect());
     assert_eq!(subscriber.ask("SUBSCRIBE news"), "subscribe news :1");
     tracker.wait_for("HELLO 3; CLIENT TRACKING ON", |reply| reply == "+OK");
 
-    scene.cluster.starve(follower);
-    scene.admin.ask("PUBLISH news m");
+    fixture.cluster.starve(follower);
+    fixture.admin.ask("PUBLISH news m");
     assert_eq!(subscriber.reply(), "message news m");
     assert!(!client.is_in_step());
 
     assert_eq!(tracker.ask("GET k"), "_");
-    scene.admin.ask("SET k v");
+    fixture.admin.ask("SET k v");
     assert_eq!(tracker.reply(), "invalidate k");
 }
 

@@ -11,7 +11,7 @@ use oarlock_keyspace::{Callers, Op};
 use oarlock_rpc::codec;
 
 use crate::service::messages::{KV_LONG_REQUEST, KV_REQUEST, KvCall, REQUEST_BYTES_MAX};
-use crate::service::waits::messages::{KV_WAIT, Step, WaitCall};
+use crate::service::waits::messages::{KV_WAIT, WaitCall, WaitStep};
 
 /// More than the caller and the leader's stamp add to a request.
 const NOTES_BYTES_MAX: usize = 1024;
@@ -76,7 +76,7 @@ impl Visitor {
                 Ok(args.into())
             } else if method == KV_WAIT.name {
                 let call: WaitCall = codec::decode(args).map_err(|_| unknown())?;
-                if let Step::Join(words) = &call.step {
+                if let WaitStep::Join(words) = &call.step {
                     user.check(DATA_COMMANDS.resolve(words).map_err(|_| unknown())?, words)?;
                 }
                 Ok(args.into())

@@ -21,7 +21,7 @@ use oarlock_rpc::codec::{self, Wire};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::level::keeper::LevelKeeper;
+use super::level::manager::LevelManager;
 use super::maintenance::Maintenance;
 use crate::machine::PublishedMaintenance;
 
@@ -107,7 +107,7 @@ pub(super) struct Recorded {
 }
 
 /// What one replica knows of its members' capacities.
-pub(crate) struct CapacityKeeper {
+pub(crate) struct CapacityTracker {
     pub(crate) host: Arc<Host>,
     pub(crate) state: Arc<PublishedMaintenance>,
     answers: Arc<Mutex<Answers>>,
@@ -124,8 +124,8 @@ struct Answers {
 
 /// The section of the heartbeat that asks the members of one group.
 pub(crate) struct CapacitySection {
-    pub(crate) keeper: Arc<CapacityKeeper>,
-    pub(crate) levels: Arc<LevelKeeper>,
+    pub(crate) tracker: Arc<CapacityTracker>,
+    pub(crate) levels: Arc<LevelManager>,
     pub(crate) raft: Raft,
     pub(crate) group: u64,
 }
@@ -133,17 +133,17 @@ pub(crate) struct CapacitySection {
 impl Section for CapacitySection {
     fn on_beat(self: Arc<Self>, beat: &Beat<'_>) {
         let (term, leads) = self.raft.get_state();
-        let is_new_term = self.keeper.answers.lock().term != term;
+        let is_new_term = self.tracker.answers.lock().term != term;
         if !leads || !(is_new_term || beat.is_every(ROUND_INTERVAL)) {
             return;
         }
-        if self.keeper.own().is_none() || !self.levels.may_reach(Maintenance::LEVEL) {
+        if self.tracker.own().is_none() || !self.levels.may_reach(Maintenance::LEVEL) {
             return;
         }
 
         let commit_index = self.raft.status().commit_index;
-        let mut answers = self.keeper.answers.lock();
-        let is_idle = answers.asked_at == commit_index && self.keeper.state.disk_limit().is_none();
+        let mut answers = self.tracker.answers.lock();
+        let is_idle = answers.asked_at == commit_index && self.tracker.state.disk_limit().is_none();
         if is_new_term {
             *answers = Answers { term, ..Answers::default() };
         } else if is_idle && !beat.is_every(IDLE_ROUND_INTERVAL) {
@@ -154,7 +154,7 @@ impl Section for CapacitySection {
 
         let topic = Topic::call(KV_CAPACITY).of_group(self.group);
         for (member, end) in self.raft.ends() {
-            let answers = Arc::clone(&self.keeper.answers);
+            let answers = Arc::clone(&self.tracker.answers);
             let hear = move |reply: Option<Vec<u8>>| {
                 let by_member = &mut answers.lock().by_member;
                 match reply.and_then(|bytes| codec::decode(&bytes).ok()) {
@@ -167,7 +167,7 @@ impl Section for CapacitySection {
     }
 }
 
-impl CapacityKeeper {
+impl CapacityTracker {
     pub(crate) fn new(host: Arc<Host>, state: Arc<PublishedMaintenance>) -> Arc<Self> {
         let mut replicas = host.replicas.lock();
         replicas.retain(|replica| replica.strong_count() > 0);
@@ -213,8 +213,8 @@ fn new_memory(
 ) -> Option<Maintenance> {
     let present = recorded.member_memory?;
     let members = members.members();
-    let of_members = || members.iter().filter_map(|member| answers.get(member));
-    let least = of_members().map(|capacity| capacity.memory_bytes).min()?;
+    let capacities = || members.iter().filter_map(|member| answers.get(member));
+    let least = capacities().map(|capacity| capacity.memory_bytes).min()?;
 
     if least < present {
         let [least, present] = [least >> 20, present >> 20];
@@ -226,7 +226,7 @@ fn new_memory(
     }
 
     // A new cluster does not wait for a member that has not been started.
-    let may_rise = of_members().count() == members.len() || (present == 0 && recorded.is_unused);
+    let may_rise = capacities().count() == members.len() || (present == 0 && recorded.is_unused);
     (least < present || (least > present && may_rise)).then_some(Maintenance::MemberMemory(least))
 }
 

@@ -14,10 +14,10 @@ use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 use oarlock_rpc::promise;
 
 use crate::machine::KeyCounts;
+use crate::service::feed_reader::CatchUpCallback;
 use crate::service::group::{GroupClient, LocalMember};
 use crate::service::level::report::LevelReport;
 use crate::service::node::Node;
-use crate::service::relay::HasRead;
 use crate::service::request::{RequestOutcome, ServiceRequest};
 use crate::service::watcher;
 
@@ -52,8 +52,8 @@ impl LocalClient {
         let node = Arc::clone(&self.node);
         let attempts = Arc::clone(&self.group.requester.attempts);
         // The change feed of any other group is read by a client that outlives this replica.
-        let relay = node.is_first_group.then(|| Arc::clone(&self.group.relay));
-        move || watcher::run(&node, &attempts.requests, relay.as_ref())
+        let feed_reader = node.is_first_group.then(|| Arc::clone(&self.group.relay));
+        move || watcher::run(&node, &attempts.requests, feed_reader.as_ref())
     }
 
     /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the
@@ -120,12 +120,12 @@ impl LocalClient {
 
     /// This node's version and levels.
     pub fn level_report(&self) -> LevelReport {
-        self.node.level_keeper.report()
+        self.node.level_manager.report()
     }
 
     /// See [`Store::check_level`](crate::resp::Store::check_level).
     pub fn check_level(&self, needed: Level) -> Result<(), String> {
-        self.node.level_keeper.check(needed)
+        self.node.level_manager.check(needed)
     }
 
     /// The highest level that this node knows the store to have. Its own state may have a lower one.
@@ -164,7 +164,7 @@ impl LocalClient {
 
     /// Calls `done` once the listeners have the events of all acknowledged writes. The local replica may not have
     /// applied those writes yet.
-    pub(crate) fn read_news(&self, done: HasRead) {
+    pub(crate) fn read_news(&self, done: CatchUpCallback) {
         if self.node.is_first_group {
             self.group.relay.catch_up_with(&self.group.requester, done);
         } else {

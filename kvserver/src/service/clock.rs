@@ -4,7 +4,7 @@
 //! [`NodeClock`] creates the timestamps (*stamps*) for those entries. It also says when a *tick* is due: an entry that
 //! only advances the clock. This file reads no system clock; the caller passes the time in.
 
-mod walls;
+mod wall_clocks;
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use oarlock_raft::{PeerId, Term};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-use self::walls::{Estimate, Evidence, Sample, Walls};
+use self::wall_clocks::{Estimate, Evidence, Sample, WallClocks};
 use crate::service::timing::FAILOVER_MAX;
 
 /// The bounds on the interval from a timestamp to the next tick, while any key has an expiry time.
@@ -63,7 +63,7 @@ pub struct NodeClock {
     /// The latest reading of the replicated clock. Its age is stored as of monotonic time 0, so the
     /// current age is that value plus the current monotonic time.
     last: Reading,
-    walls: Walls,
+    walls: WallClocks,
     /// Whether the log gets timestamps and ticks even if no key has an expiry time. Archiving needs that.
     pub(crate) dates_log: bool,
 }

@@ -19,8 +19,8 @@ use oarlock_sessions::table::Refused;
 use crate::machine::sharded::CommandCheck;
 use crate::machine::{ApplyResult, KvMachine};
 use crate::service::evictor::Evictor;
-use crate::service::level::keeper::LevelKeeper;
-use crate::service::limits::LimitKeeper;
+use crate::service::level::manager::LevelManager;
+use crate::service::limits::LimitManager;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KvReply, REQUEST_BYTES_MAX};
 use crate::service::request::{Action, RequestOutcome, ServiceRequest};
@@ -32,9 +32,9 @@ use crate::service::workload::{STALL_ENTRY_INTERVAL, WorkloadWatch};
 pub(crate) struct Executor {
     me: PeerId,
     pub(crate) replicated: Replicated<KvMachine>,
-    pub(crate) level_keeper: Arc<LevelKeeper>,
+    pub(crate) level_manager: Arc<LevelManager>,
     pub(crate) timekeeper: Arc<Timekeeper>,
-    limits: Arc<LimitKeeper>,
+    limits: Arc<LimitManager>,
     pub(crate) workload: Arc<WorkloadWatch>,
     pub(crate) evictor: Arc<Evictor>,
     uploads: Arc<Uploads>,
@@ -47,7 +47,7 @@ impl Executor {
     pub(crate) fn new(
         me: PeerId,
         replicated: &Replicated<KvMachine>,
-        limits: &Arc<LimitKeeper>,
+        limits: &Arc<LimitManager>,
         workload: &Arc<WorkloadWatch>,
         timekeeper: Arc<Timekeeper>,
         evictor: Arc<Evictor>,
@@ -56,7 +56,7 @@ impl Executor {
         Self {
             me,
             replicated: replicated.clone(),
-            level_keeper: Arc::clone(&limits.level_keeper),
+            level_manager: Arc::clone(&limits.level_manager),
             timekeeper,
             limits: Arc::clone(limits),
             workload: Arc::clone(workload),
@@ -125,7 +125,7 @@ impl Executor {
         };
         match entry {
             Ok(bytes) if bytes.len() > REQUEST_BYTES_MAX => {
-                if self.level_keeper.level.get() < Maintenance::LEVEL
+                if self.level_manager.level.get() < Maintenance::LEVEL
                     || !self.limits.takes_request_of(bytes.len())
                 {
                     return done(KvReply::TooLarge);
@@ -149,7 +149,7 @@ impl Executor {
         entry: &Maintenance,
         done: impl FnOnce() + Send + 'static,
     ) {
-        if self.level_keeper.level.get() < Maintenance::LEVEL {
+        if self.level_manager.level.get() < Maintenance::LEVEL {
             return done();
         }
         self.replicated.submit_encoded_with(codec::encode(entry), move |_| done());

@@ -8,12 +8,12 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 
 use crate::service::capacity::KV_CAPACITY;
+use crate::service::feed_poll::{FeedPoll, KV_NEWS};
 use crate::service::level::known::KnownLevel;
 use crate::service::level::report::KV_LEVEL;
 use crate::service::messages::{
     AnyLength, KV_CLOCK, KV_LONG_REQUEST, KV_REQUEST, KV_STATUS, KvCall, KvReply,
 };
-use crate::service::news::{KV_NEWS, Question};
 use crate::service::node::{Node, Route};
 use crate::service::request::ServiceRequest;
 use crate::service::waits::Waits;
@@ -67,15 +67,15 @@ impl Service for KvService {
         } else if method == KV_ASK_TURN {
             drop(reply);
         } else if method == KV_NEWS.name {
-            if let Ok(question) = Question::decode(args) {
-                question.serve(&self.node, reply);
+            if let Ok(poll) = FeedPoll::decode(args) {
+                poll.serve(&self.node, reply);
             }
         } else if method == KV_STATUS.name {
             answer(reply, self.node.status());
         } else if method == KV_CLOCK.name {
             answer(reply, self.node.queue.executor.timekeeper.report());
         } else if method == KV_LEVEL.name {
-            answer(reply, self.node.level_keeper.report());
+            answer(reply, self.node.level_manager.report());
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }
@@ -119,7 +119,7 @@ impl KvService {
 
     /// Sends a clerk's `request` on to the `leader`, whose reply goes back byte for byte.
     fn forward(&self, request: &ServiceRequest, leader: &dyn End, reply: ReplySlot) {
-        let known_level = &self.node.level_keeper.known;
+        let known_level = &self.node.level_manager.known;
         let level = known_level.get();
         let reply = if request.has_note_above(level) {
             learning_level(Arc::clone(known_level), reply)

@@ -108,7 +108,7 @@ impl WritesInDoubt {
             return None;
         }
         let request: Request = codec::decode_as::<AnyLength, _>(&entry.data).ok()?;
-        self.keys_of_action(&ServiceRequest::of_entry(request).action)
+        self.keys_of_action(&ServiceRequest::from_entry(request).action)
     }
 
     fn keys_of_action(&self, action: &Action) -> Keys {

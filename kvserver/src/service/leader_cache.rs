@@ -84,7 +84,7 @@ impl LeaderCache {
     }
 
     /// A cache that always takes the leader from `member`.
-    pub(super) fn of_member(member: Arc<Node>) -> Self {
+    pub(super) fn for_member(member: Arc<Node>) -> Self {
         let state = State { member: Some((member, Soundness::Sound)), ..State::default() };
         Self {
             group: None,
@@ -142,7 +142,7 @@ impl LeaderCache {
 
     /// The presumed leader, and the route to it.
     pub(super) fn route(&self) -> (Leader, Route) {
-        if let Some(member) = self.sound_member() {
+        if let Some(member) = self.healthy_member() {
             let (term, leader) = member.replicated.leader();
             return ((term, leader), member.route_to(leader));
         }
@@ -161,7 +161,9 @@ impl LeaderCache {
 
     /// The leader and its term, according to this node's replica or else to the other nodes' reports.
     pub(super) fn known_leader(&self) -> Option<(Term, PeerId)> {
-        let Some(member) = self.sound_member() else { return self.state.lock().leader_hint.leader };
+        let Some(member) = self.healthy_member() else {
+            return self.state.lock().leader_hint.leader;
+        };
         let (term, leader) = member.replicated.leader();
         Some((term, leader?))
     }
@@ -169,7 +171,7 @@ impl LeaderCache {
     /// Records that an attempt at `asked` has not reached a leader, and that its reply has named `hint`. Returns
     /// whether an immediate retry is likely to succeed.
     pub(super) fn on_miss(&self, (_, asked): Leader, hint: Option<PeerId>) -> bool {
-        if self.sound_member().is_some() {
+        if self.healthy_member().is_some() {
             return false;
         }
 
@@ -183,14 +185,14 @@ impl LeaderCache {
     }
 
     /// This node's replica of the group, if it can be relied on to know the leader.
-    pub(super) fn sound_member(&self) -> Option<Arc<Node>> {
+    pub(super) fn healthy_member(&self) -> Option<Arc<Node>> {
         let member = self.state.lock().member.clone();
         member.filter(|(_, soundness)| *soundness == Soundness::Sound).map(|(node, _)| node)
     }
 
     /// The replicas that this node can reach now, and the way to each.
     pub(super) fn replicas(&self) -> Vec<(PeerId, Route)> {
-        if let Some(member) = self.sound_member() {
+        if let Some(member) = self.healthy_member() {
             let others = member.replicated.raft().ends().into_iter();
             let reached = others.filter(|(id, end)| *id != member.me && end.is_connected());
             let own = (member.me, Route::Here(Arc::clone(&member)));
@@ -214,14 +216,14 @@ impl LeaderCache {
         }
 
         let applied =
-            self.sound_member().map_or(0, |member| member.replicated.status().last_applied);
+            self.healthy_member().map_or(0, |member| member.replicated.status().last_applied);
         self.state.lock().applied_by_member = Some((applied, Instant::now()));
         hinted.max(applied)
     }
 
     /// The error for a request that has timed out. `asked` is the leader that still has it.
     pub(super) fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
-        let reason = match self.sound_member() {
+        let reason = match self.healthy_member() {
             Some(member) => self.why_no_leader_at(&member, asked, timeout),
             None => self.why_no_leader_by_hint(asked),
         };

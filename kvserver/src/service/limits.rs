@@ -7,8 +7,8 @@ use oarlock_keyspace::SizeLimits;
 use oarlock_raft::{PeerId, Replicated};
 
 use crate::machine::{KvMachine, PublishedSettings};
-use crate::service::capacity::{CapacityKeeper, Recorded};
-use crate::service::level::keeper::LevelKeeper;
+use crate::service::capacity::{CapacityTracker, Recorded};
+use crate::service::level::manager::LevelManager;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
@@ -16,17 +16,17 @@ use crate::service::messages::REQUEST_BYTES_MAX;
 const ENCODING_FACTOR: usize = 2;
 
 /// Derives the limits of one group from its settings, and from the capacities that its members report.
-pub(crate) struct LimitKeeper {
+pub(crate) struct LimitManager {
     pub(crate) settings: Arc<PublishedSettings>,
-    pub(crate) capacity: Arc<CapacityKeeper>,
+    pub(crate) capacity: Arc<CapacityTracker>,
     /// Carries the requests for the other members' capacities.
     pub(crate) heartbeat: Arc<Heartbeat>,
-    pub(crate) level_keeper: Arc<LevelKeeper>,
+    pub(crate) level_manager: Arc<LevelManager>,
     /// Only the first group records the members' memory.
     pub(crate) is_first_group: bool,
 }
 
-impl LimitKeeper {
+impl LimitManager {
     /// The entries that this leader should append so that the limits match the members' capacities.
     pub(super) fn due_entries(
         &self,
@@ -39,7 +39,7 @@ impl LimitKeeper {
             wants_disk_limit: settings.wants_disk_limit(),
             disk_limit: self.capacity.state.disk_limit(),
             state_bytes: self.capacity.state.state_bytes(),
-            is_unused: self.level_keeper.is_unused(),
+            is_unused: self.level_manager.is_unused(),
         };
         let (term, _) = replicated.leader();
         let members = replicated.raft().configuration();
@@ -51,7 +51,7 @@ impl LimitKeeper {
     pub(crate) fn size_limits(&self) -> SizeLimits {
         let settings = self.settings.get();
         let is_unknown =
-            settings.member_memory() == 0 && self.level_keeper.may_reach(Maintenance::LEVEL);
+            settings.member_memory() == 0 && self.level_manager.may_reach(Maintenance::LEVEL);
         match is_unknown.then(|| self.capacity.own()).flatten() {
             Some(own) => settings.size_limits_at(own.memory_bytes),
             None => settings.size_limits(),

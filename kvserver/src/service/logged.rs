@@ -42,7 +42,7 @@ impl RequestReader {
         let bytes =
             if Maintenance::is_in(&entry.data) { self.complete(&entry.data)? } else { &entry.data };
 
-        let request = ServiceRequest::of_entry(codec::decode_as::<AnyLength, _>(bytes).ok()?);
+        let request = ServiceRequest::from_entry(codec::decode_as::<AnyLength, _>(bytes).ok()?);
         Some(LoggedRequest {
             wall_micros: request.stamp.map(|stamp| stamp.wall),
             id: (request.client, request.number),

@@ -264,7 +264,7 @@ fn is_read_index_question(ops: &[Op]) -> bool {
 
 impl<B> Action<B> {
     /// The action of a list that has neither batch nor stamp.
-    fn of_list(mut ops: Vec<Op<B>>) -> Self {
+    fn from_list(mut ops: Vec<Op<B>>) -> Self {
         let is_alone = ops.len() == 1;
         match ops.pop_if(|op| is_alone && matches!(op, Op::Sharded { .. })) {
             Some(Op::Sharded { writes, call }) => {
@@ -289,7 +289,7 @@ impl Action {
 
 impl<B> ServiceRequest<B> {
     /// Reads the request in a log entry.
-    pub(crate) fn of_entry(mut entry: Request<B>) -> Self {
+    pub(crate) fn from_entry(mut entry: Request<B>) -> Self {
         let may_raise = entry.number() == 0 && entry.ops.len() == 1;
         let is_taken = |op: &mut Op<B>| match op {
             Op::Stamp(_) => true,
@@ -298,7 +298,7 @@ impl<B> ServiceRequest<B> {
         };
 
         let last = entry.ops.pop_if(is_taken);
-        let mut request = Self::of_list(entry);
+        let mut request = Self::from_list(entry);
         match last {
             Some(Op::Stamp(stamp)) => request.stamp = Some(*stamp),
             Some(Op::RaiseLevel { level, release }) => {
@@ -310,7 +310,7 @@ impl<B> ServiceRequest<B> {
     }
 
     /// Extracts the request id, the metadata and the action.
-    fn of_list(request: Request<B>) -> Self {
+    fn from_list(request: Request<B>) -> Self {
         let number = request.number();
         let Request { client, seq, acked_below, mut ops } = request;
         let callers = match ops.pop_if(|op| matches!(op, Op::Callers(_))) {
@@ -323,7 +323,7 @@ impl<B> ServiceRequest<B> {
         };
 
         let predecessor_distance = (seq >> NUMBER_BITS) as u16;
-        let action = Action::of_list(ops);
+        let action = Action::from_list(ops);
         Self {
             client,
             number,
@@ -357,10 +357,10 @@ impl ServiceRequest {
     pub fn new(action: Action, batch: Option<Batch>) -> Self {
         let action = match action {
             Action::Execute(ops) if batch.is_none() => return KvCall::reading(ops).request.into(),
-            Action::Execute(ops) => Action::of_list(ops),
+            Action::Execute(ops) => Action::from_list(ops),
             other => other,
         };
-        Self { action, batch, ..Self::of_list(KvCall::reading(Vec::new()).request) }
+        Self { action, batch, ..Self::from_list(KvCall::reading(Vec::new()).request) }
     }
 
     /// Whether the request tries to raise the level, also by a stray operation.
@@ -393,7 +393,7 @@ impl ServiceRequest {
         self.callers.take_if(|_| level < Callers::LEVEL);
         if let Action::Execute(ops) = &mut self.action {
             ops.retain(|op| !is_note_above(op, level));
-            self.action = Action::of_list(std::mem::take(ops));
+            self.action = Action::from_list(std::mem::take(ops));
         }
     }
 
@@ -434,7 +434,7 @@ fn is_note_above(op: &Op, level: Level) -> bool {
 /// Reads the request of a client. A stamp or a raise of the level in it is a stray operation.
 impl From<Request> for ServiceRequest {
     fn from(request: Request) -> Self {
-        let mut request = Self::of_list(request);
+        let mut request = Self::from_list(request);
         if is_read_index_question(request.ops()) && request.batch.is_none() && request.is_read() {
             request.action = Action::AskReadIndex;
         }
@@ -488,7 +488,7 @@ impl Serialize for List<'_> {
 
 impl<'a> Work<'a, Bytes> {
     /// Reads a borrowed list of operations that has neither callers nor a stamp.
-    pub(crate) fn of_list(list: &'a [Op]) -> Self {
+    pub(crate) fn from_list(list: &'a [Op]) -> Self {
         match Batch::split(list) {
             ([Op::Sharded { call, .. }], batch) => {
                 Self::Shard(ShardCall { command: call, batch, callers: None, entry: None })
@@ -533,7 +533,7 @@ impl RequestOutcome {
     }
 
     /// Reads the `answers` to a request with this `action`.
-    pub(crate) fn of_answers_to(action: &Action, answers: Answers) -> Self {
+    pub(crate) fn from_answers_to(action: &Action, answers: Answers) -> Self {
         match (action, &*answers) {
             (Action::AskReadIndex, [Answer::Integer(index), Answer::Integer(term)]) => {
                 Self::ReadIndex(EntryId::new(index.cast_unsigned(), term.cast_unsigned()))

@@ -48,8 +48,8 @@
 //! | `limits`, `capacity` | derive the size limits from the members' memory and disks |
 //! | `clock`, `timekeeper` | the time with which the leader timestamps requests |
 //! | `level` | raises the feature level once all members support it |
-//! | `step` | judges whether the local replica is caught up |
-//! | `news`, `relay` | deliver a group's change feed to blocked clients, subscribers and tracking clients |
+//! | `freshness` | judges whether the local replica is caught up |
+//! | `feed_poll`, `feed_reader` | deliver a group's change feed to blocked clients, subscribers and tracking clients |
 //! | `status` | what a replica reports about itself |
 //! | `clerk`, `lock` | the Rust client outside the cluster, and its distributed lock |
 //! | `waits` | wakes clerks that are blocked on a key |
@@ -61,6 +61,9 @@ pub(crate) mod clock;
 mod deadline_clock;
 pub(crate) mod evictor;
 pub(crate) mod executor;
+pub(crate) mod feed_poll;
+mod feed_reader;
+pub(crate) mod freshness;
 pub(crate) mod group;
 pub(crate) mod handler;
 pub(crate) mod in_doubt;
@@ -71,15 +74,12 @@ pub(crate) mod lock;
 pub(crate) mod logged;
 pub(crate) mod maintenance;
 pub(crate) mod messages;
-pub(crate) mod news;
 pub(crate) mod node;
 mod pending;
 pub(crate) mod queue;
-mod relay;
 pub(crate) mod request;
 mod requester;
 pub(crate) mod status;
-pub(crate) mod step;
 pub(crate) mod timekeeper;
 mod timing;
 mod uploads;

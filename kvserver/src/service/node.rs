@@ -21,14 +21,14 @@ use oarlock_sync::simulated_process::ProcessLocal;
 use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
-use crate::service::level::keeper::LevelKeeper;
-use crate::service::limits::LimitKeeper;
+use crate::service::freshness::SharedFreshness;
+use crate::service::level::manager::LevelManager;
+use crate::service::limits::LimitManager;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KV_LONG_REQUEST, KV_REQUEST, KvCall, KvReply};
 use crate::service::queue::RequestQueue;
 use crate::service::request::ServiceRequest;
 use crate::service::status::StatusReporter;
-use crate::service::step::SharedStep;
 use crate::service::workload::{Workload, WorkloadWatch};
 
 /// Decoding a reply needs twice its size in memory, so a process decodes only one large reply at a time. The reply's
@@ -54,14 +54,14 @@ pub(crate) struct Node {
     pub(crate) replicated: Replicated<KvMachine>,
     pub(crate) end_to: EndTo,
     pub(crate) queue: Arc<RequestQueue>,
-    pub(crate) level_keeper: Arc<LevelKeeper>,
-    pub(crate) limits: Arc<LimitKeeper>,
+    pub(crate) level_manager: Arc<LevelManager>,
+    pub(crate) limits: Arc<LimitManager>,
     pub(crate) workload: Arc<WorkloadWatch>,
     pub(crate) reporter: StatusReporter,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) is_first_group: bool,
-    pub(crate) step: SharedStep,
+    pub(crate) freshness: SharedFreshness,
     pub(crate) pauses: Arc<Pauses>,
     /// The leader watcher calls this whenever a new leader is known.
     pub(crate) on_new_leader: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -97,7 +97,7 @@ impl Node {
             // The entries are crossing a slow link to a follower.
             Workload::Working
         } else {
-            self.workload.of_leader(&status, self.limits.capacity.state.has_pieces())
+            self.workload.as_leader(&status, self.limits.capacity.state.has_pieces())
         }
     }
 
@@ -109,7 +109,7 @@ impl Node {
         executor.timekeeper.run(self.me, &self.replicated, first_group, wake_queue, before_tick);
     }
 
-    /// The body of the level thread: see [`LevelKeeper::run`].
+    /// The body of the level thread: see [`LevelManager::run`].
     pub(crate) fn keep_level(&self, was_empty: bool) {
         let record_limits = |deadline| {
             for entry in self.limits.due_entries(self.me, &self.replicated) {
@@ -119,7 +119,7 @@ impl Node {
                 _ = applied.wait_until(deadline);
             }
         };
-        self.level_keeper.run(was_empty, &self.replicated, || self.queue.wake(), record_limits);
+        self.level_manager.run(was_empty, &self.replicated, || self.queue.wake(), record_limits);
     }
 
     /// Sends `request` to the peer behind `end`, without the metadata that feature `level` does not support. `done`

@@ -222,7 +222,7 @@ impl RequestQueue {
 
     /// Decides whether `call` may run now.
     fn check(self: &Arc<Self>, call: &mut Call, now: Instant) -> Verdict {
-        let Executor { level_keeper, workload, timekeeper, .. } = &self.executor;
+        let Executor { level_manager, workload, timekeeper, .. } = &self.executor;
         let request = &*call.request;
         let is_read = request.is_read();
 
@@ -231,18 +231,18 @@ impl RequestQueue {
             return Verdict::Reject(KvReply::Answers(answers.into()));
         }
 
-        if level_keeper.holds_requests() {
+        if level_manager.holds_requests() {
             return Verdict::Wait(Wait::FeatureLevel);
         }
 
         // Metadata that the known feature level cannot store is left out of a request. But entries of earlier leaders
         // may have raised the level, so a new leader applies those before it accepts such a request.
         let lacks_metadata =
-            call.assumed_level.is_some() || !(is_read || request.fits(level_keeper.known.get()));
+            call.assumed_level.is_some() || !(is_read || request.fits(level_manager.known.get()));
         if lacks_metadata && !self.has_caught_up() {
             return Verdict::Wait(Wait::CatchUp);
         }
-        let level = level_keeper.known.get();
+        let level = level_manager.known.get();
         if call.assumed_level.is_some_and(|assumed| assumed < level)
             && !NodeMistake::GoesByOwnLevel.is_made()
         {
@@ -392,7 +392,7 @@ impl RequestQueue {
 
     /// Serves `call` as a read, or appends it. Returns it if it turns out to need an upload while one is under way.
     fn run(self: &Arc<Self>, mut call: Call, stamp: Option<Stamp>) -> Option<Call> {
-        let level = self.executor.level_keeper.known.get();
+        let level = self.executor.level_manager.known.get();
         if let Err(refusal) = self.executor.fit_to_level(&mut call.request, level) {
             (call.done)(refusal);
             return None;
@@ -459,12 +459,12 @@ impl RequestQueue {
         let overruns = self.executor.workload.commands.overruns();
         Box::new(move |reply| {
             let Some(queue) = queue.upgrade() else { return done(reply) };
-            let Executor { workload, level_keeper, .. } = &queue.executor;
+            let Executor { workload, level_manager, .. } = &queue.executor;
 
             // Below `Maintenance::LEVEL`, some nodes' requests may not wait for a slow command. Every use of the slot
             // then counts as wasted, so that the backlog of slow commands stays short.
             let is_wasted = workload.commands.overruns() != overruns
-                || level_keeper.level.get() < Maintenance::LEVEL;
+                || level_manager.level.get() < Maintenance::LEVEL;
             let counted = slot.finish(is_wasted);
             workload.set_slow_request(false);
 

@@ -202,7 +202,7 @@ impl State {
 
 impl Timekeeper {
     /// The timekeeper that follows the clock of `machine`.
-    pub(crate) fn of(machine: &mut KvMachine, is_first_group: bool) -> Arc<Self> {
+    pub(crate) fn new(machine: &mut KvMachine, is_first_group: bool) -> Arc<Self> {
         let mut state = State { is_first_group, ..State::default() };
         state.clock.dates_log = machine.tap.is_some();
         let timekeeper = Arc::new(Self {

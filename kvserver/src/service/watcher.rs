@@ -3,7 +3,7 @@
 //! On a leader change it informs the timekeeper, and has all pending requests retried. In every round it also:
 //!
 //! - expires old events of the change feed, and drives the first group's feed reader;
-//! - judges whether the replica is caught up ([`Step`]);
+//! - judges whether the replica is caught up ([`Freshness`]);
 //! - samples the replica's [workload](super::workload);
 //! - at a leader, appends the [`Maintenance`] entries that are due, and starts key eviction;
 //! - wakes the [queue](super::queue), which times out waiting requests.
@@ -17,24 +17,28 @@ use std::time::Instant;
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_sync::threads::Thread;
 
-use self::grace::{GRACE, GRACE_MAX, Grace, Look};
+use self::grace::{GRACE, GRACE_MAX, Grace, Observation};
+use crate::service::feed_reader::FeedReader;
+use crate::service::freshness::{Freshness, FreshnessMonitor};
 use crate::service::leader_cache::Leader;
 use crate::service::maintenance::Maintenance;
 use crate::service::node::Node;
 use crate::service::pending::PendingRequests;
-use crate::service::relay::Relay;
-use crate::service::step::{Step, StepJudge};
 use crate::service::timing::TICK;
 use crate::service::workload::STALL_ENTRY_INTERVAL;
 
 /// The body of the thread. When the replica stops, it closes the sender, the timekeeper and the queue. Only the first
-/// group passes its `relay`.
-pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&Arc<Relay>>) {
+/// group passes its `feed_reader`.
+pub(super) fn run(
+    node: &Arc<Node>,
+    requests: &PendingRequests,
+    feed_reader: Option<&Arc<FeedReader>>,
+) {
     let mut watcher = Watcher {
         node,
         requests,
         last_leader: (0, None),
-        step: StepJudge::new(requests.timeout),
+        freshness: FreshnessMonitor::new(requests.timeout),
         grace: Grace::new(Instant::now()),
         maintenance_in_flight: Arc::default(),
     };
@@ -55,11 +59,11 @@ pub(super) fn run(node: &Arc<Node>, requests: &PendingRequests, relay: Option<&A
             node.journal.await_readers(now);
         }
         node.journal.expire(now);
-        watcher.judge_step(now);
-        if let Some(relay) = relay {
-            relay.tend(now);
+        watcher.update_freshness(now);
+        if let Some(feed_reader) = feed_reader {
+            feed_reader.tend(now);
         }
-        watcher.keep_up(now);
+        watcher.run_maintenance(now);
         node.queue.tick();
     }
 }
@@ -68,7 +72,7 @@ struct Watcher<'a> {
     node: &'a Arc<Node>,
     requests: &'a PendingRequests,
     last_leader: Leader,
-    step: StepJudge,
+    freshness: FreshnessMonitor,
     grace: Grace,
     /// Every maintenance entry except `Stall` holds a reference until it is applied or has failed.
     maintenance_in_flight: Arc<()>,
@@ -95,8 +99,8 @@ impl Watcher<'_> {
     }
 
     /// Looks at the workload, and at a leader appends the [`Maintenance`] that is due.
-    fn keep_up(&mut self, now: Instant) {
-        let Node { me, replicated, queue, workload, limits, level_keeper, .. } = &**self.node;
+    fn run_maintenance(&mut self, now: Instant) {
+        let Node { me, replicated, queue, workload, limits, level_manager, .. } = &**self.node;
         let executor = &queue.executor;
         let capacity = &limits.capacity;
         let status = replicated.status();
@@ -105,7 +109,7 @@ impl Watcher<'_> {
         let stalled_for = workload.stalled_for();
         let is_paused = capacity.state.is_expiry_paused();
         let is_held_up = stalled_for.max(workload.uncommitted_for()) >= TICK / 2;
-        self.grace.observe(Look { is_paused, is_held_up }, now);
+        self.grace.observe(Observation { is_paused, is_held_up }, now);
 
         let noted_for = self.grace.noted_for(now);
         let is_grace_over = self.grace.is_over(now);
@@ -116,7 +120,7 @@ impl Watcher<'_> {
         if is_grace_over && (!is_paused || noted_for >= GRACE_MAX) {
             queue.end_rest();
         }
-        if status.leader != Some(*me) || !level_keeper.may_reach(Maintenance::LEVEL) {
+        if status.leader != Some(*me) || !level_manager.may_reach(Maintenance::LEVEL) {
             return;
         }
 
@@ -143,16 +147,17 @@ impl Watcher<'_> {
         executor.evictor.evict_if_due();
     }
 
-    /// Updates the replica's [`Step`], and disconnects the subscribers of a node that gets no entries of the first
+    /// Updates the replica's [`Freshness`], and disconnects the subscribers of a node that gets no entries of the first
     /// group. That group holds the users and the list of groups. Without it, the node cannot tell who may receive a
     /// message, or which group's change feed carries it.
-    fn judge_step(&mut self, now: Instant) {
-        let step = self.step.judge(&self.node.replicated, now);
-        let is_hidden = step == Step::Stalled && NodeMistake::InvitesWhileStalled.is_made();
-        self.node.step.set(if is_hidden { Step::Late } else { step });
+    fn update_freshness(&mut self, now: Instant) {
+        let freshness = self.freshness.evaluate(&self.node.replicated, now);
+        let is_hidden =
+            freshness == Freshness::Stalled && NodeMistake::InvitesWhileStalled.is_made();
+        self.node.freshness.set(if is_hidden { Freshness::Late } else { freshness });
 
         if self.node.is_first_group
-            && self.step.is_left_behind()
+            && self.freshness.is_left_behind()
             && !NodeMistake::KeepsBlindSubscribers.is_made()
         {
             self.node.listeners.send_subscribers_away("this node gets no entries from a leader");

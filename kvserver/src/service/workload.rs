@@ -55,7 +55,7 @@ pub(crate) struct LongWork {
     /// When one of its replicas was last executing a slow command, or ending the pause of key expiry after one.
     own: Mutex<Option<Instant>>,
     /// When a leader last reported that it is working.
-    of_leader: Mutex<Option<Instant>>,
+    leader_reported_at: Mutex<Option<Instant>>,
 }
 
 impl LongWork {
@@ -64,14 +64,14 @@ impl LongWork {
     }
 
     pub(super) fn note_working_leader(&self) {
-        *self.of_leader.lock() = Some(Instant::now());
+        *self.leader_reported_at.lock() = Some(Instant::now());
     }
 
     /// See [`Store::is_working_long`](crate::resp::Store::is_working_long). A leader's report stays valid through an
     /// election, during which no leader could renew it.
     pub(crate) fn are_recent(&self) -> bool {
         self.is_own_within(WIND_DOWN)
-            || self.of_leader.lock().is_some_and(|at| at.elapsed() < FAILOVER_MAX)
+            || self.leader_reported_at.lock().is_some_and(|at| at.elapsed() < FAILOVER_MAX)
     }
 
     fn is_own_within(&self, time: Duration) -> bool {
@@ -88,25 +88,25 @@ pub(crate) struct WorkloadWatch {
     /// Whether this leader has appended a `Stall` entry since the last slow command ended.
     pub(super) has_noted_stall: AtomicBool,
     /// No other lock is taken under this one.
-    spells: Mutex<Spells>,
+    activity: Mutex<Activity>,
 }
 
 #[derive(Default)]
-struct Spells {
+struct Activity {
     /// A request of this leader that holds a slow-command slot, from its start to its reply.
-    slow_request: Spell<()>,
-    command: Spell<(u64, &'static str)>,
+    slow_request: Observed<()>,
+    command: Observed<(u64, &'static str)>,
     /// The applied index, while entries wait for the applier.
-    applying: Spell<Index>,
+    applying: Observed<Index>,
     /// The commit index, while entries wait for a majority.
-    committing: Spell<Index>,
+    committing: Observed<Index>,
 }
 
 /// A value, and the time since which it has not changed.
 #[derive(Default)]
-struct Spell<T>(Option<(T, Instant)>);
+struct Observed<T>(Option<(T, Instant)>);
 
-impl<T: Copy + PartialEq> Spell<T> {
+impl<T: Copy + PartialEq> Observed<T> {
     fn observe(&mut self, value: Option<T>, now: Instant) {
         let since = self.0.filter(|(earlier, _)| Some(*earlier) == value).map_or(now, |(_, at)| at);
         self.0 = value.map(|value| (value, since));
@@ -124,7 +124,7 @@ impl WorkloadWatch {
             long_work,
             claims: Arc::default(),
             has_noted_stall: false.into(),
-            spells: Mutex::default(),
+            activity: Mutex::default(),
         })
     }
 
@@ -135,45 +135,45 @@ impl WorkloadWatch {
             self.long_work.note_own(now);
         }
 
-        let mut spells = self.spells.lock();
-        spells.command.observe(command, now);
-        spells.applying.observe((last_applied < commit_index).then_some(last_applied), now);
-        spells.committing.observe((commit_index < last_index).then_some(commit_index), now);
+        let mut activity = self.activity.lock();
+        activity.command.observe(command, now);
+        activity.applying.observe((last_applied < commit_index).then_some(last_applied), now);
+        activity.committing.observe((commit_index < last_index).then_some(commit_index), now);
     }
 
     /// The name of the long command that this replica is executing, and for how long it has done so.
     pub(crate) fn long_command(&self) -> Option<(&'static str, Duration)> {
-        let ((_, name), since) = self.spells.lock().command.0?;
+        let ((_, name), since) = self.activity.lock().command.0?;
         Some((name, since.elapsed()))
     }
 
     /// Records the start or the end of a request that holds a slow-command slot.
     pub(super) fn set_slow_request(&self, is_under_way: bool) {
-        self.spells.lock().slow_request.observe(is_under_way.then_some(()), Instant::now());
+        self.activity.lock().slow_request.observe(is_under_way.then_some(()), Instant::now());
     }
 
     pub(super) fn has_slow_request(&self) -> bool {
-        self.spells.lock().slow_request.0.is_some()
+        self.activity.lock().slow_request.0.is_some()
     }
 
     /// For how long writes have waited behind one request, command or entry.
     pub(super) fn stalled_for(&self) -> Duration {
-        let spells = self.spells.lock();
-        spells
+        let activity = self.activity.lock();
+        activity
             .applying
             .duration()
-            .max(spells.command.duration())
-            .max(spells.slow_request.duration())
+            .max(activity.command.duration())
+            .max(activity.slow_request.duration())
     }
 
     /// For how long entries have waited for a majority, while none was committed.
     pub(super) fn uncommitted_for(&self) -> Duration {
-        self.spells.lock().committing.duration()
+        self.activity.lock().committing.duration()
     }
 
     /// The workload of this replica, which leads and has this `status`. If its state `has_pieces`, it may be
     /// decoding the long request of an earlier leader.
-    pub(super) fn of_leader(&self, status: &Status, has_pieces: bool) -> Workload {
+    pub(super) fn as_leader(&self, status: &Status, has_pieces: bool) -> Workload {
         // A follower that is executing the same slow command accepts only as many entries as its memory allows. So a
         // recent slow command takes precedence over a lack of commits.
         let is_stuck = self.uncommitted_for() >= STUCK_AFTER;

@@ -8,7 +8,7 @@ use oarlock_kvserver::{KvMachine, Level, Request};
 use crate::groups::one_of_several;
 use crate::twin::{Twin, digest_of};
 use crate::workload::clients::Clients;
-use crate::workload::commands::OF_LEVEL_TWO;
+use crate::workload::commands::LEVEL_TWO_VOCABULARY;
 use crate::workload::marks::Mark;
 use crate::workload::store::Store;
 
@@ -21,7 +21,7 @@ fn replay(machine: KvMachine, seed: u64, steps: usize) -> Store {
 }
 
 fn replay_at(mut store: Store, seed: u64, steps: usize) -> Store {
-    let mut clients = Clients::new(seed, OF_LEVEL_TWO);
+    let mut clients = Clients::new(seed, LEVEL_TWO_VOCABULARY);
     for step in 0..steps {
         if step == STEPS_AT_LEVEL_ONE {
             store.apply(&Request::raise_level(Level::TWO)).unwrap();
@@ -36,7 +36,7 @@ fn all_kinds_of_entries_of_one_group_replay_as_released() {
     let store = replay(KvMachine::default(), 7, 12_000);
 
     store.marks.assert_all_reached_except(&[Mark::CrossSlot]);
-    store.marks.assert_all_commands_succeeded(OF_LEVEL_TWO);
+    store.marks.assert_all_commands_succeeded(LEVEL_TWO_VOCABULARY);
     assert_eq!(store.digest(), 0x463c_0835, "seed 7");
 }
 

@@ -27,7 +27,7 @@ impl Denial {
 
     /// The denial of a call by the server at `address`.
     #[doc(hidden)]
-    pub fn of_call(address: &str, why: &str) -> Self {
+    pub fn for_call(address: &str, why: &str) -> Self {
         // The text comes from the remote side and ends up on a terminal or in a log, so remove control characters.
         let why = why.replace(char::is_control, " ");
         Self::new(format!("{address}: {why}"))
@@ -35,7 +35,7 @@ impl Denial {
 
     /// The denial of the connection to `address`.
     #[doc(hidden)]
-    pub fn of_connection(address: &str, why: &str) -> Self {
-        Self { is_of_connection: true, ..Self::of_call(address, why) }
+    pub fn for_connection(address: &str, why: &str) -> Self {
+        Self { is_of_connection: true, ..Self::for_call(address, why) }
     }
 }

@@ -48,7 +48,7 @@ impl Address {
 
     /// Refuses an address that other machines cannot connect to.
     pub fn check_for_others(&self) -> Result<(), NotAnAddress> {
-        let cure = if self.is_unspecified() {
+        let advice = if self.is_unspecified() {
             "write the address by which they reach this node. If the machine does not have that address itself, let the \
              node listen on all with --listen-host 0.0.0.0"
         } else if self.port == 0 {
@@ -56,7 +56,7 @@ impl Address {
         } else {
             return Ok(());
         };
-        Err(NotAnAddress(format!("other machines cannot connect to {self}: {cure}")))
+        Err(NotAnAddress(format!("other machines cannot connect to {self}: {advice}")))
     }
 
     /// Whether both are the same host and port. `host.example.` is `host.example`.

@@ -86,7 +86,7 @@ impl Stream {
 
     /// The socket, and the halves that encrypt it: those of TLS, or else those of the Noise `keys`.
     pub(crate) fn split(self, keys: Option<Keys>) -> Parts {
-        let halves = self.tls.map(halves::of_session).or(keys.map(Keys::split));
+        let halves = self.tls.map(halves::from_session).or(keys.map(Keys::split));
         let (sealer, opener) = halves.unzip();
         Parts { socket: self.socket, sealer, opener }
     }

@@ -7,20 +7,20 @@ use super::*;
 
 const SOON: Duration = Duration::from_secs(10);
 
-struct Bell(Sender<String>);
+struct LossRecorder(Sender<String>);
 
-impl LossHandler for Bell {
+impl LossHandler for LossRecorder {
     fn on_loss(&self, lost: &LostThread) {
         self.0.send(lost.to_string()).unwrap();
     }
 }
 
 /// A handler of `supervisor`, and the losses that it hears of.
-fn bell(supervisor: &ThreadSupervisor) -> (Arc<Bell>, Receiver<String>) {
+fn record_losses(supervisor: &ThreadSupervisor) -> (Arc<LossRecorder>, Receiver<String>) {
     let (sender, losses) = channel();
-    let bell = Arc::new(Bell(sender));
-    supervisor.stop_on_loss(&bell);
-    (bell, losses)
+    let recorder = Arc::new(LossRecorder(sender));
+    supervisor.stop_on_loss(&recorder);
+    (recorder, losses)
 }
 
 fn panicking(builder: Builder) -> Thread {
@@ -31,7 +31,7 @@ fn panicking(builder: Builder) -> Thread {
 fn only_the_first_needed_thread_that_panics_is_reported() {
     let supervisor = ThreadSupervisor::default();
     let _entered = supervisor.enter();
-    let (_bell, losses) = bell(&supervisor);
+    let (_recorder, losses) = record_losses(&supervisor);
 
     drop(panicking(Thread::optional("request")));
     drop(Thread::needed("done").spawn(|| ()).unwrap());
@@ -42,7 +42,7 @@ fn only_the_first_needed_thread_that_panics_is_reported() {
     assert_eq!(losses.try_iter().collect::<Vec<_>>(), ["thread first panicked: on purpose"]);
     assert_eq!(supervisor.lost().unwrap().name(), "first");
 
-    let (_late_bell, losses) = bell(&supervisor);
+    let (_late_recorder, losses) = record_losses(&supervisor);
     assert_eq!(losses.try_recv().unwrap(), "thread first panicked: on purpose");
 }
 
@@ -50,9 +50,9 @@ fn only_the_first_needed_thread_that_panics_is_reported() {
 fn a_handler_that_panics_keeps_the_loss_from_no_other_handler() {
     let supervisor = ThreadSupervisor::default();
     let _entered = supervisor.enter();
-    let (_bell_that_panics, unheard) = bell(&supervisor);
+    let (_recorder_that_panics, unheard) = record_losses(&supervisor);
     drop(unheard);
-    let (_bell, losses) = bell(&supervisor);
+    let (_recorder, losses) = record_losses(&supervisor);
 
     let panic = panicking(Thread::needed("first")).finish().unwrap();
     assert_eq!(losses.try_recv().unwrap(), "thread first panicked: on purpose");
@@ -78,7 +78,7 @@ fn a_thread_of_a_thread_has_the_supervisor_and_the_group_and_its_error_is_a_loss
 fn a_panic_in_a_scope_is_reported_while_the_scope_still_waits() {
     let supervisor = ThreadSupervisor::default();
     let _entered = supervisor.enter();
-    let (_bell, losses) = bell(&supervisor);
+    let (_recorder, losses) = record_losses(&supervisor);
     let (stop, stopped) = channel::<()>();
 
     let body = || {

@@ -101,7 +101,7 @@ fn error_names_an_unknown_snapshot_version() {
 }
 
 /// Bytes of a snapshot without sessions and index: `keys`, each with an empty value.
-fn of_keys(keys: &[&str]) -> Vec<u8> {
+fn snapshot_with_keys(keys: &[&str]) -> Vec<u8> {
     let value = Some(Value::default());
     let records = keys.iter().map(|key| Record { key: KeyRef::of(0, key.as_bytes()), value });
     let data = Keyspace::with_totals_of(records.clone());
@@ -110,8 +110,8 @@ fn of_keys(keys: &[&str]) -> Vec<u8> {
 
 #[test]
 fn snapshot_with_a_repeated_key_is_refused() {
-    assert!(decoded(&of_keys(&["k"])).is_ok());
-    let Err(reason) = decoded(&of_keys(&["k", "k"])) else { panic!("accepted") };
+    assert!(decoded(&snapshot_with_keys(&["k"])).is_ok());
+    let Err(reason) = decoded(&snapshot_with_keys(&["k", "k"])) else { panic!("accepted") };
     assert_eq!(reason, "the keys are out of order");
 }
 

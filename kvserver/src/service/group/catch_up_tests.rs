@@ -8,8 +8,8 @@ use oarlock_rpc::{Completion, End, Method, codec};
 use parking_lot::Mutex;
 
 use super::*;
+use crate::service::feed_poll::{FeedPoll, KV_NEWS};
 use crate::service::messages::KvReply;
-use crate::service::news::{KV_NEWS, Question};
 
 /// Gives each caller a higher read index, and leaves the questions for news open.
 #[derive(Default)]
@@ -22,7 +22,7 @@ struct SlowLeader {
 impl End for SlowLeader {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
         if method == KV_NEWS {
-            return match Question::decode(&args).unwrap().through {
+            return match FeedPoll::decode(&args).unwrap().through {
                 Some(entry) => self.catch_ups.lock().push((entry.index, done)),
                 None => self.other_questions.lock().push(done),
             };

@@ -18,8 +18,8 @@ use oarlock_sessions::table::ClientId;
 use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
 
 use super::GroupClient;
+use crate::service::feed_poll::FeedPoll;
 use crate::service::messages::{AnyLength, KvCall, KvReply, REQUEST_BYTES_MAX};
-use crate::service::news::Question;
 use crate::service::node::{Node, Route, decode};
 use crate::service::request::ServiceRequest;
 use crate::service::workload::{KV_WORKLOAD, Workload};
@@ -168,12 +168,12 @@ impl GroupClient {
         (reader, interest): (u64, Interest),
         done: impl FnOnce(&NewsBatch, &Selection) + Send + 'static,
     ) {
-        let Ok(question) = Question::decode(question) else { return };
+        let Ok(question) = FeedPoll::decode(question) else { return };
         let wants_changes = question.wants_changes;
         let selection = Arc::new(Selection { reader, interest, wants_changes });
         let selected = Arc::clone(&selection);
         if let Some(batch) =
-            self.leader_cache.sound_member().and_then(|node| question.read_applied(&node))
+            self.leader_cache.healthy_member().and_then(|node| question.read_applied(&node))
         {
             return done(&batch, &selected);
         }
@@ -186,15 +186,15 @@ impl GroupClient {
         // Raft assumes that the entry to wait for is committed. A gateway is not trusted to name such an entry, so this
         // node fetches a read index itself and waits for that instead.
         let leader_cache = Arc::clone(&self.leader_cache);
-        let ask = move |question: Question| match leader_cache.sound_member() {
-            Some(node) => question.ask_if_sound(&node, Some(selection), done),
+        let ask = move |question: FeedPoll| match leader_cache.healthy_member() {
+            Some(node) => question.ask_if_healthy(&node, Some(selection), done),
             None => question.ask(&leader_cache.route().1, done),
         };
         match question.through {
             None => ask(question),
             Some(_) => self.requester.attempts.ask_read_index(move |entry| {
                 if let Ok(entry) = entry {
-                    ask(Question { through: Some(entry), ..question });
+                    ask(FeedPoll { through: Some(entry), ..question });
                 }
             }),
         }

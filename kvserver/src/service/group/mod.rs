@@ -19,11 +19,11 @@ use oarlock_front_end::resp::{CaughtUp, Done};
 use oarlock_keyspace::{Batch, Level, Op};
 use oarlock_raft::{PeerId, Term};
 
+use super::feed_reader::FeedReader;
 use super::leader_cache::{Followers, LeaderCache, LeaderHint, Soundness};
 use super::level::known::KnownLevel;
 use super::node::{EndTo, Node};
 use super::pending::PendingRequest;
-use super::relay::Relay;
 use super::request::{RequestOutcome, ServiceRequest};
 use super::requester::Requester;
 use super::workload::LongWork;
@@ -87,7 +87,7 @@ pub struct GroupClient {
     context: ClientContext,
     pub(super) leader_cache: Arc<LeaderCache>,
     pub(super) requester: Requester,
-    pub(super) relay: Arc<Relay>,
+    pub(super) relay: Arc<FeedReader>,
 }
 
 impl GroupClient {
@@ -105,12 +105,12 @@ impl GroupClient {
         let context = ClientContext {
             request_timeout,
             followers: Followers::Redirect,
-            level: Arc::clone(&member.level_keeper.known),
+            level: Arc::clone(&member.level_manager.known),
             long_work: Arc::clone(&member.workload.long_work),
             pauses: Arc::clone(&member.pauses),
             listeners: Arc::clone(&member.listeners),
         };
-        Self::with(format!("kv{}-requests", member.me), LeaderCache::of_member(member), context)
+        Self::with(format!("kv{}-requests", member.me), LeaderCache::for_member(member), context)
     }
 
     fn with(
@@ -124,7 +124,7 @@ impl GroupClient {
         let cache = || Arc::clone(&leader_cache);
         let requester = Requester::start(thread_name, cache(), level, long_work, request_timeout)?;
         let relay_timeout = (followers == Followers::Redirect).then_some(request_timeout);
-        let relay = Relay::new(cache(), listeners, relay_timeout);
+        let relay = FeedReader::new(cache(), listeners, relay_timeout);
         Ok(Self { context, leader_cache, requester, relay })
     }
 

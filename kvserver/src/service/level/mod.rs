@@ -15,10 +15,10 @@
 //! | `report` | asks a member for its offer |
 //! | `known` | the highest level that a node knows its group to have, which decides how it encodes requests |
 //! | `round` | decides whether the leader may raise the level, without clock, lock or I/O |
-//! | `keeper` | the thread that runs the rounds |
+//! | `manager` | the thread that runs the rounds |
 
-pub(crate) mod keeper;
 pub(crate) mod known;
+pub(crate) mod manager;
 pub(crate) mod report;
 pub(crate) mod round;
 #[cfg(test)]

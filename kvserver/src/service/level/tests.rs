@@ -11,7 +11,7 @@ use oarlock_rpc::codec::assert_encoded;
 use oarlock_rpc::{End, ReplySlot, Router, Service, UnknownMethod};
 use oarlock_storage::MemoryPersister;
 
-use super::keeper::{LevelKeeper, LevelSource};
+use super::manager::{LevelManager, LevelSource};
 use super::report::{KV_LEVEL, LevelReport};
 use super::round::LevelRound;
 use crate::server::tests::{append, get, text};
@@ -40,7 +40,7 @@ fn a_store_in_use_knows_its_own_hold_before_the_first_round() {
     let machine = crate::KvMachine::default();
     machine.gauges().sessions.store(1, std::sync::atomic::Ordering::Relaxed);
     let check = |hold| {
-        LevelKeeper::new(PeerId(1), LevelSource::Offers { hold }, &machine).check(Level::TWO)
+        LevelManager::new(PeerId(1), LevelSource::Offers { hold }, &machine).check(Level::TWO)
     };
     assert!(check(Some(Level::ONE)).is_err());
     assert_eq!(check(None), Ok(()));

@@ -299,7 +299,7 @@ fn every_list_keeps_its_bytes_through_the_form_in_memory() {
         assert_eq!(of_client.is_read(), call.is_read(), "{request:?}");
         assert_eq!(of_client.list_len(), request.ops.len(), "{request:?}");
 
-        for in_memory in [of_client, ServiceRequest::of_entry(request.clone())] {
+        for in_memory in [of_client, ServiceRequest::from_entry(request.clone())] {
             assert_eq!(in_memory.encode(), codec::encode(&request), "{request:?}");
             assert_eq!(in_memory.predecessor(), request.behind());
             assert_eq!(Request::from(in_memory), request);
@@ -312,7 +312,7 @@ fn only_an_operation_in_its_place_becomes_a_field() {
     let stamp_op = || Op::Stamp(Box::new(stamp()));
     let of_entry = |seq, ops| {
         let ServiceRequest { action, batch, stamp, .. } =
-            ServiceRequest::of_entry(Request { seq, ..request(ops) });
+            ServiceRequest::from_entry(Request { seq, ..request(ops) });
         (action, batch.is_some(), stamp.is_some())
     };
 
@@ -345,7 +345,7 @@ fn outcomes_travel_as_the_released_pairs_of_answers() {
     let read_index = RequestOutcome::ReadIndex(EntryId::new(9, 2));
     let numbers = Answers::from(read_index.clone());
     assert_eq!(*numbers, [Answer::Integer(9), Answer::Integer(2)]);
-    assert_eq!(RequestOutcome::of_answers_to(&Action::AskReadIndex, numbers.clone()), read_index);
+    assert_eq!(RequestOutcome::from_answers_to(&Action::AskReadIndex, numbers.clone()), read_index);
     assert_eq!(RequestOutcome::of_answers(numbers.clone()), RequestOutcome::Answered(numbers));
 
     let refusal = Answers::from(RequestOutcome::NotRouted { index: 9 });

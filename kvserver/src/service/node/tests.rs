@@ -84,7 +84,7 @@ fn cluster_before_its_raise() -> (Cluster, mpsc::Sender<()>) {
     (cluster, release)
 }
 
-fn of_deleted_user(ops: Vec<Op>) -> ServiceRequest {
+fn request_by_deleted_user(ops: Vec<Op>) -> ServiceRequest {
     let deleted = User::with_all_rights("app").as_caller(0, LoginCheck::None);
     ServiceRequest::new(Action::Execute(ops), None).on_behalf_of(Some(Callers::of(1, deleted)))
 }
@@ -94,7 +94,7 @@ fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
     let (cluster, release) = cluster_before_its_raise();
     let (sender, outcome) = mpsc::channel();
     let client = cluster.servers[cluster.leader()].client();
-    client.submit(of_deleted_user(append("k", "w")), move |it| _ = sender.send(it));
+    client.submit(request_by_deleted_user(append("k", "w")), move |it| _ = sender.send(it));
     drop(release);
 
     let denied = RequestOutcome::Answered(vec![Answer::Error(OpError::LoginIsGone)].into());
@@ -104,7 +104,7 @@ fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
 #[virtual_time::test]
 fn a_leader_that_has_yet_to_apply_a_raise_serves_no_call_that_was_cut_down() {
     let (cluster, release) = cluster_before_its_raise();
-    let call = of_deleted_user(get("k")).encode_forwarded(Level::TWO).unwrap();
+    let call = request_by_deleted_user(get("k")).encode_forwarded(Level::TWO).unwrap();
     let (sender, replies) = mpsc::channel();
     let reply = ReplySlot::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
     cluster.servers[cluster.leader()].services().handle(KV_REQUEST.name, &call, reply).unwrap();

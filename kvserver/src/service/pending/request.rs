@@ -293,7 +293,7 @@ impl PendingRequest {
             return AfterReply::Retry(Duration::ZERO);
         }
 
-        let outcome = match RequestOutcome::of_answers_to(&self.request.action, answers) {
+        let outcome = match RequestOutcome::from_answers_to(&self.request.action, answers) {
             RequestOutcome::NotRouted { .. } => {
                 RequestOutcome::HandedBack(Arc::clone(&self.request))
             }

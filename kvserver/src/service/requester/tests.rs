@@ -13,7 +13,7 @@ fn a_node_that_has_applied_no_entry_learns_the_level_from_the_leader_before_it_p
     follower.command(["RPUSH", "jobs", "job"]).unwrap();
 
     let level = KnownLevel::new(Arc::default());
-    let leader_cache = Arc::new(LeaderCache::of_member(Arc::clone(&follower.node)));
+    let leader_cache = Arc::new(LeaderCache::for_member(Arc::clone(&follower.node)));
     let timeout = Duration::from_secs(20);
     let requester = Requester::start(
         "requests".into(),

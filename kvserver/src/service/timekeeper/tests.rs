@@ -47,7 +47,7 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
         }
     };
     wait_for("the level", &|| {
-        (0..3).all(|id| cluster.node(id).level_keeper.level.get() >= Maintenance::LEVEL)
+        (0..3).all(|id| cluster.node(id).level_manager.level.get() >= Maintenance::LEVEL)
     });
 
     let lease = Duration::from_secs(4);

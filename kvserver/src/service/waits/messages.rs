@@ -21,7 +21,7 @@ pub(crate) const HOLD: Duration = Duration::from_secs(2);
 pub(crate) struct WaitCall {
     /// A random number that names the clerk's place.
     pub(crate) ticket: u64,
-    pub(crate) step: Step,
+    pub(crate) step: WaitStep,
 }
 
 impl Wire for WaitCall {
@@ -29,7 +29,7 @@ impl Wire for WaitCall {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Step {
+pub(crate) enum WaitStep {
     /// Asks for a place for the command with these arguments. The reply comes at once.
     Join(Vec<Bytes>),
     /// The clerk's attempt has found nothing, or was a probe that has found data.

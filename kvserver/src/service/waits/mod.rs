@@ -20,11 +20,11 @@ use oarlock_rpc::{ReplySlot, codec};
 use oarlock_sync::threads::Thread;
 use parking_lot::Mutex;
 
-use self::messages::{HOLD, Step, WaitCall, WaitReply};
+use self::messages::{HOLD, WaitCall, WaitReply, WaitStep};
 use crate::service::node::Node;
 
 /// A place lapses if its clerk does not call within this time after a reply.
-const LAPSE: Duration = Duration::from_secs(1);
+const EXPIRES_AFTER: Duration = Duration::from_secs(1);
 
 /// The most memory for all places, and about how much a place takes for each of its arguments.
 const BYTES_MAX: usize = 32 << 20;
@@ -55,7 +55,7 @@ impl Waits {
         // A node without a leader sees no writes, so the clerk must wait at another one.
         let (_, leader) = node.replicated.leader();
         let is_cut_off = leader.is_none() || node.replicated.raft().stopped().is_some();
-        if is_cut_off && !matches!(call.step, Step::Leave { .. }) {
+        if is_cut_off && !matches!(call.step, WaitStep::Leave { .. }) {
             return reply(slot, WaitReply::NoPlace);
         }
 
@@ -91,7 +91,7 @@ impl Waits {
 
 fn start(node: &Node) -> io::Result<State> {
     let (sender, events) = unbounded();
-    let places = Places {
+    let clerks = WaitingClerks {
         listeners: Arc::clone(&node.listeners),
         events: sender.clone(),
         by_ticket: HashMap::new(),
@@ -102,34 +102,34 @@ fn start(node: &Node) -> io::Result<State> {
     // The caller is a thread of the network, which the embedding program may have started.
     let _entered = node.replicated.raft().thread_supervisor().enter();
     let thread =
-        Thread::needed(format!("kv{}-waits", node.me)).spawn(move || places.run(&events))?;
+        Thread::needed(format!("kv{}-waits", node.me)).spawn(move || clerks.run(&events))?;
     let close = sender.clone();
     Ok(State::Running(sender, thread.stopped_by(move || _ = close.send(Event::Close))))
 }
 
-struct Bell {
+struct ClerkWaker {
     ticket: u64,
     events: Sender<Event>,
 }
 
-impl Wake for Bell {
+impl Wake for ClerkWaker {
     fn wake(self: Arc<Self>) {
         _ = self.events.send(Event::Woken(self.ticket));
     }
 }
 
 /// The state of the thread.
-struct Places {
+struct WaitingClerks {
     listeners: Arc<Listeners>,
     events: Sender<Event>,
-    by_ticket: HashMap<u64, Place>,
+    by_ticket: HashMap<u64, WaitingClerk>,
     /// The deadline and the ticket of each place.
     deadlines: BTreeSet<(Instant, u64)>,
     /// The sum over all places.
     bytes: usize,
 }
 
-struct Place {
+struct WaitingClerk {
     waiter: Waiter,
     bytes: usize,
     /// The call of the sleeping clerk.
@@ -138,7 +138,7 @@ struct Place {
     deadline: Instant,
 }
 
-impl Places {
+impl WaitingClerks {
     fn run(mut self, events: &Receiver<Event>) {
         loop {
             Thread::checkpoint();
@@ -157,35 +157,38 @@ impl Places {
     }
 
     fn on_call(&mut self, WaitCall { ticket, step }: WaitCall, slot: ReplySlot) {
-        let (place, attempt) = match (step, self.remove(ticket)) {
-            (Step::Join(arguments), _) => match self.join(ticket, &arguments) {
-                Some((place, attempt)) => (place, Some(attempt)),
+        let (clerk, attempt) = match (step, self.remove(ticket)) {
+            (WaitStep::Join(arguments), _) => match self.join(ticket, &arguments) {
+                Some((clerk, attempt)) => (clerk, Some(attempt)),
                 None => return reply(slot, WaitReply::NoPlace),
             },
-            (Step::Report { is_ready }, Some(place)) => {
+            (WaitStep::Report { is_ready }, Some(clerk)) => {
                 let finding = if is_ready { Finding::Ready } else { Finding::Nothing };
-                let attempt = place.waiter.next_attempt(finding);
-                (place, attempt)
+                let attempt = clerk.waiter.next_attempt(finding);
+                (clerk, attempt)
             }
-            (Step::Renew, Some(place)) => {
-                let attempt = place.waiter.take_call();
-                (place, attempt)
+            (WaitStep::Renew, Some(clerk)) => {
+                let attempt = clerk.waiter.take_call();
+                (clerk, attempt)
             }
-            (Step::Leave { has_taken: true }, Some(mut place)) => {
-                place.waiter.set_taken();
+            (WaitStep::Leave { has_taken: true }, Some(mut clerk)) => {
+                clerk.waiter.set_taken();
                 return reply(slot, WaitReply::NoPlace);
             }
-            (Step::Leave { .. }, _) | (_, None) => return reply(slot, WaitReply::NoPlace),
+            (WaitStep::Leave { .. }, _) | (_, None) => return reply(slot, WaitReply::NoPlace),
         };
 
-        self.insert(ticket, Place { held: Some(slot), deadline: Instant::now() + HOLD, ..place });
+        self.insert(
+            ticket,
+            WaitingClerk { held: Some(slot), deadline: Instant::now() + HOLD, ..clerk },
+        );
         if let Some(attempt) = attempt {
             self.release(ticket, attempt.into());
         }
     }
 
     /// A new place and its first attempt, unless the command does not wait or there is no room.
-    fn join(&self, ticket: u64, arguments: &[Bytes]) -> Option<(Place, Attempt)> {
+    fn join(&self, ticket: u64, arguments: &[Bytes]) -> Option<(WaitingClerk, Attempt)> {
         let bytes = arguments.iter().map(|argument| ARGUMENT_BYTES + argument.len()).sum();
         if self.bytes + bytes > BYTES_MAX {
             return None;
@@ -193,15 +196,15 @@ impl Places {
         let command = DATA_COMMANDS.resolve(arguments).ok()?;
         let call = WaitingCall::of(command, arguments, 0, Protocol::Resp3)?;
 
-        let bell = Arc::new(Bell { ticket, events: self.events.clone() });
-        let (waiter, first) = Waiter::join(Arc::clone(&self.listeners), &call, false, bell.into());
-        Some((Place { waiter, bytes, held: None, deadline: Instant::now() }, first))
+        let waker = Arc::new(ClerkWaker { ticket, events: self.events.clone() });
+        let (waiter, first) = Waiter::join(Arc::clone(&self.listeners), &call, false, waker.into());
+        Some((WaitingClerk { waiter, bytes, held: None, deadline: Instant::now() }, first))
     }
 
     /// Wakes a clerk whose call is held. Any other clerk learns of the attempt when it calls.
     fn on_woken(&mut self, ticket: u64) {
-        let sleeping = self.by_ticket.get(&ticket).filter(|place| place.held.is_some());
-        if let Some(attempt) = sleeping.and_then(|place| place.waiter.take_call()) {
+        let sleeping = self.by_ticket.get(&ticket).filter(|clerk| clerk.held.is_some());
+        if let Some(attempt) = sleeping.and_then(|clerk| clerk.waiter.take_call()) {
             self.release(ticket, attempt.into());
         }
     }
@@ -216,25 +219,25 @@ impl Places {
 
     /// Replies to the held call of a place. A place that has none lapses.
     fn release(&mut self, ticket: u64, outcome: WaitReply) {
-        if let Some(mut place) = self.remove(ticket)
-            && let Some(slot) = place.held.take()
+        if let Some(mut clerk) = self.remove(ticket)
+            && let Some(slot) = clerk.held.take()
         {
-            self.insert(ticket, Place { deadline: Instant::now() + LAPSE, ..place });
+            self.insert(ticket, WaitingClerk { deadline: Instant::now() + EXPIRES_AFTER, ..clerk });
             reply(slot, outcome);
         }
     }
 
-    fn insert(&mut self, ticket: u64, place: Place) {
-        self.bytes += place.bytes;
-        self.deadlines.insert((place.deadline, ticket));
-        self.by_ticket.insert(ticket, place);
+    fn insert(&mut self, ticket: u64, clerk: WaitingClerk) {
+        self.bytes += clerk.bytes;
+        self.deadlines.insert((clerk.deadline, ticket));
+        self.by_ticket.insert(ticket, clerk);
     }
 
-    fn remove(&mut self, ticket: u64) -> Option<Place> {
-        let place = self.by_ticket.remove(&ticket)?;
-        self.deadlines.remove(&(place.deadline, ticket));
-        self.bytes -= place.bytes;
-        Some(place)
+    fn remove(&mut self, ticket: u64) -> Option<WaitingClerk> {
+        let clerk = self.by_ticket.remove(&ticket)?;
+        self.deadlines.remove(&(clerk.deadline, ticket));
+        self.bytes -= clerk.bytes;
+        Some(clerk)
     }
 }
 

@@ -2,34 +2,34 @@
 
 use super::*;
 
-fn call(places: &mut Places, step: Step) -> Receiver<WaitReply> {
+fn call(clerks: &mut WaitingClerks, step: WaitStep) -> Receiver<WaitReply> {
     let (sender, reply) = unbounded();
     let slot = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
         if let Some(bytes) = bytes {
             sender.send(codec::decode(&bytes).unwrap()).unwrap();
         }
     });
-    places.on_call(WaitCall { ticket: 7, step }, slot);
+    clerks.on_call(WaitCall { ticket: 7, step }, slot);
     reply
 }
 
 #[virtual_time::test]
 fn the_call_of_a_sleeping_clerk_is_held_for_the_whole_hold() {
-    let mut places = Places {
+    let mut clerks = WaitingClerks {
         listeners: Arc::default(),
         events: unbounded().0,
         by_ticket: HashMap::new(),
         deadlines: BTreeSet::new(),
         bytes: 0,
     };
-    let join = Step::Join(vec!["BLPOP".into(), "q".into(), "0".into()]);
-    assert_eq!(call(&mut places, join).try_recv(), Ok(WaitReply::Probe));
+    let join = WaitStep::Join(vec!["BLPOP".into(), "q".into(), "0".into()]);
+    assert_eq!(call(&mut clerks, join).try_recv(), Ok(WaitReply::Probe));
 
     let asked = Instant::now();
-    let reply = call(&mut places, Step::Report { is_ready: false });
-    places.pass_deadlines(asked + HOLD * 9 / 10);
+    let reply = call(&mut clerks, WaitStep::Report { is_ready: false });
+    clerks.pass_deadlines(asked + HOLD * 9 / 10);
     assert_eq!(reply.try_recv().ok(), None);
 
-    places.pass_deadlines(Instant::now() + HOLD);
+    clerks.pass_deadlines(Instant::now() + HOLD);
     assert_eq!(reply.try_recv(), Ok(WaitReply::Sleep));
 }

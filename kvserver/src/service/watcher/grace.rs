@@ -15,14 +15,14 @@ pub(super) const GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// What the watcher sees at one moment.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Look {
+pub(super) struct Observation {
     pub(super) is_paused: bool,
     /// Whether writes wait, for the applier or for a majority.
     pub(super) is_held_up: bool,
 }
 
 pub(super) struct Grace {
-    last_look: Look,
+    last_observation: Observation,
     /// When this peer last appended a `Stall` entry, or inherited one from an earlier leader.
     noted_at: Option<Instant>,
     /// Writes may have waited until this time.
@@ -31,18 +31,18 @@ pub(super) struct Grace {
 
 impl Grace {
     pub(super) fn new(now: Instant) -> Self {
-        Self { last_look: Look::default(), noted_at: None, held_up_until: now }
+        Self { last_observation: Observation::default(), noted_at: None, held_up_until: now }
     }
 
-    pub(super) fn observe(&mut self, look: Look, now: Instant) {
-        let earlier = mem::replace(&mut self.last_look, look);
+    pub(super) fn observe(&mut self, observation: Observation, now: Instant) {
+        let earlier = mem::replace(&mut self.last_observation, observation);
         // An earlier leader may have appended the `Stall` entry.
-        let has_pause_begun = look.is_paused && !earlier.is_paused;
+        let has_pause_begun = observation.is_paused && !earlier.is_paused;
         if has_pause_begun {
             self.note_stall(now);
         }
         // A wait that the previous observation saw may have ended only just now.
-        if has_pause_begun || look.is_held_up || earlier.is_held_up {
+        if has_pause_begun || observation.is_held_up || earlier.is_held_up {
             self.held_up_until = self.held_up_until.max(now);
         }
     }
@@ -50,7 +50,7 @@ impl Grace {
     /// Extends the grace period, because the writes that waited at the previous leader must first find the new one.
     pub(super) fn on_new_leader(&mut self, now: Instant) {
         self.held_up_until = now + GRACE;
-        if self.last_look.is_paused {
+        if self.last_observation.is_paused {
             self.note_stall(now);
         }
     }
@@ -72,8 +72,8 @@ impl Grace {
 mod tests {
     use super::*;
 
-    const HELD_UP: Look = Look { is_paused: true, is_held_up: true };
-    const FREE: Look = Look { is_paused: true, is_held_up: false };
+    const HELD_UP: Observation = Observation { is_paused: true, is_held_up: true };
+    const FREE: Observation = Observation { is_paused: true, is_held_up: false };
 
     #[track_caller]
     fn assert_ends_at(grace: &Grace, end: Instant) {

@@ -5,18 +5,18 @@
 use oarlock_kvserver::sharding::Maintenance;
 use oarlock_kvserver::{Answer, Op};
 
-use self::Taken::{Always, FromReserve, Never};
+use self::Accepted::{Always, FromReserve, Never};
 use super::scene::{Scene, Sent, command, show};
 
 /// When a full store takes a write.
 #[derive(Clone, Copy, PartialEq)]
-enum Taken {
+enum Accepted {
     Always,
     FromReserve,
     Never,
 }
 
-const OF_ANY_CLIENT: &[(Taken, &str)] = &[
+const ANY_CLIENT_WRITES: &[(Accepted, &str)] = &[
     (Never, "SET key 1"),
     (Never, "RPUSH jobs 1"),
     (Never, "HSETEX hash EX 60 FIELDS 1 field 1"),
@@ -43,7 +43,7 @@ const OF_ANY_CLIENT: &[(Taken, &str)] = &[
     (Never, "ZADD asynq:{default}:lease 1 task"),
 ];
 
-const OF_SIDEKIQ: &[(Taken, &str)] = &[
+const SIDEKIQ_WRITES: &[(Accepted, &str)] = &[
     (FromReserve, "INCRBY stat:processed 1"),
     (FromReserve, "INCRBY app:stat:failed:2033-05-18 1"),
     (Never, "INCRBY stat:other 1"),
@@ -72,7 +72,7 @@ const OF_SIDEKIQ: &[(Taken, &str)] = &[
     (Never, "ZADD retry 1 {}"),
 ];
 
-const OF_CELERY: &[(Taken, &str)] = &[
+const CELERY_WRITES: &[(Accepted, &str)] = &[
     (Always, "SADD _kombu.binding.celery route"),
     (Always, "SET app:unacked_mutex token"),
     (FromReserve, "SET _kombu.other 1"),
@@ -92,7 +92,7 @@ const OF_CELERY: &[(Taken, &str)] = &[
     (Never, r#"LPUSH celery `{"parent_id": "1", "retries": 1}`"#),
 ];
 
-const OF_RQ: &[(Taken, &str)] = &[
+const RQ_WRITES: &[(Accepted, &str)] = &[
     (FromReserve, "HSET rq:job:1 status started"),
     (FromReserve, "SADD rq:workers worker"),
     (FromReserve, "SET rq:queue:default:intermediate:first_seen:1 1"),
@@ -108,7 +108,7 @@ const OF_RQ: &[(Taken, &str)] = &[
     (Never, "ZREM rq:failed:default 1; RPUSH rq:queue:default 1"),
 ];
 
-const OF_BULLMQ: &[(Taken, &str)] = &[
+const BULLMQ_WRITES: &[(Accepted, &str)] = &[
     (FromReserve, "SET bull:mail:stalled-check 1"),
     (FromReserve, "SET bull:mail:1:lock <256> PX 30000"),
     (Never, "SET bull:mail:1:lock <257> PX 30000"),
@@ -144,7 +144,7 @@ fn full_store(are_disks_full: bool) -> Scene {
 
 /// Sends the `writes` to a full store, first with a reserve and then without. Commands with `;` between them are a
 /// transaction.
-fn replay(writes: &[(Taken, &str)]) -> u32 {
+fn replay(writes: &[(Accepted, &str)]) -> u32 {
     let mut scene = full_store(true);
     for has_reserve in [true, false] {
         for (taken, line) in writes {
@@ -169,27 +169,27 @@ fn replay(writes: &[(Taken, &str)]) -> u32 {
 
 #[test]
 fn writes_of_any_client_to_a_full_store_replay_as_released() {
-    assert_eq!(replay(OF_ANY_CLIENT), 0xcd8b_8b6f);
+    assert_eq!(replay(ANY_CLIENT_WRITES), 0xcd8b_8b6f);
 }
 
 #[test]
 fn writes_of_sidekiq_to_a_full_store_replay_as_released() {
-    assert_eq!(replay(OF_SIDEKIQ), 0x12b0_bacc);
+    assert_eq!(replay(SIDEKIQ_WRITES), 0x12b0_bacc);
 }
 
 #[test]
 fn writes_of_celery_to_a_full_store_replay_as_released() {
-    assert_eq!(replay(OF_CELERY), 0x16e6_173d);
+    assert_eq!(replay(CELERY_WRITES), 0x16e6_173d);
 }
 
 #[test]
 fn writes_of_rq_to_a_full_store_replay_as_released() {
-    assert_eq!(replay(OF_RQ), 0x3223_cbf5);
+    assert_eq!(replay(RQ_WRITES), 0x3223_cbf5);
 }
 
 #[test]
 fn writes_of_bullmq_to_a_full_store_replay_as_released() {
-    assert_eq!(replay(OF_BULLMQ), 0xb913_97c2);
+    assert_eq!(replay(BULLMQ_WRITES), 0xb913_97c2);
 }
 
 /// Writes to a key of the books until the reserve is spent.

@@ -8,7 +8,7 @@ use oarlock_kvserver::sharding::Maintenance;
 use oarlock_kvserver::{Answer, Batch, Bytes, KvMachine, Level, Op, Request};
 
 use crate::workload::clients::Clients;
-use crate::workload::commands::{OF_LEVEL_TWO, Vocabulary};
+use crate::workload::commands::{LEVEL_TWO_VOCABULARY, Vocabulary};
 use crate::workload::store::Store;
 
 /// A check looks at so many bytes of a reply.
@@ -38,7 +38,7 @@ impl Scene {
     }
 
     pub(crate) fn at(level: Level) -> Self {
-        Self::seeded(level, 0, OF_LEVEL_TWO)
+        Self::seeded(level, 0, LEVEL_TWO_VOCABULARY)
     }
 
     /// An empty store, whose clients can also make random commands.

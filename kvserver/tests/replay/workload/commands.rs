@@ -109,7 +109,7 @@ pub(crate) struct Vocabulary {
     pub(crate) refused: &'static str,
 }
 
-pub(crate) const OF_LEVEL_TWO: Vocabulary = Vocabulary {
+pub(crate) const LEVEL_TWO_VOCABULARY: Vocabulary = Vocabulary {
     known: &[
         LISTS,
         BLOCKING,

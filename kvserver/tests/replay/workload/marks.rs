@@ -104,7 +104,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    pub(crate) fn of(machine: &KvMachine) -> Self {
+    pub(crate) fn from_machine(machine: &KvMachine) -> Self {
         Self {
             level: machine.level(),
             keys: machine.gauges().keys.load(Ordering::Relaxed),
@@ -159,7 +159,7 @@ impl Marks {
                 let reply = String::from_utf8_lossy(reply);
                 self.mark_if(Mark::ExecutedInTurn, takes_turn && !reply.starts_with('-'));
                 self.note_reply(words, &reply, before.level);
-                self.note_rights(op, &reply);
+                self.note_permissions(op, &reply);
             }
         }
     }
@@ -186,7 +186,7 @@ impl Marks {
         }
     }
 
-    fn note_rights(&mut self, op: &Op, reply: &str) {
+    fn note_permissions(&mut self, op: &Op, reply: &str) {
         if let Op::Restricted { .. } = op {
             self.mark_if(Mark::ScriptOfUser, reply.starts_with('*') && !reply.contains("\r\n-"));
             self.mark_if(
@@ -199,7 +199,7 @@ impl Marks {
 
     /// Notes what the state that `machine` has just restored holds.
     pub(crate) fn note_snapshot(&mut self, machine: &KvMachine) {
-        self.mark_if(Mark::SnapshotWithDelivery, Counts::of(machine).deliveries > 0);
+        self.mark_if(Mark::SnapshotWithDelivery, Counts::from_machine(machine).deliveries > 0);
         self.mark_if(Mark::SnapshotWithGarbage, machine.keyspace().has_garbage());
         self.mark_if(Mark::SnapshotWithUsers, machine.settings().users().get(b"ann").is_some());
 

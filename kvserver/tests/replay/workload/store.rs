@@ -51,9 +51,9 @@ impl Store {
             self.transcript.note(&routing_of(op, self.machine.level()));
         }
 
-        let before = Counts::of(&self.machine);
+        let before = Counts::from_machine(&self.machine);
         let result = self.apply_to_replicas(|machine, index| apply(machine, index, request));
-        self.marks.note_entry(request, &result, before, Counts::of(&self.machine));
+        self.marks.note_entry(request, &result, before, Counts::from_machine(&self.machine));
         self.restart_if_due();
         result
     }

@@ -51,10 +51,10 @@ pub enum DialError {
 }
 
 impl DialError {
-    fn of_handshake(name: &str, error: HandshakeError) -> Self {
+    fn from_handshake(name: &str, error: HandshakeError) -> Self {
         match error {
             HandshakeError::Io(error) => Self::Handshake(error),
-            HandshakeError::Denied(why) => Self::Denied(Denial::of_connection(name, &why)),
+            HandshakeError::Denied(why) => Self::Denied(Denial::for_connection(name, &why)),
             refused => Self::Refused(refused.to_string()),
         }
     }
@@ -96,7 +96,7 @@ pub(crate) fn dial(
     register: &dyn Fn(Option<Interrupt>) -> bool,
     report: &dyn Fn(Reception),
 ) -> Result<Parts, DialError> {
-    let denied = |why: String| DialError::Denied(Denial::of_connection(&options.address, &why));
+    let denied = |why: String| DialError::Denied(Denial::for_connection(&options.address, &why));
     options.check().map_err(denied)?;
 
     // Once a node has answered at one address, an unreachable later address must not report it as absent.
@@ -128,7 +128,7 @@ pub(crate) fn dial(
                     parts.as_ref().map_or_else(HandshakeError::reception, |_| Reception::Accepted);
                 report(reception);
                 has_found.set(has_found.get() || reception != Reception::Absent);
-                parts.map_err(|error| DialError::of_handshake(name, error))
+                parts.map_err(|error| DialError::from_handshake(name, error))
             });
             match dialled {
                 Ok(connected) => return Ok(connected),

@@ -263,7 +263,7 @@ impl Link {
     pub(crate) fn deny(&self, call_id: u64, reason: &str) {
         let call = self.state.lock().calls.remove(&call_id);
         if let Some(call) = call {
-            call.done.deny(Denial::of_call(&self.options.address, reason));
+            call.done.deny(Denial::for_call(&self.options.address, reason));
         }
     }
 

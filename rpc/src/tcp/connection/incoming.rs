@@ -148,7 +148,7 @@ pub(crate) fn read_frames(
         let reply_len = incoming
             .next_len()
             .filter(|len| remote == Remote::Server && *len >= TRANSFER_BYTES_MIN);
-        transfer = reply_len.and_then(|len| transfer.or_else(|| Transfer::of(len)));
+        transfer = reply_len.and_then(|len| transfer.or_else(|| Transfer::begin_if_large(len)));
 
         if incoming.start == incoming.end {
             source.stream.transfer_since = None;

@@ -141,7 +141,7 @@ impl Outgoing {
             state.queue.is_empty() && state.buffer.as_ref().is_some_and(WriteBuffer::is_empty);
         state.unsent += frame.len();
         state.charge.add(frame.len());
-        if let Some(transfer) = Transfer::of(frame.len()) {
+        if let Some(transfer) = Transfer::begin_if_large(frame.len()) {
             state.transfer = Some(transfer);
         }
         if state.queue.is_empty() && frame.len() > state.queue.capacity() {

@@ -41,6 +41,6 @@ impl Opener {
 }
 
 /// Both halves of a TLS session.
-pub(crate) fn of_session(reader: SessionReader) -> (Sealer, Opener) {
+pub(crate) fn from_session(reader: SessionReader) -> (Sealer, Opener) {
     (Sealer::Tls(Arc::clone(&reader.session)), Opener::Tls(reader))
 }

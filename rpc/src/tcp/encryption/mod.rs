@@ -52,7 +52,7 @@ impl FromStr for Secret {
         }
         let byte = |nth: usize| u8::from_str_radix(&digits[2 * nth..][..2], 16);
         let secret = std::array::from_fn(|nth| byte(nth).expect("two hexadecimal digits"));
-        Ok(Self::of(secret))
+        Ok(Self::from_key(secret))
     }
 }
 
@@ -64,7 +64,7 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    fn of(key: [u8; SECRET_LEN]) -> Self {
+    fn from_key(key: [u8; SECRET_LEN]) -> Self {
         Self { key, other_key: None }
     }
 
@@ -94,7 +94,7 @@ impl Secret {
         let mut state = self.builder().build_responder().expect("the pattern needs no more");
         match read_message(&mut state, message) {
             Some(hello) => Some((state, hello)),
-            None => Self::of(self.other_key?).respond(message),
+            None => Self::from_key(self.other_key?).respond(message),
         }
     }
 }
@@ -128,17 +128,17 @@ impl Keys {
         message: &[u8],
     ) -> Option<(Self, Vec<u8>)> {
         let answer = read_message(&mut dialer, message)?;
-        Some((Self::of(dialer), answer))
+        Some((Self::from_handshake(dialer), answer))
     }
 
     /// Finishes the handshake as the listener. Returns the keys and the message that carries
     /// `answer`.
     pub(crate) fn for_listener(mut listener: HandshakeState, answer: &[u8]) -> (Self, Vec<u8>) {
         let message = write_message(&mut listener, answer);
-        (Self::of(listener), message)
+        (Self::from_handshake(listener), message)
     }
 
-    fn of(state: HandshakeState) -> Self {
+    fn from_handshake(state: HandshakeState) -> Self {
         let keys: StatelessTransportState =
             state.into_stateless_transport_mode().expect("the handshake is complete");
         let keys = Arc::new(keys);
@@ -148,7 +148,7 @@ impl Keys {
     /// The keys of both sides of a connection.
     #[cfg(test)]
     pub(crate) fn pair() -> (Self, Self) {
-        let secret = Secret::of([7; SECRET_LEN]);
+        let secret = Secret::from_key([7; SECRET_LEN]);
         let (asking, first) = secret.initiate(b"");
         let (answering, _) = secret.respond(&first).expect("it is the same secret");
         let (far, second) = Self::for_listener(answering, b"");
@@ -178,10 +178,10 @@ mod tests {
 
     #[test]
     fn the_handshake_succeeds_only_with_the_same_secret() {
-        let secret = Secret::of([7; SECRET_LEN]);
+        let secret = Secret::from_key([7; SECRET_LEN]);
         let (asking, first) = secret.initiate(b"hello");
         assert!(!first.windows(5).any(|bytes| bytes == b"hello"));
-        assert!(Secret::of([8; SECRET_LEN]).respond(&first).is_none());
+        assert!(Secret::from_key([8; SECRET_LEN]).respond(&first).is_none());
         let (answering, hello) = secret.respond(&first).unwrap();
         assert_eq!(hello, b"hello");
         let (_, second) = Keys::for_listener(answering, b"welcome");

@@ -120,7 +120,7 @@ fn shake_hands(
         return Err(Refusal::Malformed("it uses TLS, which excludes a secret").into());
     }
 
-    let caller = Caller::of(&stream, remote);
+    let caller = Caller::new(&stream, remote);
     let mut admission = None;
     let admit = |hello: &Hello| shared.admit(hello, caller).map(|it| admission = Some(it));
     let on_secret = || shared.registry.note_secret(id);

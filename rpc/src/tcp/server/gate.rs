@@ -38,7 +38,7 @@ pub struct Caller {
 
 impl Caller {
     /// The client at `address`, the other end of `stream`, before it has sent its hello.
-    pub(crate) fn of(stream: &Stream, address: SocketAddr) -> Self {
+    pub(crate) fn new(stream: &Stream, address: SocketAddr) -> Self {
         // A socket that listens on [::] reports IPv4 peers as IPv4-mapped IPv6 addresses.
         let is_local = address.ip().to_canonical().is_loopback()
             || stream.socket().local_addr().is_ok_and(|local| local.ip() == address.ip());

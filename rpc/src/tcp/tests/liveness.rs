@@ -18,9 +18,9 @@ const PIECE_TIME: Duration = Duration::from_millis(100);
 
 /// Echoes every call but [`KEEP`], which it leaves open.
 #[derive(Default)]
-struct Keeper(Mutex<Vec<ReplySlot>>);
+struct HoldingService(Mutex<Vec<ReplySlot>>);
 
-impl Service for Keeper {
+impl Service for HoldingService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method == KEEP.name {
             self.0.lock().push(reply);
@@ -58,7 +58,7 @@ fn with_slow_link(test: impl FnOnce(&SlowLink<'_>)) {
     let meter = move |old: usize, new: usize| {
         charged.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
     };
-    let admission = Admission::to(Arc::new(Keeper::default())).with_meter(Arc::new(meter));
+    let admission = Admission::to(Arc::new(HoldingService::default())).with_meter(Arc::new(meter));
     let options = ServerOptions::new(node(fresh_id()));
     let server = TcpServer::with_gate(options, Arc::new(move |_| Ok(admission.clone())));
 

@@ -161,11 +161,11 @@ fn threads_named(prefix: &str) -> usize {
 }
 
 /// Records the log lines of this process, so that tests can search them.
-struct LogKeeper(Mutex<Vec<(log::Level, String)>>);
+struct LogRecorder(Mutex<Vec<(log::Level, String)>>);
 
-static LOG: LogKeeper = LogKeeper(Mutex::new(Vec::new()));
+static LOG: LogRecorder = LogRecorder(Mutex::new(Vec::new()));
 
-impl log::Log for LogKeeper {
+impl log::Log for LogRecorder {
     fn enabled(&self, _: &log::Metadata<'_>) -> bool {
         true
     }

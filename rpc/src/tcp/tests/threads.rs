@@ -60,8 +60,8 @@ fn the_last_owner_may_be_a_completion_whose_time_is_up() {
 /// A handler shuts its own server down, which joins every thread except the handler's.
 #[virtual_time::test]
 fn a_handler_may_shut_its_server_down() {
-    struct Suicidal(Mutex<Option<TcpServer>>);
-    impl Service for Suicidal {
+    struct SelfStopping(Mutex<Option<TcpServer>>);
+    impl Service for SelfStopping {
         fn handle(&self, _: &str, _: &[u8], _: ReplySlot) -> Result<(), UnknownMethod> {
             drop(self.0.lock().take());
             Ok(())
@@ -69,7 +69,7 @@ fn a_handler_may_shut_its_server_down() {
     }
 
     let me = node(fresh_id());
-    let service = Arc::new(Suicidal(Mutex::new(None)));
+    let service = Arc::new(SelfStopping(Mutex::new(None)));
     let options = ServerOptions::new(me).serve_peers(service.clone());
     let server = TcpServer::bind("127.0.0.1:0", options).unwrap();
     let address = server.local_addr().unwrap().to_string();

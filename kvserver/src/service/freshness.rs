@@ -23,7 +23,7 @@ const ADVANCE_MAX: Duration = Duration::from_millis(500);
 
 /// How well a replica keeps up with its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum Freshness {
     /// Its state includes all acknowledged writes, except possibly the most recent ones.
     Current,
     /// It applies entries seconds after their commit, or has had no contact with a leader for a whole request timeout.
@@ -33,23 +33,24 @@ pub(crate) enum Step {
     Stalled,
 }
 
-impl Step {
+impl Freshness {
     pub(crate) fn is_current(self) -> bool {
         self == Self::Current
     }
 }
 
-/// A [`Step`] that any thread can read without a lock.
+/// A [`Freshness`] that any thread can read without a lock.
 #[derive(Default)]
-pub(crate) struct SharedStep(AtomicU8);
+pub(crate) struct SharedFreshness(AtomicU8);
 
-impl SharedStep {
-    pub(crate) fn get(&self) -> Step {
-        [Step::Current, Step::Late, Step::Stalled][usize::from(self.0.load(Ordering::Acquire))]
+impl SharedFreshness {
+    pub(crate) fn get(&self) -> Freshness {
+        [Freshness::Current, Freshness::Late, Freshness::Stalled]
+            [usize::from(self.0.load(Ordering::Acquire))]
     }
 
-    pub(super) fn set(&self, step: Step) {
-        self.0.store(step as u8, Ordering::Release);
+    pub(super) fn set(&self, freshness: Freshness) {
+        self.0.store(freshness as u8, Ordering::Release);
     }
 }
 
@@ -79,10 +80,10 @@ impl Stopwatch {
     }
 }
 
-/// Determines the [`Step`] of one replica.
-pub(super) struct StepJudge {
+/// Determines the [`Freshness`] of one replica.
+pub(super) struct FreshnessMonitor {
     request_timeout: Duration,
-    step: Step,
+    freshness: Freshness,
     /// Samples of the leader's commit index that are younger than [`LAG_MAX`], the oldest first.
     recent_commits: VecDeque<(Instant, Index)>,
     /// The highest commit index among the older samples. The replica is late unless it has applied this index.
@@ -95,11 +96,11 @@ pub(super) struct StepJudge {
     cut_off: Stopwatch,
 }
 
-impl StepJudge {
+impl FreshnessMonitor {
     pub(super) fn new(request_timeout: Duration) -> Self {
         Self {
             request_timeout,
-            step: Step::Current,
+            freshness: Freshness::Current,
             recent_commits: VecDeque::new(),
             due_index: 0,
             without_entries: Stopwatch::default(),
@@ -107,8 +108,8 @@ impl StepJudge {
         }
     }
 
-    /// Samples the replica's state, and returns its current `Step`. Call it several times per second.
-    pub(super) fn judge(&mut self, member: &Replicated<KvMachine>, now: Instant) -> Step {
+    /// Samples the replica's state, and returns its current `Freshness`. Call it several times per second.
+    pub(super) fn evaluate(&mut self, member: &Replicated<KvMachine>, now: Instant) -> Freshness {
         let status = member.status();
         let stall = member.raft().stall();
         let is_quarantined = member.is_quarantined();
@@ -125,15 +126,15 @@ impl StepJudge {
 
         // A replica does not become `Stalled` while there is no leader. But one that is already `Stalled` does not
         // recover merely because the leader is gone.
-        let may_stall = status.leader.is_some() || self.step == Step::Stalled;
-        self.step = if is_quarantined || (has_stalled && may_stall) {
-            Step::Stalled
+        let may_stall = status.leader.is_some() || self.freshness == Freshness::Stalled;
+        self.freshness = if is_quarantined || (has_stalled && may_stall) {
+            Freshness::Stalled
         } else if lags || self.may_be_stale() {
-            Step::Late
+            Freshness::Late
         } else {
-            Step::Current
+            Freshness::Current
         };
-        self.step
+        self.freshness
     }
 
     fn advance_stopwatches(&mut self, gets_entries: bool, is_receiving: bool, now: Instant) {
@@ -177,17 +178,17 @@ mod tests {
 
     #[test]
     fn a_long_transfer_makes_a_member_stale_but_keeps_its_subscribers() {
-        let mut judge = StepJudge::new(4 * ADVANCE_MAX);
+        let mut monitor = FreshnessMonitor::new(4 * ADVANCE_MAX);
         let began = Instant::now();
-        for step in 0..=4 {
-            judge.advance_stopwatches(false, true, began + step * ADVANCE_MAX);
+        for nth in 0..=4 {
+            monitor.advance_stopwatches(false, true, began + nth * ADVANCE_MAX);
         }
-        assert!(judge.may_be_stale(), "a revoked permission must end MONITOR in time");
-        assert!(!judge.is_left_behind());
+        assert!(monitor.may_be_stale(), "a revoked permission must end MONITOR in time");
+        assert!(!monitor.is_left_behind());
 
-        for step in 5..=8 {
-            judge.advance_stopwatches(false, false, began + step * ADVANCE_MAX);
+        for nth in 5..=8 {
+            monitor.advance_stopwatches(false, false, began + nth * ADVANCE_MAX);
         }
-        assert!(judge.is_left_behind());
+        assert!(monitor.is_left_behind());
     }
 }

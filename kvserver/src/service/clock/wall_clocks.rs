@@ -39,21 +39,21 @@ pub(super) struct Sample {
 
 /// The estimated current reading of one wall clock, and an upper bound for it.
 #[derive(Clone, Copy)]
-struct Shown {
+struct Reading {
     likely: i64,
     at_most: i64,
 }
 
 impl Sample {
     /// Extrapolates the sample to the time `monotonic`, at which this node's wall clock reads `own`.
-    fn shown(self, monotonic: i64, own: i64) -> Shown {
+    fn extrapolate(self, monotonic: i64, own: i64) -> Reading {
         let at_least = self.wall.saturating_add(monotonic - self.heard_at);
         let round_trip = self.heard_at - self.asked_at;
 
         // If the round trip can explain a small difference, treat the two clocks as equal. A large difference may be an
         // error of this node's clock, which must not make the other clock appear to be ahead too.
         let explained = at_least..=at_least.saturating_add(round_trip.min(SLACK_MICROS));
-        Shown {
+        Reading {
             likely: if explained.contains(&own) { own } else { at_least },
             at_most: at_least.saturating_add(round_trip),
         }
@@ -112,9 +112,9 @@ impl Estimate {
 
 /// The latest sample of each other node whose clock counts; `None` until that node has reported.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Walls(BTreeMap<PeerId, Option<Sample>>);
+pub(super) struct WallClocks(BTreeMap<PeerId, Option<Sample>>);
 
-impl Walls {
+impl WallClocks {
     pub(super) fn set_nodes(&mut self, others: impl IntoIterator<Item = PeerId>) {
         let known = |node| (node, self.0.get(&node).copied().flatten());
         self.0 = others.into_iter().map(known).collect();
@@ -129,9 +129,11 @@ impl Walls {
     /// The estimate at the time `monotonic`, when this node's wall clock shows `own`.
     pub(super) fn estimate(&self, monotonic: i64, own: i64) -> Estimate {
         let is_fresh = |sample: &&Sample| monotonic - sample.asked_at <= SAMPLE_LIFETIME_MICROS;
-        let others = self.0.values().flatten().filter(is_fresh).map(|it| it.shown(monotonic, own));
-        let mut heard: Vec<Shown> = others.chain([Shown { likely: own, at_most: own }]).collect();
-        heard.sort_unstable_by_key(|shown| shown.likely);
+        let others =
+            self.0.values().flatten().filter(is_fresh).map(|it| it.extrapolate(monotonic, own));
+        let mut heard: Vec<Reading> =
+            others.chain([Reading { likely: own, at_most: own }]).collect();
+        heard.sort_unstable_by_key(|reading| reading.likely);
         let earliest = heard[0].likely;
 
         let count = self.0.len() + 1;
@@ -149,13 +151,13 @@ impl Walls {
         let reached_by = if NodeMistake::LaterClockWins.is_made() { 1 } else { majority };
         let reached = heard[heard.len() - reached_by].likely;
         let spread =
-            |clocks: &[Shown]| clocks[majority - 1].likely.saturating_sub(clocks[0].likely);
+            |clocks: &[Reading]| clocks[majority - 1].likely.saturating_sub(clocks[0].likely);
         let is_agreed = heard.windows(majority).any(|clocks| spread(clocks) <= AGREED_MICROS);
         let is_conclusive = is_agreed || heard.len() == count;
 
         // The latest time that a majority could have reached, assuming that all clocks without a report are ahead of
         // it.
-        heard.sort_unstable_by_key(|shown| shown.at_most);
+        heard.sort_unstable_by_key(|reading| reading.at_most);
         let latest = heard[count - majority].at_most;
         Estimate {
             reached,

@@ -1,4 +1,4 @@
-//! The call (*question*) with which a [relay](super::relay) polls a replica's change feed, and the code that serves it.
+//! The call with which a [feed reader](super::feed_reader) polls a replica's change feed, and the code that serves it.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::node::{Node, Route};
 
-/// The method that takes a `Question`, and replies with a [`NewsBatch`].
+/// The method that takes a `FeedPoll`, and replies with a [`NewsBatch`].
 pub const KV_NEWS: Method = Method::urgent("Kv.News");
 
 /// A poll for a replica's change feed events after the index `after`. Without an index, it asks only where the feed
 /// ends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct FeedPoll {
     pub(super) after: Option<Index>,
     /// If set, the replica replies as soon as it has applied this entry. Otherwise the call is a long poll that waits
     /// for events.
@@ -29,29 +29,29 @@ pub(crate) struct Question {
     pub(super) wants_changes: bool,
 }
 
-impl Wire for Question {}
+impl Wire for FeedPoll {}
 
-impl Question {
+impl FeedPoll {
     fn encode(self) -> Vec<u8> {
         if self.wants_changes && NodeMistake::EncodesQuestionAsState.is_made() {
-            return codec::encode_as::<Self>(&(self, true)).expect("a question is a few numbers");
+            return codec::encode_as::<Self>(&(self, true)).expect("a poll is a few numbers");
         }
         let encoded =
             if self.wants_changes { codec::encode(&(self, true)) } else { codec::encode(&self) };
-        encoded.expect("a question is a few numbers")
+        encoded.expect("a poll is a few numbers")
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         match codec::decode::<(Self, bool)>(bytes) {
-            Ok((question, wants_changes)) => Ok(Self { wants_changes, ..question }),
+            Ok((poll, wants_changes)) => Ok(Self { wants_changes, ..poll }),
             Err(_) => codec::decode(bytes),
         }
     }
 
     /// Serves a poll from another node with the local replica `node`.
     pub(crate) fn serve(self, node: &Node, reply: ReplySlot) {
-        let level = Arc::clone(&node.level_keeper.level);
-        self.ask_if_sound(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
+        let level = Arc::clone(&node.level_manager.level);
+        self.ask_if_healthy(node, None, move |batch| match batch.map(|it| it.encode(level.get())) {
             Some(Ok(bytes)) => reply.reply(bytes),
             Some(Err(error)) => {
                 log::error!(target: "CLNT", "cannot encode a batch of change feed events: {error}");
@@ -64,7 +64,7 @@ impl Question {
     /// events.
     pub(super) fn ask(self, route: &Route, done: impl FnOnce(Option<NewsBatch>) + Send + 'static) {
         match route {
-            Route::Here(node) => self.ask_if_sound(node, None, done),
+            Route::Here(node) => self.ask_if_healthy(node, None, done),
             Route::Peer(end) => {
                 let decode = |bytes: Vec<u8>| {
                     let batch = NewsBatch::decode(&bytes);
@@ -84,16 +84,16 @@ impl Question {
     ///
     /// An established leader qualifies even if it applies its entries late, because it is never behind the acknowledged
     /// writes.
-    pub(super) fn ask_if_sound(
+    pub(super) fn ask_if_healthy(
         self,
         node: &Node,
         selection: Option<Arc<Selection>>,
         done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
     ) {
         let replicated = &node.replicated;
-        let has_all_news =
-            node.step.get().is_current() || replicated.raft().is_established_leader();
-        if has_all_news && replicated.raft().hears_leader() && !replicated.is_quarantined() {
+        let has_all_events =
+            node.freshness.get().is_current() || replicated.raft().is_established_leader();
+        if has_all_events && replicated.raft().hears_leader() && !replicated.is_quarantined() {
             self.read(node, selection, done);
         } else {
             done(None);
@@ -141,9 +141,9 @@ mod tests {
 
     #[test]
     fn a_question_for_changes_keeps_its_bytes_while_a_snapshot_is_restored() {
-        let question = Question { after: Some(7), through: None, wants_changes: true };
-        let bytes = codec::of_state(|| question.encode());
+        let poll = FeedPoll { after: Some(7), through: None, wants_changes: true };
+        let bytes = codec::of_state(|| poll.encode());
         assert_eq!(bytes, [1, 1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
-        assert!(Question::decode(&bytes).unwrap().wants_changes);
+        assert!(FeedPoll::decode(&bytes).unwrap().wants_changes);
     }
 }

@@ -44,7 +44,7 @@ pub(crate) enum LevelSource {
 }
 
 /// The state that the level thread shares with the threads that handle requests.
-pub(crate) struct LevelKeeper {
+pub(crate) struct LevelManager {
     me: PeerId,
     source: LevelSource,
     /// The level of this peer's own state.
@@ -69,7 +69,7 @@ struct State {
     has_ended: bool,
 }
 
-impl LevelKeeper {
+impl LevelManager {
     pub(crate) fn new(me: PeerId, source: LevelSource, machine: &KvMachine) -> Arc<Self> {
         let level = Arc::clone(&machine.published_level);
         let known = KnownLevel::new(Arc::clone(&level));

@@ -1,16 +1,16 @@
-//! Reads one group's change feed (*journal*), and passes its events to this node's blocked clients, subscribers and
+//! Reads one group's change feed, and passes its events to this node's blocked clients, subscribers and
 //! client-side caches.
 //!
-//! The reader (*relay*) keeps only a *cursor*: the log index up to which it has passed events on. It reads the feed of
+//! The reader keeps only a *cursor*: the log index up to which it has passed events on. It reads the feed of
 //! this node's replica while that is current. Otherwise it tries the leader, then any other replica, and finally its
 //! own lagging replica. So each entry is passed on once and in order, whichever replica it came from. While the node
-//! has no such clients, the relay reads nothing.
+//! has no such clients, the reader reads nothing.
 //!
-//! If a replica becomes unreachable, the relay continues at another one from the same index, so no message is lost.
+//! If a replica becomes unreachable, the reader continues at another one from the same index, so no message is lost.
 //! Subscribers miss messages only if no replica's feed reaches back to the cursor. While no replica replies, no client
 //! may rely on its cache, and blocked clients poll the leader.
 //!
-//! Each `SUBSCRIBE`, and each `PING` of a subscriber or tracking client, makes the relay *catch up* with the group's
+//! Each `SUBSCRIBE`, and each `PING` of a subscriber or tracking client, makes the reader *catch up* with the group's
 //! read index. Every reply repeats all events after the cursor, so concurrent catch-ups share their calls to another
 //! node: one call is outstanding at a time, and the next one serves all catch-ups that have begun meanwhile.
 //!
@@ -34,18 +34,18 @@ use oarlock_keyspace::Change;
 use oarlock_raft::{EntryId, Index, PeerId};
 use parking_lot::Mutex;
 
+use crate::service::feed_poll::FeedPoll;
+use crate::service::freshness::{Freshness, Stopwatch};
 use crate::service::leader_cache::LeaderCache;
-use crate::service::news::Question;
 use crate::service::node::{Node, Route};
 use crate::service::requester::Requester;
-use crate::service::step::{Step, Stopwatch};
 
 /// A poll that has had no reply for this long is sent to the next replica.
-const QUESTION_TIMEOUT: Duration = HOLD.saturating_mul(3);
+const POLL_TIMEOUT: Duration = HOLD.saturating_mul(3);
 
 /// The callback of a catch-up. It receives the read index up to which all events have been delivered, and must not
 /// block.
-pub(super) type HasRead = Box<dyn FnOnce(Result<EntryId, ExecuteError>) + Send>;
+pub(super) type CatchUpCallback = Box<dyn FnOnce(Result<EntryId, ExecuteError>) + Send>;
 
 /// The replica whose change feed is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,12 +60,12 @@ enum Source {
 
 /// The outcome of handling a poll's reply, which decides when the next poll is sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Taken {
+enum PollOutcome {
     /// All events that the replica had applied were delivered.
     All,
     /// More events may remain. The next poll can be sent at once, possibly to another replica.
     Part,
-    /// Delivery is blocked, or the poll was replaced. This reply triggers no new poll; [`Relay::tend`] sends one if
+    /// Delivery is blocked, or the poll was replaced. This reply triggers no new poll; [`FeedReader::tend`] sends one if
     /// necessary.
     Nothing,
 }
@@ -74,7 +74,7 @@ enum Taken {
 #[derive(Default)]
 struct CatchUp {
     /// Each caller's read index and callback.
-    callers: Vec<(EntryId, HasRead)>,
+    callers: Vec<(EntryId, CatchUpCallback)>,
     /// The replicas that have already failed to serve this catch-up.
     failed: BTreeSet<Source>,
 }
@@ -96,13 +96,13 @@ impl CatchUp {
     }
 }
 
-/// An attempt to read the final events of a group that was removed. Dropping it closes the relay. Unless `end` has
+/// An attempt to read the final events of a group that was removed. Dropping it closes the reader. Unless `end` has
 /// reported success, the listeners are told that they missed events.
-pub(super) struct Drain(Arc<Relay>);
+pub(super) struct Drain(Arc<FeedReader>);
 
 impl Drain {
-    pub(super) fn end(self, has_all_news: bool) {
-        self.0.state.lock().is_closed |= has_all_news;
+    pub(super) fn end(self, has_all_events: bool) {
+        self.0.state.lock().is_closed |= has_all_events;
     }
 }
 
@@ -112,15 +112,15 @@ impl Drop for Drain {
     }
 }
 
-pub(super) struct Relay {
+pub(super) struct FeedReader {
     leader_cache: Arc<LeaderCache>,
     listeners: Arc<Listeners>,
-    /// How long the relay waits for a replica or a newer ACL. It is a node's request timeout, but at least
-    /// `QUESTION_TIMEOUT`.
-    patience: Duration,
+    /// How long the reader waits for a replica or a newer ACL. It is a node's request timeout, but at least
+    /// `POLL_TIMEOUT`.
+    wait_max: Duration,
     /// Whether subscribers are disconnected after a minute without a reply from any replica. It is false at a gateway,
     /// whose clients have no other address to try.
-    sends_subscribers_away: bool,
+    disconnects_subscribers: bool,
     /// The listeners are called under this lock, so that they get the entries in order.
     state: Mutex<State>,
 }
@@ -129,7 +129,7 @@ pub(super) struct Relay {
 struct State {
     /// `None` while the node has no listeners.
     reading: Option<Reading>,
-    /// The listeners' count of blocking calls at the last [`Relay::tend`]. A change reveals calls that began and ended
+    /// The listeners' count of blocking calls at the last [`FeedReader::tend`]. A change reveals calls that began and ended
     /// between two checks.
     waits: u64,
     /// Has an entry for each remote replica with an outstanding catch-up poll. The value holds the callers that will
@@ -146,7 +146,7 @@ struct Reading {
     /// The events of all entries up to this index have been delivered. `None` before the first batch.
     cursor: Option<Index>,
     /// The replica that has the outstanding long poll, and when the poll was sent.
-    question: Option<(Source, Instant)>,
+    poll: Option<(Source, Instant)>,
     search: Search,
     /// Whether the last batch came from another source than [`Source::Own`].
     is_distant: bool,
@@ -162,7 +162,7 @@ struct Search {
     asked: BTreeSet<Source>,
     /// The highest end index among the feeds that replied, but had already discarded events after the cursor. The
     /// cursor skips to it if no replica has those events.
-    short_journal_end: Option<Index>,
+    short_feed_end: Option<Index>,
 }
 
 impl State {
@@ -171,7 +171,7 @@ impl State {
         let reading = self.reading.get_or_insert_with(|| Reading {
             used_at: now,
             cursor: None,
-            question: None,
+            poll: None,
             search: Search::default(),
             is_distant: false,
             silence: Stopwatch::default(),
@@ -185,21 +185,21 @@ impl State {
     }
 }
 
-impl Relay {
-    /// Creates a relay. A gateway passes no `request_timeout`: its commands may be configured to wait very long, but
+impl FeedReader {
+    /// Creates a reader. A gateway passes no `request_timeout`: its commands may be configured to wait very long, but
     /// client-side caches must not stay stale for that long.
     pub(super) fn new(
         leader_cache: Arc<LeaderCache>,
         listeners: Arc<Listeners>,
         request_timeout: Option<Duration>,
     ) -> Arc<Self> {
-        let patience = request_timeout.unwrap_or_default().max(QUESTION_TIMEOUT);
-        let sends_subscribers_away = request_timeout.is_some();
+        let wait_max = request_timeout.unwrap_or_default().max(POLL_TIMEOUT);
+        let disconnects_subscribers = request_timeout.is_some();
         Arc::new(Self {
             leader_cache,
             listeners,
-            patience,
-            sends_subscribers_away,
+            wait_max,
+            disconnects_subscribers,
             state: Mutex::default(),
         })
     }
@@ -224,12 +224,12 @@ impl Relay {
         if is_own_complete {
             reading.silence = Stopwatch::default();
         }
-        self.mind_silence(&mut reading.silence, now);
+        self.handle_outage(&mut reading.silence, now);
         if let Some(withholding) = &mut reading.withholding {
             withholding.advance(now);
         }
         if let Some((source, _)) =
-            reading.question.take_if(|(_, at)| may_give_up && *at + QUESTION_TIMEOUT <= now)
+            reading.poll.take_if(|(_, at)| may_give_up && *at + POLL_TIMEOUT <= now)
         {
             reading.search.asked.insert(source);
         }
@@ -241,28 +241,28 @@ impl Relay {
     ///
     /// Polling again would only put a second copy of a long reply on a slow link.
     fn may_be_receiving_answer(&self, now: Instant) -> bool {
-        let question = self.state.lock().open_reading().and_then(|reading| reading.question);
-        let Some((Source::Replica(asked), at)) = question else { return false };
+        let poll = self.state.lock().open_reading().and_then(|reading| reading.poll);
+        let Some((Source::Replica(asked), at)) = poll else { return false };
         let is_transferring = |(replica, route): &(PeerId, Route)| {
             *replica == asked && matches!(route, Route::Peer(end) if end.is_transferring())
         };
-        at + QUESTION_TIMEOUT <= now && self.leader_cache.replicas().iter().any(is_transferring)
+        at + POLL_TIMEOUT <= now && self.leader_cache.replicas().iter().any(is_transferring)
     }
 
-    fn mind_silence(&self, silence: &mut Stopwatch, now: Instant) {
+    fn handle_outage(&self, silence: &mut Stopwatch, now: Instant) {
         let before = silence.elapsed();
         let after = silence.advance(now);
         let completes = |period: Duration| {
             before.as_millis() / period.as_millis() < after.as_millis() / period.as_millis()
         };
 
-        if after >= self.patience {
+        if after >= self.wait_max {
             self.listeners.caches.invalidate_all();
         }
-        if completes(self.patience) {
+        if completes(self.wait_max) {
             self.listeners.wake_all();
         }
-        if completes(AGE_MAX) && self.sends_subscribers_away {
+        if completes(AGE_MAX) && self.disconnects_subscribers {
             self.listeners
                 .on_gap("no replica of one of the groups has answered this node for a minute");
         }
@@ -276,7 +276,7 @@ impl Relay {
         }
     }
 
-    /// Starts reading the final events of a removed group. Returns `None` if the relay is already closed, or is closed
+    /// Starts reading the final events of a removed group. Returns `None` if the reader is already closed, or is closed
     /// now because no listener was using it.
     pub(super) fn begin_drain(self: &Arc<Self>) -> Option<Drain> {
         let mut state = self.state.lock();
@@ -298,12 +298,12 @@ impl Relay {
 
     /// Calls `done` once the listeners have received the events of every write that the group acknowledged before this
     /// call.
-    pub(super) fn catch_up_with(self: &Arc<Self>, requester: &Requester, done: HasRead) {
-        let relay = Arc::clone(self);
+    pub(super) fn catch_up_with(self: &Arc<Self>, requester: &Requester, done: CatchUpCallback) {
+        let reader = Arc::clone(self);
         requester.attempts.ask_read_index(move |entry| match entry {
             Ok(entry) => {
-                relay.state.lock().note_use(Instant::now());
-                relay.read_through(CatchUp { callers: vec![(entry, done)], ..CatchUp::default() });
+                reader.state.lock().note_use(Instant::now());
+                reader.read_through(CatchUp { callers: vec![(entry, done)], ..CatchUp::default() });
             }
             Err(error) => done(Err(error)),
         });
@@ -313,7 +313,7 @@ impl Relay {
     /// replicas have failed.
     fn read_through(self: &Arc<Self>, catch_up: CatchUp) {
         let Some(entry) = catch_up.last_entry() else { return };
-        let Some(question) = self.question(Some(entry)) else { return catch_up.end(&Ok(())) };
+        let Some(poll) = self.build_poll(Some(entry)) else { return catch_up.end(&Ok(())) };
         let Some((source, route)) = self.next_source(&catch_up.failed, false) else {
             // Every replica has failed. The regular long poll determines whether events were lost.
             self.follow(Instant::now());
@@ -331,9 +331,9 @@ impl Relay {
             state.next_catch_ups.insert(source, CatchUp::default());
         }
 
-        let relay = Arc::downgrade(self);
-        ask(question, source, &route, move |batch| match relay.upgrade() {
-            Some(relay) => relay.on_catch_up_answer(source, question, batch.as_ref(), catch_up),
+        let reader = Arc::downgrade(self);
+        ask(poll, source, &route, move |batch| match reader.upgrade() {
+            Some(reader) => reader.on_catch_up_answer(source, poll, batch.as_ref(), catch_up),
             None => catch_up.end(&Err(ExecuteError::Stopped)),
         });
     }
@@ -341,20 +341,20 @@ impl Relay {
     fn on_catch_up_answer(
         self: &Arc<Self>,
         source: Source,
-        question: Question,
+        poll: FeedPoll,
         batch: Option<&NewsBatch>,
         mut catch_up: CatchUp,
     ) {
         // Advance the cursor first, so that the next poll does not fetch the same events again.
-        let taken = batch.and_then(|it| self.take(source, question, it).ok());
+        let outcome = batch.and_then(|it| self.take(source, poll, it).ok());
         let mut next = self.state.lock().next_catch_ups.remove(&source).unwrap_or_default();
-        match taken {
-            Some(Taken::All) => {
+        match outcome {
+            Some(PollOutcome::All) => {
                 self.follow(Instant::now());
                 catch_up.end(&Ok(()));
             }
-            Some(Taken::Nothing) => catch_up.end(&Err(ExecuteError::Busy)),
-            Some(Taken::Part) => next.merge(catch_up),
+            Some(PollOutcome::Nothing) => catch_up.end(&Err(ExecuteError::Busy)),
+            Some(PollOutcome::Part) => next.merge(catch_up),
             None => {
                 catch_up.failed.insert(source);
                 self.read_through(catch_up);
@@ -363,8 +363,8 @@ impl Relay {
         self.read_through(next);
     }
 
-    /// Builds the poll for the events after the cursor. Returns `None` if the relay is idle or closed.
-    fn question(&self, through: Option<EntryId>) -> Option<Question> {
+    /// Builds the poll for the events after the cursor. Returns `None` if the reader is idle or closed.
+    fn build_poll(&self, through: Option<EntryId>) -> Option<FeedPoll> {
         let mut state = self.state.lock();
         let reading = state.open_reading()?;
 
@@ -372,14 +372,14 @@ impl Relay {
         // cursor, the group was added after the subscription, and its feed must be read from the beginning.
         reading.cursor = reading.cursor.or(self.listeners.feeds.are_open().then_some(0));
         let wants_changes = self.listeners.caches.are_in_use();
-        Some(Question { after: reading.cursor, through, wants_changes })
+        Some(FeedPoll { after: reading.cursor, through, wants_changes })
     }
 
     fn own_member(&self) -> Option<Arc<Node>> {
         let is_current = |node: &Arc<Node>| {
-            node.step.get().is_current() || NodeMistake::WaitersStayBlind.is_made()
+            node.freshness.get().is_current() || NodeMistake::WaitersStayBlind.is_made()
         };
-        self.leader_cache.sound_member().filter(is_current)
+        self.leader_cache.healthy_member().filter(is_current)
     }
 
     /// Chooses the best replica that is not in `asked`: the local one if it is current, then the leader, then any
@@ -391,8 +391,8 @@ impl Relay {
         if let Some(node) = self.own_member().filter(|_| !asked.contains(&Source::Own)) {
             return Some((Source::Own, Route::Here(node)));
         }
-        let is_late = |node: &Arc<Node>| node.step.get() == Step::Late;
-        let late = self.leader_cache.sound_member().filter(is_late);
+        let is_late = |node: &Arc<Node>| node.freshness.get() == Freshness::Late;
+        let late = self.leader_cache.healthy_member().filter(is_late);
         let late = late.filter(|_| !asked.contains(&Source::Late));
         let late = late.map(|node| (Source::Late, Route::Here(node)));
 
@@ -426,24 +426,24 @@ impl Relay {
             self.end_search(reading);
             return false;
         };
-        if reading.question.is_some_and(|(asked, _)| asked == source) {
+        if reading.poll.is_some_and(|(asked, _)| asked == source) {
             return false;
         }
-        reading.question = Some((source, now));
+        reading.poll = Some((source, now));
         drop(state);
 
-        let Some(question) = self.question(None) else { return false };
-        let relay = Arc::downgrade(self);
+        let Some(poll) = self.build_poll(None) else { return false };
+        let reader = Arc::downgrade(self);
         // The callback may run before `ask` returns. Whichever of the two finishes last sends the next poll, so a
         // series of immediate replies becomes a loop in `follow` instead of a recursion.
         let one_has_ended = Arc::new(AtomicBool::new(false));
         let call_has_ended = Arc::clone(&one_has_ended);
-        ask(question, source, &route, move |batch| {
-            let Some(relay) = relay.upgrade() else { return };
-            if relay.on_answer((source, now), question, batch.as_ref()) != Taken::Nothing
+        ask(poll, source, &route, move |batch| {
+            let Some(reader) = reader.upgrade() else { return };
+            if reader.on_answer((source, now), poll, batch.as_ref()) != PollOutcome::Nothing
                 && call_has_ended.swap(true, Ordering::AcqRel)
             {
-                relay.follow(Instant::now());
+                reader.follow(Instant::now());
             }
         });
         one_has_ended.swap(true, Ordering::AcqRel)
@@ -454,58 +454,60 @@ impl Relay {
     fn on_answer(
         &self,
         asked: (Source, Instant),
-        question: Question,
+        poll: FeedPoll,
         batch: Option<&NewsBatch>,
-    ) -> Taken {
+    ) -> PollOutcome {
         let (source, _) = asked;
-        // The relay may have switched away from the local replica because it is in quarantine, so its events cannot be
+        // The reader may have switched away from the local replica because it is in quarantine, so its events cannot be
         // trusted.
-        let is_open =
-            || self.state.lock().open_reading().is_some_and(|it| it.question == Some(asked));
+        let is_open = || self.state.lock().open_reading().is_some_and(|it| it.poll == Some(asked));
         if matches!(source, Source::Own | Source::Late) && !is_open() {
-            return Taken::Nothing;
+            return PollOutcome::Nothing;
         }
 
-        let taken = batch.map(|it| self.take(source, question, it));
-        let is_latest =
-            |reading: &mut Reading| reading.question.take_if(|it| *it == asked).is_some();
+        let outcome = batch.map(|it| self.take(source, poll, it));
+        let is_latest = |reading: &mut Reading| reading.poll.take_if(|it| *it == asked).is_some();
         if !self.state.lock().open_reading().is_some_and(is_latest) {
-            return Taken::Nothing;
+            return PollOutcome::Nothing;
         }
 
-        let short_journal_end = match taken {
-            Some(Ok(taken)) => return taken,
+        let short_feed_end = match outcome {
+            Some(Ok(outcome)) => return outcome,
             Some(Err(end)) => Some(end),
             None => None,
         };
         if let Some(reading) = self.state.lock().open_reading() {
             reading.search.asked.insert(source);
-            reading.search.short_journal_end =
-                reading.search.short_journal_end.max(short_journal_end);
+            reading.search.short_feed_end = reading.search.short_feed_end.max(short_feed_end);
         }
-        Taken::Part
+        PollOutcome::Part
     }
 
     /// Called when every replica has been polled without success. If one had a feed that begins after the cursor, the
     /// events in between are lost: skips them and tells the listeners.
     fn end_search(&self, reading: &mut Reading) {
-        let Search { short_journal_end, .. } = mem::take(&mut reading.search);
-        if short_journal_end > reading.cursor {
-            reading.cursor = short_journal_end;
+        let Search { short_feed_end, .. } = mem::take(&mut reading.search);
+        if short_feed_end > reading.cursor {
+            reading.cursor = short_feed_end;
             self.listeners
                 .on_missed_news("this node has fallen behind the change feed of one of the groups, and no replica still has \
                      the missed events");
         }
     }
 
-    /// Delivers the events in `batch`, the reply of `source` to `question`, and advances the cursor.
+    /// Delivers the events in `batch`, the reply of `source` to `poll`, and advances the cursor.
     ///
     /// An error means that another replica should be tried. It holds the end of this replica's feed if that feed does
     /// not reach back to the cursor. It holds the cursor itself if the replying node withheld messages by an outdated
     /// ACL.
-    fn take(&self, source: Source, question: Question, batch: &NewsBatch) -> Result<Taken, Index> {
+    fn take(
+        &self,
+        source: Source,
+        poll: FeedPoll,
+        batch: &NewsBatch,
+    ) -> Result<PollOutcome, Index> {
         let mut state = self.state.lock();
-        let Some(reading) = state.open_reading() else { return Ok(Taken::All) };
+        let Some(reading) = state.open_reading() else { return Ok(PollOutcome::All) };
         let is_distant = source != Source::Own;
 
         match reading.cursor {
@@ -535,13 +537,13 @@ impl Relay {
                 }
                 if !lacks_users {
                     reading.withholding.take_if(|_| batch.through > cursor);
-                } else if reading.withholding.get_or_insert_default().elapsed() < self.patience {
+                } else if reading.withholding.get_or_insert_default().elapsed() < self.wait_max {
                     // While the cursor is stopped, the writes after this truncated batch are not seen. So let all
                     // blocked clients check their keys.
                     if is_distant && batch.is_cut_short {
                         self.listeners.wake_all();
                     }
-                    return Ok(Taken::Nothing);
+                    return Ok(PollOutcome::Nothing);
                 } else {
                     self.listeners
                         .on_gap("this node has not yet applied a change of users or settings that one of the groups has applied");
@@ -561,7 +563,7 @@ impl Relay {
                     self.listeners.caches.invalidate_all();
                 }
             }
-            Some(_) if question.after.is_none() => return Ok(Taken::Part),
+            Some(_) if poll.after.is_none() => return Ok(PollOutcome::Part),
             Some(_) => return Err(batch.through),
         }
 
@@ -571,20 +573,20 @@ impl Relay {
         if matches!(source, Source::Replica(_)) {
             reading.silence = Stopwatch::default();
         }
-        Ok(if batch.is_cut_short { Taken::Part } else { Taken::All })
+        Ok(if batch.is_cut_short { PollOutcome::Part } else { PollOutcome::All })
     }
 }
 
-/// Sends `question` to `source`. The local replica is read without the usual health check, since the relay has already
+/// Sends `poll` to `source`. The local replica is read without the usual health check, since the reader has already
 /// chosen it. So a local poll stays open during an election.
 fn ask(
-    question: Question,
+    poll: FeedPoll,
     source: Source,
     route: &Route,
     done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
 ) {
     match (source, route) {
-        (Source::Own | Source::Late, Route::Here(node)) => question.read(node, None, done),
-        _ => question.ask(route, done),
+        (Source::Own | Source::Late, Route::Here(node)) => poll.read(node, None, done),
+        _ => poll.ask(route, done),
     }
 }
