@@ -155,7 +155,7 @@ fn every_type_of_reply_is_parsed_and_a_cut_reply_is_an_error() {
 }
 
 #[virtual_time::test]
-fn a_conversion_that_would_lose_something_names_both_sides() {
+fn the_error_of_a_lossy_conversion_names_the_value_and_the_target_type() {
     let message = Value::Integer(-1).to::<u64>().unwrap_err().to_string();
     assert_eq!(message, "expected u64, but the reply has the integer -1");
     assert!(Value::Double(1.5).to::<i64>().is_err());
@@ -211,7 +211,7 @@ fn a_store_at_level_one_names_the_level_and_is_sent_nothing_new() {
 }
 
 #[virtual_time::test]
-fn a_wait_in_vain_costs_three_reads_and_no_entry() {
+fn a_pop_that_times_out_costs_three_reads_and_no_log_entry() {
     let cluster = Cluster::new(1, steady());
     let client = cluster.servers[0].client();
     client.command(["RPUSH", "other", "a"]).unwrap();
@@ -273,7 +273,7 @@ fn a_push_wakes_only_the_clerk_that_has_waited_longest() {
 }
 
 #[virtual_time::test]
-fn the_turn_of_a_clerk_that_has_gone_passes_to_the_next() {
+fn the_next_clerk_is_woken_if_the_first_waiting_clerk_is_gone() {
     let cluster = Cluster::new(1, steady());
     let mut gone = Worker::new(&cluster, "gone", &[0]);
     gone.clerk = gone.clerk.with_command_timeout(Duration::from_secs(1));
@@ -288,7 +288,7 @@ fn the_turn_of_a_clerk_that_has_gone_passes_to_the_next() {
 }
 
 #[virtual_time::test]
-fn waits_go_on_when_the_leader_is_killed_or_cut_off() {
+fn blocked_pops_keep_waiting_when_the_leader_is_killed_or_cut_off() {
     for is_killed in [true, false] {
         let cluster = Cluster::new(3, KvOptions { request_timeout: LONG, ..KvOptions::default() });
         let leader = cluster.leader();

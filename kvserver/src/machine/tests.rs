@@ -167,8 +167,8 @@ impl SnapshotBytes for Corrupted {
     }
 
     fn check(&self, range: Range<usize>) -> Result<(), StorageError> {
-        let is_spoilt = range.contains(&self.1);
-        if is_spoilt { Err(StorageError::Latched("spoilt".into())) } else { Ok(()) }
+        let is_corrupted = range.contains(&self.1);
+        if is_corrupted { Err(StorageError::Latched("corrupted".into())) } else { Ok(()) }
     }
 }
 
@@ -256,7 +256,7 @@ fn an_entry_or_snapshot_of_an_unknown_level_names_the_release_that_it_needs() {
 }
 
 #[test]
-fn sessions_remember_less_from_level_2_on() {
+fn sessions_have_lower_limits_from_level_2_on() {
     for (level, sessions_kept) in [(Level::ONE, 40), (Level::TWO, 31)] {
         let mut machine = KvMachine::default();
         machine.keyspace.raise_level(level);
@@ -315,7 +315,7 @@ fn the_digest_changes_with_each_part_of_the_state() {
 }
 
 #[test]
-fn answers_that_their_session_has_no_room_for_are_kept_until_the_client_has_them() {
+fn results_too_large_for_their_session_are_kept_until_the_client_acknowledges_them() {
     let mut machine = KvMachine::default();
     machine.apply_at(1, append(1, 1, &"x".repeat(600_000))).unwrap();
     let get = |seq, acked_below, count| Request {

@@ -179,7 +179,7 @@ impl Fixture {
 }
 
 #[virtual_time::test]
-fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
+fn a_revoked_permission_is_denied_at_a_node_with_a_stale_acl() {
     let mut fixture = Fixture::new();
     let mut cases = vec![
         ("-set", "PING", "SET k v", PERMISSION_REVOKED),
@@ -212,7 +212,7 @@ fn a_right_that_was_taken_away_is_gone_at_a_node_that_does_not_know_it() {
 }
 
 #[virtual_time::test]
-fn a_node_that_is_out_of_step_grants_no_right_by_wrong_users_of_the_present_version() {
+fn an_out_of_step_node_grants_nothing_by_a_diverged_acl_with_the_current_version() {
     let [mut fixture, mut diverged] = [(); 2].map(|()| Fixture::new());
     fixture.admin.ask("ACL SETUSER app -set");
     diverged.admin.ask("ACL SETUSER app -del");
@@ -240,7 +240,7 @@ fn a_denial_leaves_the_other_commands_of_the_request_alone() {
 }
 
 #[virtual_time::test]
-fn a_deleted_user_gets_nothing_at_such_a_node_even_if_its_name_is_used_again() {
+fn a_node_with_a_stale_acl_denies_a_deleted_user_even_if_its_name_is_reused() {
     let mut fixture = Fixture::new();
     let (_node, mut app) = fixture.frozen_client("AUTH app a");
     fixture.admin.ask("ACL DELUSER app; ACL SETUSER app on >b ~* +@all");
@@ -265,7 +265,7 @@ fn a_deleted_user_that_has_logged_in_during_an_election_does_not_go_on_as_the_de
 }
 
 #[virtual_time::test]
-fn a_login_that_has_lapsed_does_not_become_the_default_user_when_that_loses_its_password() {
+fn a_deleted_users_connection_does_not_become_the_default_user_when_that_gets_nopass() {
     let mut fixture = Fixture::new();
     fixture.admin.ask("ACL SETUSER default >secret");
     let store = fixture.frozen_store();
@@ -301,7 +301,7 @@ fn a_user_that_is_deleted_between_two_commands_of_one_time_slice_is_disconnected
 }
 
 #[virtual_time::test]
-fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_that_is_off() {
+fn a_node_with_a_stale_acl_rejects_a_removed_password_and_a_disabled_default_user() {
     let mut fixture = Fixture::new();
     let (node, mut old) = fixture.frozen_client("SET k v");
     let other_node = fixture.frozen_node();
@@ -319,7 +319,7 @@ fn such_a_node_admits_no_new_connection_by_a_removed_password_or_a_default_user_
 }
 
 #[virtual_time::test]
-fn a_command_that_waits_behind_a_pipeline_is_judged_by_the_users_that_arrive_meanwhile() {
+fn a_command_behind_a_pipeline_is_checked_against_the_acl_that_arrives_meanwhile() {
     let mut fixture = Fixture::new();
     for command in ["BLPOP q 0", "CONFIG GET maxmemory"] {
         fixture.admin.ask("ACL SETUSER app +@all; DEL n q; RPUSH q job");
@@ -368,7 +368,7 @@ fn a_subscription_reads_the_users_again_if_that_has_failed_for_the_command_befor
 }
 
 #[virtual_time::test]
-fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
+fn clerks_and_tools_lose_revoked_permissions_at_a_node_with_a_stale_acl() {
     let mut fixture = Fixture::new();
     let node = fixture.frozen_node();
     let visitor =
@@ -397,7 +397,7 @@ fn a_clerk_and_a_tool_lose_their_rights_at_such_a_node_too() {
 }
 
 #[virtual_time::test]
-fn a_node_that_gets_no_entries_serves_its_waiters_from_the_leader_and_sends_others_away() {
+fn a_stalled_node_serves_blocked_clients_from_the_leader_and_sends_other_clients_away() {
     const JOBS: usize = 30;
     const FIND_MASTER: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
@@ -468,7 +468,7 @@ fn a_worker_is_woken_while_the_messages_of_its_node_wait_for_a_change_of_users()
 }
 
 #[virtual_time::test]
-fn monitor_and_sync_are_judged_by_the_users_of_the_leader() {
+fn monitor_and_sync_are_checked_against_the_acl_of_the_leader() {
     let mut fixture = Fixture::new();
     for command in ["MONITOR", "SYNC"] {
         let store = fixture.frozen_store();
@@ -526,7 +526,7 @@ fn only_the_leader_shows_the_calls_of_a_script_and_each_once() {
 }
 
 #[virtual_time::test]
-fn a_node_whose_applier_lags_invalidates_the_keys_of_its_trackers() {
+fn a_node_whose_applier_lags_invalidates_the_keys_of_its_tracking_clients() {
     let mut fixture = Fixture::new();
     let follower = fixture.cluster.a_follower();
     let node = Node::on(fixture.cluster.servers[follower].client());

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_stands_while_the_leader_works_and_while_the_node_is_held_up() {
+    fn the_clock_stops_while_the_leader_works_and_while_the_process_is_paused() {
         let start = Instant::now();
         let millis = Duration::from_millis;
         let at = |time| start + millis(time);

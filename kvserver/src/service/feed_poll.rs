@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_for_changes_keeps_its_bytes_while_a_snapshot_is_restored() {
+    fn a_poll_for_changed_keys_keeps_its_encoding_while_a_snapshot_is_restored() {
         let poll = FeedPoll { after: Some(7), through: None, wants_changes: true };
         let bytes = codec::of_state(|| poll.encode());
         assert_eq!(bytes, [1, 1, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1]);

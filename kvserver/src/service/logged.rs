@@ -86,7 +86,7 @@ mod tests {
     use crate::{NodeClock, Now};
 
     #[test]
-    fn only_requests_and_their_pieces_are_of_clients() {
+    fn only_requests_and_their_pieces_count_as_client_entries() {
         let late = Duration::from_secs(4_000_000_000);
         let stamp = NodeClock::default().stamp(u64::MAX, Now { monotonic: late, wall: late });
         let write = |len| {

@@ -176,7 +176,7 @@ fn a_running_call_waits_without_limit_and_leaves_no_deadline_behind() {
 }
 
 #[test]
-fn a_call_cut_and_mended_between_two_checks_survives() {
+fn a_call_survives_if_its_link_is_cut_and_restored_between_two_checks() {
     let mut sim = Sim::new(1);
     let mut probe = sim.begin_running(0);
     sim.enable(110, false);
@@ -188,7 +188,7 @@ fn a_call_cut_and_mended_between_two_checks_survives() {
 }
 
 #[test]
-fn a_call_mended_once_is_checked_again_when_cut_again() {
+fn a_call_whose_link_was_restored_is_checked_again_after_another_cut() {
     let mut sim = Sim::new(1);
     let mut probe = sim.begin_running(0);
     sim.enable(110, false);
@@ -212,7 +212,7 @@ fn a_check_that_is_late_still_sees_the_cut() {
 }
 
 #[test]
-fn a_server_put_back_under_its_name_is_another_one() {
+fn a_server_added_again_under_its_name_counts_as_a_different_server() {
     let mut sim = Sim::new(1);
     let mut probe = sim.begin_running(0);
     sim.delete_server(10);
@@ -232,7 +232,7 @@ fn the_answer_of_a_cut_server_is_discarded_at_once() {
 }
 
 #[test]
-fn an_answer_after_the_call_has_failed_goes_nowhere() {
+fn a_reply_after_the_call_has_failed_is_discarded() {
     let mut sim = Sim::new(1);
     let mut probe = sim.begin_running(0);
     sim.enable(10, false);
@@ -358,7 +358,7 @@ fn a_request_on_its_way_executes_although_its_sender_is_disconnected_and_its_ser
 }
 
 #[test]
-fn a_request_cut_and_mended_on_its_way_is_answered() {
+fn a_request_is_answered_if_its_link_is_cut_and_restored_in_transit() {
     let (mut sim, mut probe) = travelling();
     sim.enable(1, false);
     assert_eq!(sim.run_until(26), vec![probe.id]);

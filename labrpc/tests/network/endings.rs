@@ -163,7 +163,7 @@ fn a_server_may_use_the_network_while_it_is_dropped() {
 
 /// A panic in a handler fails its call, and the shutdown panics with it.
 #[virtual_time::test]
-fn a_handlers_panic_comes_up_in_the_shutdown() {
+fn a_handlers_panic_is_raised_again_by_the_shutdown() {
     let fixture = Fixture::with_handler(|args, reply| {
         assert!(!args.is_empty(), "no arguments for the handler");
         reply.reply(Vec::new());
@@ -177,7 +177,7 @@ fn a_handlers_panic_comes_up_in_the_shutdown() {
 
 /// A panic in a completion that time runs stops the network: nothing waits for ever.
 #[virtual_time::test]
-fn a_completions_panic_stops_the_network_and_comes_up_in_the_shutdown() {
+fn a_completions_panic_stops_the_network_and_is_raised_again_by_the_shutdown() {
     let fixture = Fixture::with_handler(|_, reply| drop(reply));
     let end = fixture.network.make_end("end");
     fixture.network.set_long_delays(true);

@@ -35,7 +35,7 @@ fn with_gate() -> (Fixture, Receiver<()>, Sender<()>) {
 /// Unreliable and alive: 81 % succeed, 10 % are not executed, 9 % are executed and reported failed;
 /// whatever happens happens within 26 ms.
 #[virtual_time::test]
-fn an_unreliable_network_loses_a_fifth_and_is_quick_about_it() {
+fn an_unreliable_network_fails_a_fifth_of_the_calls_without_long_delays() {
     const CALLS: u64 = 2000;
     let (fixture, junk) = Fixture::with_junk();
     fixture.network.set_reliable(false);
@@ -85,7 +85,7 @@ fn a_caller_waits_for_a_blocked_handler_until_it_is_cut_off() {
 
 /// An end that is disabled and enabled between two checks of a call does not hurt that call.
 #[virtual_time::test]
-fn a_short_cut_is_not_seen() {
+fn a_brief_disconnection_between_two_checks_does_not_fail_a_call() {
     let (fixture, runs, go) = with_gate();
     let end = fixture.client("end");
     let call = end.call(METHOD, Vec::new());
@@ -154,7 +154,7 @@ fn a_held_reply_is_delivered_after_its_server_is_deleted() {
 
 /// A handler that blocks delays neither other calls of the same end nor timers.
 #[virtual_time::test]
-fn a_blocked_handler_delays_nobody() {
+fn a_blocked_handler_delays_neither_other_calls_nor_timers() {
     let (fixture, runs, go) = with_gate();
     let end = fixture.client("end");
     let blocked: Vec<_> = (0..50).map(|_| end.call(METHOD, Vec::new())).collect();
@@ -241,7 +241,7 @@ fn counters_follow_the_server_object() {
 
 /// Two services behind one name share its fate and its count.
 #[virtual_time::test]
-fn a_router_is_one_server() {
+fn the_services_of_a_router_count_as_one_server() {
     struct Named(&'static str, AtomicU64);
     impl Service for Named {
         fn handle(&self, _: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
@@ -294,7 +294,7 @@ fn arguments_are_given_to_the_server() {
 
 /// A deleted end's name may be used for another end; the deleted one stays dead.
 #[virtual_time::test]
-fn a_deleted_end_stays_dead_though_its_name_lives_again() {
+fn a_deleted_end_stays_unusable_when_its_name_is_reused() {
     let (fixture, junk) = Fixture::with_junk();
     let old = fixture.client("end");
     fixture.network.delete_end("end");

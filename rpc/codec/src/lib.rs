@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_may_be_there_or_an_error_in_its_place() {
+    fn options_and_results_are_encoded_with_the_size_limit_of_their_value() {
         assert_encoded(&Some(sample()), "010103(7)0101(7)05(7)0707070707");
         assert_encoded(&None::<Sample>, "0100");
         assert_encoded(&Ok::<_, String>(sample()), "01(4)03(7)0101(7)05(7)0707070707");
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_tuples_and_maps_travel_if_their_parts_do() {
+    fn lists_tuples_and_maps_of_encodable_types_are_encodable() {
         assert_encoded(&vec![7_u8, 8], "0102(7)0708");
         assert_encoded(&vec!["a".to_owned()], "0101(7)01(7)61");
         assert_encoded(&(7_u8, true, 'a'), "01070161");
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_length_is_not_believed() {
+    fn a_length_prefix_beyond_the_input_is_refused() {
         let mut bytes = encode(&sample()).unwrap();
         bytes[18..26].copy_from_slice(&(u64::MAX / 2).to_le_bytes());
         assert!(matches!(decode::<Sample>(&bytes), Err(CodecError::Malformed { .. })));

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_judged_by_its_four_bytes_alone() {
+    fn a_frame_length_is_validated_from_its_four_bytes_alone() {
         assert_eq!(frame_len(&[0xFF; 3]), Ok(None));
         assert_eq!(
             frame_len(&[0xFF; 4]),

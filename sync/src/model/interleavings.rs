@@ -77,7 +77,7 @@ fn a_deadline_comes_when_no_thread_notifies() {
 }
 
 #[test]
-fn both_orders_of_two_threads_come_up() {
+fn both_orders_of_two_threads_are_explored() {
     let seen = Arc::new(std::sync::Mutex::new(std::collections::BTreeSet::new()));
     let scene = Arc::clone(&seen);
     explore(SCHEDULES, move || {

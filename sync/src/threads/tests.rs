@@ -47,7 +47,7 @@ fn only_the_first_needed_thread_that_panics_is_reported() {
 }
 
 #[test]
-fn a_handler_that_panics_keeps_the_loss_from_no_other_handler() {
+fn the_other_loss_handlers_still_run_if_one_panics() {
     let supervisor = ThreadSupervisor::default();
     let _entered = supervisor.enter();
     let (_recorder_that_panics, unheard) = record_losses(&supervisor);
@@ -60,7 +60,7 @@ fn a_handler_that_panics_keeps_the_loss_from_no_other_handler() {
 }
 
 #[test]
-fn a_thread_of_a_thread_has_the_supervisor_and_the_group_and_its_error_is_a_loss() {
+fn a_child_thread_inherits_supervisor_and_group_and_its_error_is_reported_as_a_loss() {
     let [own, other] = [(); 2].map(|()| ThreadSupervisor::default());
     let _outer = other.enter();
     let entered = own.enter();

@@ -72,7 +72,7 @@ fn files_after_many_snapshots(level: Level) -> Vec<String> {
 }
 
 #[virtual_time::test]
-fn parts_are_merged_in_the_background_from_level_three_on() {
+fn snapshot_files_are_compacted_in_the_background_from_level_three_on() {
     for level in [Level::TWO, Level::THREE] {
         let files = files_after_many_snapshots(level);
         let has_merged = files.iter().any(|name| name.matches('-').count() == 3);
@@ -125,7 +125,7 @@ fn a_large_state_is_rewritten_at_once_only_after_half_of_it_is_deleted() {
 }
 
 #[virtual_time::test]
-fn after_a_rewrite_has_yielded_a_merge_drops_the_deleted_records() {
+fn compaction_drops_the_deleted_records_after_a_full_rewrite_has_yielded_to_writers() {
     let (mut machine, mut persister, snapshot) = large_state(60);
     delete_first(42, &mut machine);
     assert!(machine.freeze(Some(&snapshot), Room::Enough).unwrap().try_yield());

@@ -77,7 +77,7 @@ fn a_request_in_pieces_is_executed_once_and_only_if_all_its_pieces_are_in_order(
 }
 
 #[test]
-fn a_renewal_that_has_waited_through_a_stall_finds_its_lock() {
+fn a_lock_does_not_expire_while_its_renewal_waits_behind_a_stall() {
     let mut replica = Replica::new();
     replica.check(0, "SET renewed 1 EX 30", "+OK");
     replica.check(0, "SET abandoned 1 EX 30", "+OK");

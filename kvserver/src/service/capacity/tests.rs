@@ -22,7 +22,7 @@ fn answers(sizes: &[u64]) -> BTreeMap<PeerId, Capacity> {
 }
 
 #[test]
-fn the_memory_falls_with_any_answer_and_rises_only_with_all() {
+fn the_recorded_memory_falls_on_any_members_reply_and_rises_only_if_all_have_replied() {
     let entry = |sizes, recorded| new_memory(&answers(sizes), &three(), recorded);
     assert_eq!(entry(&[8, 2], USED), Some(Maintenance::MemberMemory(2 * GIB)));
     assert_eq!(entry(&[8, 8], USED), None);

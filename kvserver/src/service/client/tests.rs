@@ -182,7 +182,7 @@ fn client_may_be_dropped_in_its_own_callback() {
 
 #[virtual_time::test]
 #[expect(deprecated, reason = "the deprecated queue must keep working")]
-fn requests_on_a_line_are_executed_in_order_though_a_message_is_lost() {
+fn requests_on_an_ordered_queue_are_executed_in_order_even_if_a_message_is_lost() {
     let cluster = Cluster::new(3, KvOptions::default());
     let client = disturbed_client(&cluster, |_, _, _, done| drop(done));
     let (sender, found) = unbounded();
@@ -201,7 +201,7 @@ fn requests_on_a_line_are_executed_in_order_though_a_message_is_lost() {
 }
 
 #[virtual_time::test]
-fn a_follower_that_hears_its_leader_calls_it_busy_when_replies_are_lost() {
+fn a_follower_that_hears_its_leader_reports_it_as_busy_when_replies_are_lost() {
     let cluster = Cluster::new(3, steady());
     let client = disturbed_client(&cluster, |_, _, _, done| drop(done));
     client.execute(append("k", "a")).unwrap();

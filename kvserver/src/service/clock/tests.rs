@@ -224,7 +224,7 @@ fn first_stamp_needs_a_second_wall_clock_if_there_is_one() {
 }
 
 #[test]
-fn slow_report_does_not_second_a_leader_whose_clock_is_ahead() {
+fn slow_report_does_not_confirm_a_leader_whose_clock_is_ahead() {
     for (own, clock) in [(400, led_until(0)), (1500, led_until(0)), (HOUR, Clock::default())] {
         let mut leader = leader_among(2, clock, own, &[0]);
         // The other node was paused between the question and its reading.

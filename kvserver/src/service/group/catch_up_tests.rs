@@ -81,7 +81,7 @@ fn catch_up(client: &GroupClient, count: usize) -> impl Fn() -> (usize, usize) +
 }
 
 #[virtual_time::test]
-fn catch_ups_that_arrive_during_a_question_share_the_next_one() {
+fn catch_ups_that_arrive_during_a_poll_share_the_next_poll() {
     let (client, leader) = start();
     let ended = catch_up(&client, 50);
     assert_eq!(leader.answer(), 1);
@@ -91,7 +91,7 @@ fn catch_ups_that_arrive_during_a_question_share_the_next_one() {
 }
 
 #[virtual_time::test]
-fn a_lost_question_does_not_fail_the_catch_ups_behind_it() {
+fn a_lost_poll_does_not_fail_the_catch_ups_behind_it() {
     let (client, leader) = start();
     let ended = catch_up(&client, 3);
     leader.take_question().1.complete(None);

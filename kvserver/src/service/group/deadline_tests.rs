@@ -56,7 +56,7 @@ fn write(client: &GroupClient, is_slow_command: bool) -> Receiver<Result<Answers
 }
 
 #[virtual_time::test]
-fn the_deadline_stands_only_while_bytes_are_transferred() {
+fn the_deadline_clock_stops_only_while_bytes_are_transferred() {
     let (client, leader) = start(true);
     let result = write(&client, false);
     assert!(result.recv_timeout(TIMEOUT * 5).is_err());
@@ -67,7 +67,7 @@ fn the_deadline_stands_only_while_bytes_are_transferred() {
 }
 
 #[virtual_time::test]
-fn the_deadline_stands_while_a_slow_command_or_its_reply_may_be_decoded() {
+fn the_deadline_clock_stops_while_a_slow_command_or_its_reply_may_be_decoded() {
     let (client, _leader) = start(false);
     assert!(write(&client, true).recv_timeout(TIMEOUT * 5).is_err());
 }
@@ -83,7 +83,7 @@ fn a_node_tells_a_gateway_of_a_transfer_between_itself_and_the_leader() {
 }
 
 #[virtual_time::test]
-fn the_deadline_of_a_throttled_gateway_stands_only_while_the_leader_can_serve() {
+fn the_deadline_clock_of_a_throttled_gateway_stops_only_while_the_leader_can_serve() {
     for (cannot_serve, expected) in [(false, Workload::Working), (true, Workload::NoService)] {
         let (client, leader) = start(false);
         leader.cannot_serve.store(cannot_serve, Ordering::SeqCst);

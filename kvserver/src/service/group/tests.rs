@@ -90,7 +90,7 @@ impl Scene {
 }
 
 #[virtual_time::test]
-fn a_message_waits_until_the_node_has_the_users_that_its_group_had() {
+fn a_message_is_withheld_until_the_node_has_the_acl_version_of_its_group() {
     let scene = Scene::new(LONG);
     scene.publish("before").unwrap();
     assert_eq!(scene.next(), "before");
@@ -105,7 +105,7 @@ fn a_message_waits_until_the_node_has_the_users_that_its_group_had() {
 }
 
 #[virtual_time::test]
-fn subscribers_are_cut_off_if_their_node_does_not_get_those_users() {
+fn subscribers_are_disconnected_if_their_node_does_not_get_the_groups_acl_version() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     execute(&scene.second, "ACL SETUSER app off");
     assert!(scene.publish("lost").is_err());
@@ -145,7 +145,7 @@ fn subscribers_are_cut_off_if_the_client_is_closed_before_its_drain_has_ended() 
 }
 
 #[virtual_time::test]
-fn subscribers_wait_for_a_silent_group_as_long_as_its_journals_reach_back() {
+fn subscribers_wait_for_an_unreachable_group_as_long_as_change_feeds_retain_events() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     let first = scene.node.servers[0].client();
     let unreachable = GroupClient::start(3, first.group().context(), Box::new(|_| None)).unwrap();
@@ -160,7 +160,7 @@ fn subscribers_wait_for_a_silent_group_as_long_as_its_journals_reach_back() {
 }
 
 #[virtual_time::test]
-fn a_pause_of_the_node_is_no_silence_of_a_group() {
+fn a_process_pause_does_not_count_as_time_in_which_a_group_was_unreachable() {
     let scene = Scene::new(KvOptions::default().request_timeout);
     let first = scene.node.servers[0].client();
     let unreachable = GroupClient::start(3, first.group().context(), Box::new(|_| None)).unwrap();

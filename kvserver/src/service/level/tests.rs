@@ -47,7 +47,7 @@ fn a_store_in_use_knows_its_own_hold_before_the_first_round() {
 }
 
 #[virtual_time::test]
-fn the_level_rises_to_the_lowest_offer_and_no_answer_counts_as_one() {
+fn the_level_rises_to_the_lowest_offer_and_a_missing_reply_counts_as_level_one() {
     let decide = |offers: &[u32], current| {
         round_with(offers).decide(Some(TERM), &voters(3), current, Duration::ZERO)
     };
@@ -69,7 +69,7 @@ fn a_round_that_is_old_or_of_another_term_decides_nothing() {
 }
 
 #[virtual_time::test]
-fn an_excuse_does_not_overrule_an_answer() {
+fn excusing_a_member_does_not_override_the_level_that_it_has_offered() {
     let mut round = round_with(&[2, 1]);
     round.excuse(PeerId(2));
     assert_eq!(round.decide(Some(TERM), &voters(2), Level::ONE, Duration::ZERO), None);
@@ -239,7 +239,7 @@ fn a_fresh_check_does_not_blame_a_member_that_has_started_since_the_last_round()
 }
 
 #[virtual_time::test]
-fn a_learner_that_does_not_answer_holds_the_level() {
+fn a_learner_that_does_not_reply_prevents_a_raise_of_the_level() {
     let mut nodes = Nodes::start(&[Build::Holding]);
     assert_eq!(nodes.level_of_a_write(), Level::ONE);
     let add = Change::default().adding(PeerId(4), "");

@@ -158,7 +158,7 @@ fn reads_with_long_answers_use_the_bulk_connection() {
 }
 
 #[test]
-fn the_row_of_a_command_chooses_the_connection_of_its_read() {
+fn the_command_table_decides_which_connection_a_read_uses() {
     let (db, protocol, writes) = (0, oarlock_keyspace::Protocol::Resp2, false);
     let bulk = Method::bulk("Kv.Request");
     for (line, method) in [
@@ -264,7 +264,7 @@ fn all_short_requests() -> Vec<Request> {
 }
 
 #[test]
-fn a_forwarded_request_has_only_the_notes_of_its_level_and_names_that_level_if_it_lacks_one() {
+fn a_forwarded_request_omits_unsupported_metadata_and_then_names_its_assumed_level() {
     let caller = User::with_all_rights("app").as_caller(7, LoginCheck::None);
     let callers = Callers::of(1, caller);
     let list = [put(), Op::Batch(batch()), Op::Callers(callers.clone())];
@@ -288,7 +288,7 @@ fn a_forwarded_request_has_only_the_notes_of_its_level_and_names_that_level_if_i
 }
 
 #[test]
-fn every_list_keeps_its_bytes_through_the_form_in_memory() {
+fn every_list_of_operations_round_trips_through_a_service_request() {
     for request in all_short_requests() {
         let call = KvCall {
             forwarded: Some(Vouch { peer: PeerId(0), term: 0, applied: 0 }),
@@ -308,7 +308,7 @@ fn every_list_keeps_its_bytes_through_the_form_in_memory() {
 }
 
 #[test]
-fn only_an_operation_in_its_place_becomes_a_field() {
+fn a_metadata_operation_becomes_a_field_only_at_its_expected_position() {
     let stamp_op = || Op::Stamp(Box::new(stamp()));
     let of_entry = |seq, ops| {
         let ServiceRequest { action, batch, stamp, .. } =

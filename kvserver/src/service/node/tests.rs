@@ -90,7 +90,7 @@ fn request_by_deleted_user(ops: Vec<Op>) -> ServiceRequest {
 }
 
 #[virtual_time::test]
-fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
+fn a_leader_with_an_unapplied_level_raise_keeps_the_caller_metadata_of_a_write() {
     let (cluster, release) = cluster_before_its_raise();
     let (sender, outcome) = mpsc::channel();
     let client = cluster.servers[cluster.leader()].client();
@@ -102,7 +102,7 @@ fn a_leader_that_has_yet_to_apply_a_raise_leaves_the_callers_in_a_write() {
 }
 
 #[virtual_time::test]
-fn a_leader_that_has_yet_to_apply_a_raise_serves_no_call_that_was_cut_down() {
+fn a_leader_with_an_unapplied_level_raise_serves_no_call_whose_metadata_was_removed() {
     let (cluster, release) = cluster_before_its_raise();
     let call = request_by_deleted_user(get("k")).encode_forwarded(Level::TWO).unwrap();
     let (sender, replies) = mpsc::channel();
@@ -115,7 +115,7 @@ fn a_leader_that_has_yet_to_apply_a_raise_serves_no_call_that_was_cut_down() {
 }
 
 #[virtual_time::test]
-fn an_ordinary_request_overtakes_requests_that_wait_for_a_turn() {
+fn an_ordinary_request_overtakes_requests_that_wait_for_the_slow_command_slot() {
     let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
     leader.replicated().submit(&Request::raise_level(Level::HIGHEST)).unwrap().unwrap();
@@ -145,7 +145,7 @@ fn long_ops() -> Vec<Op> {
 }
 
 #[virtual_time::test]
-fn long_requests_without_a_batch_take_turns_and_take_effect_once() {
+fn slow_requests_without_a_batch_use_the_slow_command_slot_and_take_effect_once() {
     let cluster = steady_cluster();
     let leader = &cluster.servers[cluster.leader()];
     leader.replicated().submit(&Request::raise_level(Level::HIGHEST)).unwrap().unwrap();
@@ -169,7 +169,7 @@ fn long_requests_without_a_batch_take_turns_and_take_effect_once() {
 }
 
 #[virtual_time::test]
-fn scripts_take_turns_at_a_level_that_has_no_trials() {
+fn scripts_use_the_slow_command_slot_at_a_level_without_fast_attempts() {
     let words = vec!["EVAL".into(), "return 1".into(), "0".into()];
     let script = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
     let scheduling = |ops| {

@@ -90,7 +90,7 @@ fn a_leader_that_sends_a_request_back_is_still_awaited() {
 }
 
 #[virtual_time::test]
-fn a_paused_request_goes_back_once_it_is_late() {
+fn a_paused_request_returns_to_its_front_end_once_it_is_late() {
     let paused = || Some(KvReply::Answers(RequestOutcome::Paused(deferred()).into()));
     let mut write = Write::new();
     assert_eq!(write.exchange(paused()), AfterReply::Retry(RETRY_PAUSE));
@@ -142,7 +142,7 @@ fn a_late_write_that_was_executed_gets_its_answers() {
 }
 
 #[virtual_time::test]
-fn a_late_write_goes_back_at_once_only_from_a_working_leader() {
+fn a_late_write_returns_to_its_front_end_at_once_only_if_the_leader_is_working() {
     let mut write = Write::new();
     std::thread::sleep(LATE_AFTER);
 

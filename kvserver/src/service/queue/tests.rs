@@ -39,7 +39,7 @@ fn attempt_write(leader: &Node, ops: Vec<Op>) -> Receiver<KvReply> {
 }
 
 #[virtual_time::test]
-fn a_write_behind_a_slow_command_goes_back_within_a_second_and_never_lands() {
+fn a_write_behind_a_slow_command_is_sent_back_within_a_second_and_never_executed() {
     let cluster = steady_cluster();
     let leader = cluster.node(cluster.leader());
     leader.workload.set_slow_request(true);

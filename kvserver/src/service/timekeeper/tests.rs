@@ -128,7 +128,7 @@ fn new_group_that_hears_no_clock_refuses_its_requests() {
 }
 
 #[virtual_time::test]
-fn first_group_whose_ends_carry_no_question_goes_by_its_own_clock_in_the_end() {
+fn first_group_that_cannot_poll_other_clocks_eventually_uses_its_own_clock() {
     let mut state = waiting_leader(true, Clock::default());
     let (stamp, polls) = poll_until_done(&mut state, 0);
     assert!(stamp.is_ok());

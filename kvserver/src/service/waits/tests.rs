@@ -14,7 +14,7 @@ fn call(clerks: &mut WaitingClerks, step: WaitStep) -> Receiver<WaitReply> {
 }
 
 #[virtual_time::test]
-fn the_call_of_a_sleeping_clerk_is_held_for_the_whole_hold() {
+fn the_call_of_a_blocked_clerk_gets_no_reply_before_the_hold_time_has_passed() {
     let mut clerks = WaitingClerks {
         listeners: Arc::default(),
         events: unbounded().0,

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_look_does_not_shorten_the_grace() {
+    fn a_late_observation_does_not_shorten_the_grace_period() {
         let start = Instant::now();
         let mut grace = Grace::new(start);
         grace.observe(HELD_UP, start);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_election_does_not_use_up_the_grace() {
+    fn a_long_election_does_not_use_up_the_grace_period() {
         let start = Instant::now();
         let mut grace = Grace::new(start);
         grace.observe(FREE, start);

@@ -178,7 +178,7 @@ fn requests_of_callers_whose_users_have_changed_replay_as_released() {
 }
 
 #[test]
-fn rights_that_depend_on_options_replay_as_released() {
+fn permissions_that_depend_on_options_replay_as_released() {
     let mut scene = Scene::new();
     scene.check("ACL SETUSER ann on nopass %R~key +@all -@geo", "+OK");
     for (line, is_allowed) in [

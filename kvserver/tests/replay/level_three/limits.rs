@@ -61,7 +61,7 @@ fn values_beyond_the_floor_of_their_limit_replay_as_released() {
 }
 
 #[test]
-fn commands_beyond_their_work_replay_as_released() {
+fn commands_that_exceed_their_work_limit_replay_as_released() {
     let mut scene = Scene::new();
     scene.check("CONFIG SET backlog-max-steps 0 script-max-steps 75000000", "+OK");
     scene.check("SET key 1", "+OK");
@@ -103,7 +103,7 @@ fn scripts_that_share_the_steps_of_a_request_replay_as_released() {
 }
 
 #[test]
-fn credit_from_a_backlog_replays_as_released() {
+fn the_extra_budget_from_a_backlog_replays_as_released() {
     let mut scene = Scene::new();
     scene.maintenance(&Maintenance::MemberMemory(1 << 30));
     let fill = "for n = 1, 1000 do redis.call('rpush', 'jobs', string.rep(n, 20)) redis.call('set', n, n) end \
@@ -136,7 +136,7 @@ fn credit_from_a_backlog_replays_as_released() {
 }
 
 #[test]
-fn prices_of_large_scripts_and_functions_replay_as_released() {
+fn costs_of_large_scripts_and_functions_replay_as_released() {
     let mut scene = Scene::new();
     // The price of long strings grows with the square of their number, here beyond the discount for cached code.
     for lines in [10, 1000, 4600] {

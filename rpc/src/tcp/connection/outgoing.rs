@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cork_keeps_everything_back_until_it_is_dropped() {
+    fn no_frame_is_sent_until_the_cork_is_dropped() {
         let (near, far) = connection();
         let cork = near.cork().unwrap();
         assert!(near.cork().is_none(), "there is one buffer");

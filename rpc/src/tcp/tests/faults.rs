@@ -113,7 +113,7 @@ fn an_inquiry_fails_with_the_first_dial_that_began_after_it() {
 /// A peer that returns after a long time must be dialled at once, because it learns of no leader
 /// until then.
 #[virtual_time::test]
-fn a_peer_that_stays_away_is_dialled_often() {
+fn the_reconnect_backoff_stays_short_while_a_peer_is_down() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let fixture = Fixture::new();
     let mut options = fixture.peer_options();

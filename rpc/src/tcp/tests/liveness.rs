@@ -138,7 +138,7 @@ fn a_server_whose_service_hangs_is_silent_although_its_connection_works() {
 }
 
 #[virtual_time::test]
-fn a_pause_of_the_caller_is_no_silence() {
+fn a_pause_of_the_caller_does_not_count_as_silence_of_the_server() {
     with_slow_link(|SlowLink { end, .. }| {
         let _open = end.call(KEEP, vec![]);
         assert!(!end.check_silence(true));

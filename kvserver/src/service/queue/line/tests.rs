@@ -61,7 +61,7 @@ fn requests_get_the_slot_one_at_a_time_in_the_order_of_arrival() {
 }
 
 #[test]
-fn behind_wasted_uses_a_request_is_refused_before_its_client_would_time_out() {
+fn a_request_behind_wasted_uses_of_the_slot_is_refused_before_its_client_times_out() {
     let mut scene = Scene::new(&[('a', 1, 0), ('b', 1, 1), ('c', 1, 2), ('d', 1, 800)]);
     scene.leave('a', true, 900);
     assert_eq!(scene.decided(), "b/c");
@@ -70,7 +70,7 @@ fn behind_wasted_uses_a_request_is_refused_before_its_client_would_time_out() {
 }
 
 #[test]
-fn a_full_line_refuses_at_once() {
+fn a_full_line_for_the_slot_refuses_a_new_request_at_once() {
     let mut scene = Scene::new(&[('a', 1, 0); WAITING_MAX + 1]);
     scene.join('z', 1, 0);
     assert_eq!(scene.decided(), "a/z");
