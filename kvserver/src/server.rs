@@ -94,8 +94,8 @@ impl KvOptions {
 #[derive(Default)]
 #[non_exhaustive]
 pub struct KvExtras {
-    /// The node agrees to no higher level than this, so that all nodes can go back to a build that
-    /// knows only this level. A hold never lowers the level of a store. Default: none.
+    /// The node agrees to no higher feature level than this, so that all nodes can still be downgraded to a build that
+    /// supports only this level. A hold never lowers the level of a store. Default: none.
     pub hold_level: Option<Level>,
     /// While the node leads, it lets the replicas compare their states once in this time: see
     /// [`Replicated::verify_every`]. Default: only on request.
@@ -383,14 +383,15 @@ impl KvServer {
         *self.inner.node.limits.capacity.host.capacity.lock() = Some(capacity);
     }
 
-    /// The size of the state for which the disks have room, if the state is larger.
+    /// Returns the disk limit if the state exceeds it. That limit is the largest state that the disks of a majority can
+    /// hold.
     #[doc(hidden)]
     pub fn exceeded_disk_limit(&self) -> Option<u64> {
         let state = &self.inner.node.limits.capacity.state;
         state.disk_limit().filter(|limit| state.state_bytes() > *limit)
     }
 
-    /// The size of the states of all groups at this node, and the size for which its own disk has room.
+    /// The size of the states of all groups at this node, and the largest size that its own disk can hold.
     #[doc(hidden)]
     pub fn disk_usage(&self) -> Option<(u64, u64)> {
         let (state_bytes, capacity) = self.inner.node.limits.capacity.host.usage()?;

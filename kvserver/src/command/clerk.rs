@@ -15,8 +15,8 @@ use crate::service::clerk::{Clerk, earlier, pause_until};
 use crate::service::messages::with_batch;
 use crate::service::waits::messages::{HOLD, KV_WAIT, WaitCall, WaitReply, WaitStep};
 
-/// The pause after a server has failed to keep the clerk's place. It doubles with each such failure in
-/// a row, up to [`HOLD`].
+/// The back-off after a server has failed to keep the clerk's registration. It doubles with each such failure in a row,
+/// up to [`HOLD`].
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
 impl Clerk {
@@ -43,12 +43,12 @@ impl Clerk {
 struct ClerkLink<'a> {
     clerk: &'a mut Clerk,
     registration: Option<Registration>,
-    /// How many places the call has lost. Each time it goes to the next server.
+    /// How many registrations the command has lost. After each loss, the clerk registers at the next server.
     registrations_lost: usize,
     pause: Duration,
 }
 
-/// A place among the waiters of one node. Dropping it gives the place up.
+/// The clerk's entry in one node's queue of blocked clients. Dropping it removes that entry.
 struct Registration {
     end: Arc<dyn End>,
     ticket: u64,
@@ -61,7 +61,7 @@ impl Registration {
         Some(self.end.call(KV_WAIT, args))
     }
 
-    /// Sends `step`, and waits for the reply. Without one by `until`, the place counts as lost.
+    /// Sends `step`, and waits for the reply. If none arrives by `until`, the registration counts as lost.
     fn ask(&self, step: WaitStep, until: Instant) -> WaitReply {
         let reply = self.send(step).and_then(|call| call.wait_until(until).ok().flatten());
         reply.and_then(|bytes| codec::decode(&bytes).ok()).unwrap_or(WaitReply::NoPlace)
@@ -69,7 +69,7 @@ impl Registration {
 }
 
 impl Drop for Registration {
-    /// If the message is lost, the place lapses.
+    /// If the message is lost, the registration expires at the node.
     fn drop(&mut self) {
         self.send(WaitStep::Leave { has_taken: self.has_taken });
     }
@@ -82,7 +82,7 @@ impl<'a> ClerkLink<'a> {
 }
 
 impl Link for ClerkLink<'_> {
-    /// Only the servers know their level and their features.
+    /// Accepts every command, because only the servers know which ones their feature level and their build support.
     fn check(&self, _: &DataCommand) -> Result<(), String> {
         Ok(())
     }
@@ -104,7 +104,8 @@ impl Link for ClerkLink<'_> {
     ) -> Result<Option<Attempt>, Error> {
         let (mut step, hold) = match self.registration {
             Some(_) => (WaitStep::Report { is_ready: finding == Finding::Ready }, HOLD),
-            // A node that cannot keep a place must not keep the clerk from data that is there.
+            // Take available data without registering first. Otherwise a node that refuses registrations would keep the
+            // clerk from that data.
             None if finding == Finding::Ready => return Ok(Some(Attempt::Take)),
             None => (WaitStep::Join(call.arguments().to_vec()), Duration::ZERO),
         };
@@ -130,7 +131,8 @@ impl Link for ClerkLink<'_> {
         pause_until(earlier(Instant::now() + self.pause, deadline));
         self.pause = (2 * self.pause).min(HOLD);
 
-        // The probe finds what the clerk was not woken for, or fails if the store is unavailable.
+        // The clerk may have missed a wake-up, so it checks its keys with a read. That read fails if the store is
+        // unavailable.
         Ok(deadline.is_none_or(|deadline| Instant::now() < deadline).then_some(Attempt::Probe))
     }
 

@@ -1,6 +1,5 @@
-//! The front end for Redis clients, which is [`oarlock_front_end::resp`]. That page has its promises.
-//! A [`LocalClient`](crate::LocalClient) is
-//! a [`Store`] for it.
+//! The front end for Redis clients, which is [`oarlock_front_end::resp`]. That page lists its guarantees. A
+//! [`LocalClient`](crate::LocalClient) is a [`Store`] for it.
 
 mod store;
 #[cfg(test)]

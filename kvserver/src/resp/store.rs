@@ -1,4 +1,4 @@
-//! One group as the store of a front end.
+//! Implements the front end's `Store` trait for a single group.
 
 use std::sync::Arc;
 use std::task::Waker;

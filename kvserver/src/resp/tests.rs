@@ -505,7 +505,7 @@ fn only_the_leader_shows_the_calls_of_a_script_and_each_once() {
     let [mut at_leader, mut at_follower] = [fixture.leader.connect(), follower.connect()];
     assert_eq!([at_leader.ask("MONITOR"), at_follower.ask("MONITOR")], ["+OK"; 2]);
 
-    // The script outlasts its trial, and runs again in a turn.
+    // The script exceeds its fast attempt, and runs again in the slow-command slot.
     let script = "redis.call('incr','n') for i=1,1500000 do end return redis.call('get','n')";
     assert_eq!(fixture.admin.ask(&format!("EVAL \"{script}\" 0")), "1");
     fixture.admin.ask("ECHO end");

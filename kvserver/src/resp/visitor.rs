@@ -1,4 +1,4 @@
-//! Applies the users to the calls of tools and clerks.
+//! Checks the calls of tools and clerks against the ACL.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,36 +13,38 @@ use oarlock_rpc::codec;
 use crate::service::messages::{KV_LONG_REQUEST, KV_REQUEST, KvCall, REQUEST_BYTES_MAX};
 use crate::service::waits::messages::{KV_WAIT, WaitCall, WaitStep};
 
-/// More than the caller and the leader's stamp add to a request.
+/// An upper bound for the bytes that the caller's identity and the leader's timestamp add to a request.
 const NOTES_BYTES_MAX: usize = 1024;
 
-/// One connection that is no Redis client. Its methods may block while the node asks its leader.
+/// The connection of a tool or a clerk, as opposed to a Redis client. Its methods may block while the node asks its
+/// leader.
 pub struct Visitor(Guest);
 
 impl Visitor {
-    /// A visitor of `front` from `address`. Its `claim` is checked when it first does something.
+    /// A visitor of `front` from `address`. Its credentials (`claim`) are checked at its first call.
     pub fn new(front: Arc<FrontEnd>, claim: Claim<'_>, address: String) -> Self {
         Self(Guest::new(front, claim, address))
     }
 
-    /// Fails unless the visitor is a user. If the leader does not answer soon, the users are unknown.
+    /// Fails unless the visitor is authenticated as a user. It also fails if the ACL is unknown, because the leader
+    /// does not reply soon.
     pub fn check_login(&self) -> Result<(), NotAllowed> {
         self.0.check_login()
     }
 
-    /// Fails unless the visitor's user has `right`.
+    /// Fails unless the visitor's user has the permission `right`.
     pub fn check(&self, right: AdminRight) -> Result<(), NotAllowed> {
         self.0.check(right)
     }
 
-    /// Logs this `deed` with the visitor's user and address.
+    /// Logs the action `deed` for auditing, with the visitor's user and address.
     #[doc(hidden)]
     pub fn log_deed(&self, deed: &str) {
         self.0.log_deed(deed);
     }
 
-    /// Checks a call of a clerk, and returns the arguments to pass on. Only a user with all rights may make
-    /// a call that clerks do not make.
+    /// Checks a call of a clerk, and returns the arguments to pass on. Only a user with all permissions may call
+    /// methods other than those of a clerk.
     pub fn check_call<'a>(
         &self,
         method: &str,

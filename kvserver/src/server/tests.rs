@@ -127,7 +127,7 @@ impl Cluster {
         self.servers[self.leader()].client().execute(ballast).unwrap();
     }
 
-    /// Ends the starving of `node`.
+    /// Undoes `starve`, so that entries reach `node` again.
     pub(crate) fn feed(&self, node: usize) {
         self.network.add_server(node, Arc::new(self.servers[node].services()));
     }

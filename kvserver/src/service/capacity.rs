@@ -117,7 +117,7 @@ pub(crate) struct CapacityTracker {
 #[derive(Default)]
 struct Answers {
     term: Term,
-    /// The commit index at the last questions.
+    /// The commit index when the members were last asked.
     asked_at: Index,
     by_member: BTreeMap<PeerId, Capacity>,
 }

@@ -70,7 +70,7 @@ pub(super) struct LeaderCache {
 struct State {
     member: Option<(Arc<Node>, Soundness)>,
     leader_hint: LeaderHint,
-    /// The replica that is asked next, if the member is not sound.
+    /// The replica that is asked next, if this node has no healthy replica.
     presumed_leader: Option<PeerId>,
     /// How many replicas were tried without a hint.
     guesses: usize,
@@ -117,7 +117,7 @@ impl LeaderCache {
         is_new || has_strayed
     }
 
-    /// Some nodes other than `asked` that would forward a request to the leader, and the way to each.
+    /// Some nodes other than `asked` that would forward a request to the leader, and the route to each.
     pub(super) fn detours(&self, asked: Option<PeerId>) -> Vec<(PeerId, Route)> {
         if self.followers == Followers::Redirect {
             return Vec::new();
@@ -190,7 +190,7 @@ impl LeaderCache {
         member.filter(|(_, soundness)| *soundness == Soundness::Sound).map(|(node, _)| node)
     }
 
-    /// The replicas that this node can reach now, and the way to each.
+    /// The replicas that this node can reach now, and the route to each.
     pub(super) fn replicas(&self) -> Vec<(PeerId, Route)> {
         if let Some(member) = self.healthy_member() {
             let others = member.replicated.raft().ends().into_iter();

@@ -10,19 +10,20 @@ use super::maintenance::Maintenance;
 use super::messages::{AnyLength, Request};
 use super::request::{Action, ServiceRequest};
 
-/// No tick and no raise of the level is longer.
+/// An upper bound for the length of a leader's own requests: clock ticks and raises of the feature level.
 const OWN_REQUEST_BYTES_MAX: usize = 128;
 
-/// A request or a tick, as its entry has it.
+/// A request or a clock tick, as read from its log entry.
 #[derive(Debug)]
 pub struct LoggedRequest<'a> {
-    /// The nodes' wall time when the leader took it, in microseconds since 1970, if it has a stamp.
+    /// The cluster's wall-clock time when the leader accepted it, in microseconds since 1970, if the entry has a
+    /// timestamp.
     pub wall_micros: Option<i64>,
-    /// The client and its number for the request. A retry has the same.
+    /// The request id: the client and its sequence number. A retry has the same id.
     pub id: (ClientId, u64),
     /// What the group was asked to do.
     pub action: Action<&'a Bytes>,
-    /// The users of its operations.
+    /// The users on whose behalf its operations were sent.
     pub callers: Option<Callers>,
 }
 
@@ -66,7 +67,8 @@ impl RequestReader {
     }
 }
 
-/// Whether the `command` of an entry is a client's request, or a piece of one. The leader writes the others of its own accord.
+/// Whether the `command` of an entry is a client's request, or a piece of one. The leader appends all other entries on
+/// its own initiative.
 pub(crate) fn is_of_client(command: &[u8]) -> bool {
     if Maintenance::is_in(command) {
         let maintenance = codec::decode_as::<Maintenance, Maintenance<&Bytes>>(command);

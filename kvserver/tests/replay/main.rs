@@ -1,6 +1,6 @@
-//! An entry replays to what was answered: seeded logs give the answers and the states that they give
-//! in the release that closed their level. That is 4eba479 for level 1, bbccc67a for level 2,
-//! 70417d92 for level 3, and version 0.4.0 for level 4.
+//! Replaying a log must reproduce the results that clients got. So seeded logs must give the same results and states as
+//! in the release that froze their feature level. That is 4eba479 for level 1, bbccc67a for level 2, 70417d92 for level
+//! 3, and version 0.4.0 for level 4.
 //!
 //! The logs hold every command on data, directly and in scripts, with good and bad arguments. Those of
 //! this file are about strings and keys, and the `level_…` modules have the rest. Each test compares
@@ -30,7 +30,7 @@ use generator::Generator;
 use groups::{one_of_several, routing_of};
 use transcript::Transcript;
 
-/// An answer of more bytes stands in the transcript with its length alone.
+/// For a longer result, the transcript records only the length.
 const SHOWN_BYTES_MAX: usize = 1000;
 
 /// The transcript has a checksum of the state after every so many entries.

@@ -1,4 +1,5 @@
-//! No false alarm: replicas with the same log have the same digest, wherever their records lie.
+//! Checks that digests raise no false alarm: replicas with the same log have the same digest, whether their records are
+//! in memory or in snapshot files.
 
 use std::sync::Arc;
 

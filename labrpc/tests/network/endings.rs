@@ -175,7 +175,7 @@ fn a_handlers_panic_is_raised_again_by_the_shutdown() {
     assert!(message.contains("no arguments for the handler"), "{message}");
 }
 
-/// A panic in a completion that time runs stops the network: nothing waits for ever.
+/// A panic in a completion that runs when a delay ends stops the network, so that no caller waits forever.
 #[virtual_time::test]
 fn a_completions_panic_stops_the_network_and_is_raised_again_by_the_shutdown() {
     let fixture = Fixture::with_handler(|_, reply| drop(reply));

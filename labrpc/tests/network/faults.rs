@@ -32,8 +32,8 @@ fn with_gate() -> (Fixture, Receiver<()>, Sender<()>) {
     (fixture, runs, go)
 }
 
-/// Unreliable and alive: 81 % succeed, 10 % are not executed, 9 % are executed and reported failed;
-/// whatever happens happens within 26 ms.
+/// On an unreliable network with a running server, 81 % succeed, 10 % are not executed, 9 % are executed and reported
+/// failed; every outcome arrives within 26 ms.
 #[virtual_time::test]
 fn an_unreliable_network_fails_a_fifth_of_the_calls_without_long_delays() {
     const CALLS: u64 = 2000;
@@ -239,7 +239,7 @@ fn counters_follow_the_server_object() {
     assert_eq!(fixture.network.total_bytes(), (5 * args.len() + 3 * reply_len) as u64);
 }
 
-/// Two services behind one name share its fate and its count.
+/// Two services behind one server name share its faults and its request count.
 #[virtual_time::test]
 fn the_services_of_a_router_count_as_one_server() {
     struct Named(&'static str, AtomicU64);
@@ -262,7 +262,7 @@ fn the_services_of_a_router_count_as_one_server() {
     assert_eq!(fixture.network.count("server"), Ok(2));
 }
 
-/// What a caller sends is the server's own: it gets the memory that the caller filled.
+/// The arguments are not copied: the server gets ownership of the caller's buffer.
 #[virtual_time::test]
 fn arguments_are_given_to_the_server() {
     struct Keeps(Sender<Vec<u8>>);

@@ -1,4 +1,4 @@
-//! The labs' junk server, its methods and their arguments, and a turn for each test.
+//! The labs' junk server, its methods and their arguments, and a lock that runs one test at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,7 +33,7 @@ pub(crate) const LETTERS: Method = Method::urgent("Junk.Letters");
 /// A number that comes from a box, to the same number in a box.
 pub(crate) const BOXED: Method = Method::urgent("Junk.Boxed");
 
-/// What a timer or a thread may be late on a busy machine.
+/// How late a timer or a thread may be on a busy machine.
 pub(crate) const LATE: Duration = Duration::from_millis(100);
 
 /// The server of the labs' own tests.

@@ -160,7 +160,7 @@ fn killed() {
     let soon = Instant::now() + Duration::from_millis(100);
     let call = call.wait_until(soon).expect_err("the handler still runs");
     fixture.network.delete_server("server");
-    // The next look at the server is up to 100 ms away: the original has nothing to spare.
+    // The next liveness check is up to 100 ms away, so the original test's limit of 100 ms has no margin.
     assert_eq!(outcome_within(call, Duration::from_millis(100) + LATE), None);
     drop(release);
 }
@@ -208,7 +208,7 @@ fn long_delay_race() {
     thread::sleep(Duration::from_millis(200));
     let pending = calls.iter().filter(|call| !call.is_done()).count();
     assert!((1..200).contains(&pending), "{pending} of 200 have a long delay");
-    // Their delay was theirs from the start, whatever the knob says now; only the end shortens it.
+    // Each call's delay was drawn when it started, whatever the setting is now. Only the shutdown ends it early.
     fixture.network.shutdown();
     for call in calls {
         assert_eq!(outcome_within(call, Duration::ZERO), None);

@@ -1,4 +1,4 @@
-//! Tests of the rule for a thread's end.
+//! Tests of what happens when a thread panics, fails or is dropped.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;

@@ -16,7 +16,7 @@ fn three() -> Configuration {
     Configuration::of_voters([1, 2, 3].map(PeerId))
 }
 
-/// The answers of the first members, each with so many GiB of memory and of room.
+/// The replies of the first members, each with the given GiB of memory and of disk capacity.
 fn answers(sizes: &[u64]) -> BTreeMap<PeerId, Capacity> {
     (1..).zip(sizes).map(|(id, size)| (PeerId(id), Capacity::new(size * GIB, size * GIB))).collect()
 }

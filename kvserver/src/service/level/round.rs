@@ -35,7 +35,7 @@ pub struct LevelRound {
 }
 
 impl LevelRound {
-    /// An older round decides nothing, as after a pause of the leader's process.
+    /// A round that is older than this decides nothing. That can happen after a pause of the leader's process.
     pub const AGE_MAX: Duration = Duration::from_secs(1);
 
     /// Begins a round of the leader of `term`, before it sends the first question. `now` is the time
@@ -51,8 +51,8 @@ impl LevelRound {
 
     /// Lets the level rise without an answer of `member`.
     ///
-    /// This is for a new cluster that has executed no request, and for a member that has never been
-    /// seen in it. No older build has served that cluster, so there is no way back to keep open.
+    /// This is for a new cluster that has executed no request, and for a member that has never been seen in it. No
+    /// older build has served that cluster, so no downgrade has to remain possible.
     pub fn excuse(&mut self, member: PeerId) {
         self.offers.entry(member).or_insert(Level::HIGHEST);
     }
@@ -60,8 +60,8 @@ impl LevelRound {
     /// The level to which the leader is to raise the group now, if any. `leads_in` is the term in
     /// which it leads, `configuration` the latest in its log, and `current` the level of its state.
     ///
-    /// Every member counts that receives the log: also a learner, a voter that is leaving, and a
-    /// member that was added during the round. No answer counts as [`Level::ONE`].
+    /// Every member counts that receives the log: also a learner, a voter that is leaving, and a member that was added
+    /// during the round. A member that has not replied counts as offering [`Level::ONE`].
     pub fn decide(
         &self,
         leads_in: Option<Term>,
@@ -76,7 +76,7 @@ impl LevelRound {
         let offer_of = |member| self.offers.get(&member).copied().unwrap_or(Level::ONE);
         let lowest = configuration.members().into_iter().map(offer_of).min()?;
 
-        // A leader that is leaving may be no member any more, and all members may be newer than it.
+        // A leader that is being removed may no longer be a member, and all members may run a newer build than it does.
         Some(lowest.min(Level::HIGHEST)).filter(|level| *level > current)
     }
 }

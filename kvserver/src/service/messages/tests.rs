@@ -278,7 +278,8 @@ fn a_forwarded_request_omits_unsupported_metadata_and_then_names_its_assumed_lev
         assert_eq!(call.request.ops, list[..len]);
         assert_eq!(call.cut_down_for(), named.then_some(level));
 
-        // A clerk may put notes anywhere, and no member of a lower level could read them in the log.
+        // A clerk may put metadata anywhere in its list, and a member at a lower level could not decode that in the
+        // log.
         let mut stray = ServiceRequest::from(request([&list[..], &list].concat()));
         assert_eq!(stray.fits(level), !named);
         stray.cut_down_for(level);

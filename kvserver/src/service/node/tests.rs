@@ -1,4 +1,4 @@
-//! Reads at followers, and turns at the leader, on whole nodes and the simulated network.
+//! Reads at followers, and the slow-command slot at the leader, on whole nodes and the simulated network.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -139,7 +139,7 @@ fn an_ordinary_request_overtakes_requests_that_wait_for_the_slow_command_slot() 
     assert_eq!(order, [('a', true), ('p', true), ('b', true), ('c', true)]);
 }
 
-/// `KEYS` with a pattern that takes more steps than a trial has, and little time.
+/// `KEYS` with a pattern that exceeds the step budget of a fast attempt, but takes little time.
 fn long_ops() -> Vec<Op> {
     vec![Op::Keys { pattern: vec![b'x'; 1000].into() }; 110]
 }

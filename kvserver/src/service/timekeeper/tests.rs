@@ -56,7 +56,7 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
         wait_for("the lock", &|| server.client().key_counts().keys[0] == 1);
     }
 
-    // The leader steps down before the stall is long enough for a note.
+    // The leader steps down before the stall is long enough for a `Stall` entry.
     for id in 0..3 {
         cluster.connect(id, false);
         cluster.node(id).workload.set_slow_request(true);

@@ -19,7 +19,7 @@ pub(crate) const HOLD: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WaitCall {
-    /// A random number that names the clerk's place.
+    /// A random number that identifies the clerk's entry in the node's queue of blocked clients.
     pub(crate) ticket: u64,
     pub(crate) step: WaitStep,
 }
@@ -30,7 +30,7 @@ impl Wire for WaitCall {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum WaitStep {
-    /// Asks for a place for the command with these arguments. The reply comes at once.
+    /// Adds the clerk to the queue, for the command with these arguments. The reply comes at once.
     Join(Vec<Bytes>),
     /// The clerk's attempt has found nothing, or was a probe that has found data.
     Report { is_ready: bool },
@@ -48,7 +48,7 @@ pub(crate) enum WaitReply {
     Take,
     /// Nothing has happened during [`HOLD`].
     Sleep,
-    /// The place has lapsed, or this node cannot keep one.
+    /// The clerk is not in the queue: its entry has expired, or this node cannot add one.
     NoPlace,
 }
 

@@ -1,8 +1,8 @@
 //! Blocking commands for clerks: keeps a clerk's place in this node's queue of blocked clients.
 //!
 //! The node does not execute the command. It holds the clerk's `Kv.Wait` call, and replies when the clerk should make
-//! an attempt. One thread serves all clerks, and is started when the first one calls. If a clerk stops calling, its
-//! place lapses, and the next blocked client is woken instead.
+//! an attempt. One thread serves all clerks, and is started when the first one calls. If a clerk stops calling, it is
+//! removed from the queue, and the next blocked client is woken instead.
 
 pub(crate) mod messages;
 
@@ -23,14 +23,14 @@ use parking_lot::Mutex;
 use self::messages::{HOLD, WaitCall, WaitReply, WaitStep};
 use crate::service::node::Node;
 
-/// A place lapses if its clerk does not call within this time after a reply.
+/// A clerk is removed from the queue if it does not call again within this time after a reply.
 const EXPIRES_AFTER: Duration = Duration::from_secs(1);
 
-/// The most memory for all places, and about how much a place takes for each of its arguments.
+/// The memory limit for all waiting clerks, and the estimated overhead for each argument of a clerk's command.
 const BYTES_MAX: usize = 32 << 20;
 const ARGUMENT_BYTES: usize = 512;
 
-/// The handle of the thread that keeps the places.
+/// The handle of the thread that serves the waiting clerks.
 #[derive(Default)]
 pub(crate) struct Waits(Mutex<State>);
 
@@ -44,7 +44,7 @@ enum State {
 
 enum Event {
     Call(WaitCall, ReplySlot),
-    /// The waiter with this ticket has been called for an attempt.
+    /// The clerk with this ticket was woken, and should make an attempt.
     Woken(u64),
     Close,
 }
@@ -65,7 +65,7 @@ impl Waits {
         }
     }
 
-    /// The way to the thread, which is started if need be.
+    /// Returns the channel to the thread, and starts the thread on first use.
     fn events(&self, node: &Node) -> Option<Sender<Event>> {
         let mut state = self.0.lock();
         if let State::Unused = *state {
@@ -80,7 +80,7 @@ impl Waits {
         Some(events.clone())
     }
 
-    /// Drops all places, and refuses further ones.
+    /// Removes all waiting clerks, and refuses new ones.
     pub(crate) fn close(&self) {
         let state = std::mem::replace(&mut *self.0.lock(), State::Closed);
         if let State::Running(_, thread) = state {
@@ -123,9 +123,9 @@ struct WaitingClerks {
     listeners: Arc<Listeners>,
     events: Sender<Event>,
     by_ticket: HashMap<u64, WaitingClerk>,
-    /// The deadline and the ticket of each place.
+    /// The deadline and the ticket of each waiting clerk.
     deadlines: BTreeSet<(Instant, u64)>,
-    /// The sum over all places.
+    /// The estimated memory of all waiting clerks.
     bytes: usize,
 }
 
@@ -134,7 +134,7 @@ struct WaitingClerk {
     bytes: usize,
     /// The call of the sleeping clerk.
     held: Option<ReplySlot>,
-    /// When the held call is answered. Without one, when the place lapses.
+    /// When the held call gets its reply. If no call is held, when the clerk is removed from the queue.
     deadline: Instant,
 }
 
@@ -187,7 +187,8 @@ impl WaitingClerks {
         }
     }
 
-    /// A new place and its first attempt, unless the command does not wait or there is no room.
+    /// Adds a clerk to the queue, and returns it with its first attempt. Returns `None` if the command does not block,
+    /// or the memory limit is reached.
     fn join(&self, ticket: u64, arguments: &[Bytes]) -> Option<(WaitingClerk, Attempt)> {
         let bytes = arguments.iter().map(|argument| ARGUMENT_BYTES + argument.len()).sum();
         if self.bytes + bytes > BYTES_MAX {
@@ -217,7 +218,7 @@ impl WaitingClerks {
         }
     }
 
-    /// Replies to the held call of a place. A place that has none lapses.
+    /// Replies to the held call of a clerk. If no call is held, the clerk has stopped calling, and is removed.
     fn release(&mut self, ticket: u64, outcome: WaitReply) {
         if let Some(mut clerk) = self.remove(ticket)
             && let Some(slot) = clerk.held.take()

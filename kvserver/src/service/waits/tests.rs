@@ -1,4 +1,4 @@
-//! The places of clerks. The test takes the place of their thread, and states the time.
+//! Tests of the queue of waiting clerks. The test plays the role of its thread, and passes in the time.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What the commands of level 3 tell others: the messages for subscribers, and whether an entry may end a wait.
+//! The events that the commands of level 3 produce: pub/sub messages, and whether an entry may wake a blocked client.
 //!
 //! A state machine hands these to its listeners at once, so this log runs on a bare keyspace.
 

@@ -87,7 +87,7 @@ pub(crate) fn replay_at(level: Level, name: &str) -> u32 {
 }
 
 /// Chance alone would miss some errors. So each command of `template` is also cut off at each argument, and gets a key
-/// of another type in its place. Such a key is no number and no option either.
+/// of another type in its place. That key's name is also invalid as a number or an option.
 fn send_with_each_mistake(scene: &mut Scene, template: &str) {
     /// Further arguments only repeat earlier ones.
     const WORDS_MAX: usize = 12;

@@ -1,6 +1,8 @@
-//! A full store takes the writes by which the workers of job queues empty it, and knows them by the names of their keys.
+//! A full store still accepts the writes that queue workers need in order to drain it. It recognises them by their key
+//! names.
 //!
-//! Each write that is taken stands beside similar ones that are refused, so no rule can become wider or narrower.
+//! Each accepted write is listed next to similar ones that are refused, so the test fails if a rule becomes wider or
+//! narrower.
 
 use oarlock_kvserver::sharding::Maintenance;
 use oarlock_kvserver::{Answer, Op};
@@ -8,7 +10,7 @@ use oarlock_kvserver::{Answer, Op};
 use self::Accepted::{Always, FromReserve, Never};
 use super::scene::{Scene, Sent, command, show};
 
-/// When a full store takes a write.
+/// When a full store accepts a write.
 #[derive(Clone, Copy, PartialEq)]
 enum Accepted {
     Always,
@@ -192,7 +194,7 @@ fn writes_of_bullmq_to_a_full_store_replay_as_released() {
     assert_eq!(replay(BULLMQ_WRITES), 0xb913_97c2);
 }
 
-/// Writes to a key of the books until the reserve is spent.
+/// Writes to RQ's job keys until the reserve is used up.
 fn spend_reserve(scene: &mut Scene) {
     let puts = (0..40).map(|number| Op::Put {
         key: format!("rq:{number}").as_str().into(),
@@ -220,7 +222,7 @@ fn the_reserves_of_a_full_store_replay_as_released() {
     scene.maintenance(&Maintenance::DiskLimit(Some(100_000)));
     spend_reserve(&mut scene);
 
-    // A small store has the least reserve.
+    // A small store gets the minimum reserve.
     scene.check("FLUSHALL", "+OK");
     scene.check("SETRANGE data 109999 x", ":110000");
     spend_reserve(&mut scene);

@@ -120,7 +120,8 @@ fn the_extra_budget_from_a_backlog_replays_as_released() {
     }
     scene.check_sent(Sent::Alone, &visit, "visited");
 
-    // Old data earns once, new data earns nothing, and a script without commands may use only a part of its credit.
+    // Existing data earns extra budget once, and data that the script writes earns none. A script may use only a part
+    // of that budget without running commands.
     for endless in [
         format!("while true do redis.call('get', 'text') {BURN} end"),
         format!(
@@ -245,7 +246,7 @@ fn answers_that_the_sessions_cannot_keep_replay_as_released() {
     let kept: Vec<_> = reads[..4].iter().map(|read| scene.store.apply(read).map(drop)).collect();
     assert!(matches!(kept[..], [Err(_), .., Ok(())]), "{kept:?}");
 
-    // The answer of the last turn is kept beside the sessions.
+    // The result of the last slow command is kept outside the session table.
     scene.maintenance(&Maintenance::MemberMemory(1 << 30));
     let mut turn = Batch::default();
     turn.takes_turn = true;

@@ -162,7 +162,7 @@ fn evict_by(scene: &mut Scene, policy: &str) {
     scene.maintenance(&Maintenance::Evict(choice));
     scene.check("EXISTS key1", if policy == "noeviction" { ":1" } else { ":0" });
 
-    // The store is full once a choice has had all keys that may go.
+    // The store counts as full once an eviction entry has listed all keys that may be evicted.
     scene.maintenance(&Maintenance::Evict(choice_of(scene.store.machine(), &names, true)));
     scene.check("SET last 1", if policy.starts_with("allkeys") { "+OK" } else { "OutOfMemory" });
     scene.store.restart();
@@ -213,7 +213,7 @@ fn the_eviction_of_a_large_collection_replays_as_released() {
     scene.check("SET small 1", "+OK");
     scene.check("CONFIG SET maxmemory 1000 maxmemory-policy allkeys-lru", "+OK");
 
-    // One entry cannot free all chunks, and no further key goes for them.
+    // One entry cannot free all chunks of the large key, and no additional key is evicted to make up for them.
     scene.maintenance(&Maintenance::Evict(choice_of(
         scene.store.machine(),
         ["large", "small"],

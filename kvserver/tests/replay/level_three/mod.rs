@@ -6,7 +6,7 @@
 //! | `mixed` | all kinds of entries in one log, which is raised from level 1 and 2 |
 //! | `maintenance` | requests in pieces, pauses of expiry, sweeps and evictions |
 //! | `batches` | deliveries, callers, and the linked parts of a client |
-//! | `full_store` | the writes that a full store takes |
+//! | `full_store` | the writes that a full store accepts |
 //! | `limits` | the limits that follow the members' memory, credit, and work in bulk |
 //! | `payloads` | `RESTORE` of what other servers have dumped |
 //! | `events` | the messages for subscribers, and the entries that wake waiters |

@@ -21,9 +21,9 @@ pub(crate) enum Sent {
     Alone,
     /// As a pipeline in an ordinary batch.
     InBatch,
-    /// As a pipeline in a batch that takes a turn.
+    /// As a pipeline in a batch that has the slow-command slot.
     InTurn,
-    /// As a transaction in a batch that takes a turn.
+    /// As a transaction in a batch that has the slow-command slot.
     AsTransaction,
 }
 
@@ -60,7 +60,7 @@ impl Scene {
         self.clients.send(&mut self.store, ops)
     }
 
-    /// Sends the [command] in `line` in a turn, and checks that its answer [shows](show) the `expected` text.
+    /// Sends the [command] in `line` as a slow command, and checks that its answer [shows](show) the `expected` text.
     #[track_caller]
     pub(crate) fn check(&mut self, line: &str, expected: &str) {
         self.check_sent(Sent::InTurn, line, expected);

@@ -128,7 +128,7 @@ pub(super) const MORE_USERS: &str = "\
 
 pub(super) const PUBLISH: &str = "PUBLISH|SPUBLISH news|{a}news <element>|<long>";
 
-/// The commands of level 3 that have no reply but an error in a log.
+/// The commands of level 3 that always fail when they are executed from a log.
 pub(super) const WITHOUT_SUCCESS: &str = "SCRIPT KILL; FUNCTION KILL; OBJECT FREQ key";
 
 /// Level 3 refuses these, also in a build whose later levels have them.

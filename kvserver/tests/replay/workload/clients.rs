@@ -145,7 +145,7 @@ impl Clients {
         self.send(store, ops);
     }
 
-    /// A clerk's request. If its trial is postponed, it is logged again under the same number.
+    /// A clerk's request. If its fast attempt is postponed, it is logged again under the same number.
     fn send_trial(&mut self, store: &mut Store) {
         let ops = vec![self.any_op(), self.long_op()];
         let mut request = self.request(ops);
@@ -159,7 +159,7 @@ impl Clients {
         }
     }
 
-    /// The pipelines and transactions of several clients. Those that are postponed follow in a turn.
+    /// The pipelines and transactions of several clients. Those that are postponed are sent again as slow commands.
     fn send_batch(&mut self, store: &mut Store) {
         let is_crowded = self.random.chance(1, 50);
         let mut batch = Batch::default();
@@ -249,7 +249,7 @@ impl Clients {
         }
     }
 
-    /// A script whose work lies around the limit of a trial, or beyond that of any script.
+    /// A script whose cost is near the limit of a fast attempt, or above the limit for any script.
     pub(crate) fn long_op(&mut self) -> Op {
         let lines = match self.random.below(16) {
             0 => 16_000,
