@@ -7,8 +7,8 @@ mod choose;
 mod links;
 mod namespaces;
 mod proxies;
+mod self_test;
 mod tools;
-mod trial;
 
 #[cfg(test)]
 mod tests;

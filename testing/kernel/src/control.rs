@@ -89,7 +89,7 @@ pub fn cut_one_way(from: Host, to: Host) {
 }
 
 /// Heals a [`cut`] or a [`cut_one_way`]. A connection resumes at its next retransmission.
-pub fn mend(one: Host, other: Host) {
+pub fn heal(one: Host, other: Host) {
     for (from, to) in [(one, other), (other, one)] {
         call().kernel().network.links.link(from, to).is_cut = false;
     }

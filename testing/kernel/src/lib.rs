@@ -69,7 +69,7 @@ mod turn;
 
 pub use c_library::{CountingAllocator, PRELOAD_LIBRARY, SharingAllocator, join_run_of_parent};
 pub use control::{
-    cut, cut_one_way, elapsed, fingerprint, mend, run, set_bandwidth, set_latency,
+    cut, cut_one_way, elapsed, fingerprint, heal, run, set_bandwidth, set_latency,
     set_send_buffer_bytes, share_network, switches, true_wall_time,
 };
 pub use disk::Disk;

@@ -18,7 +18,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use socket2::SockRef;
 
 use crate::{
-    CountingAllocator, Host, cut, cut_one_way, elapsed, fingerprint, mend, run, set_bandwidth,
+    CountingAllocator, Host, cut, cut_one_way, elapsed, fingerprint, heal, run, set_bandwidth,
     set_latency,
 };
 
@@ -281,7 +281,7 @@ fn a_cut_link_delays_bytes_and_a_long_cut_breaks_the_connection() {
         cut(Host::default(), SERVER);
         stream.write_all(b"a").unwrap();
         sleep(2 * SECOND);
-        mend(Host::default(), SERVER);
+        heal(Host::default(), SERVER);
         stream.read_exact(&mut [0]).unwrap();
         // The retransmissions come after 0.2, 0.6, 1.4 and 3 s.
         assert_eq!(elapsed().as_secs(), 4);
@@ -308,7 +308,7 @@ fn a_link_that_is_cut_one_way_delivers_the_first_bytes_of_the_other_direction_on
         stream.write_all(b"a").unwrap();
         sleep(2 * SECOND);
         stream.write_all(b"b").unwrap();
-        mend(SERVER, Host::default());
+        heal(SERVER, Host::default());
         sleep(5 * SECOND);
 
         // The second byte waits for the retransmission of the first, 3 s after the cut.

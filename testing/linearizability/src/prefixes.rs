@@ -22,7 +22,7 @@ impl State {
 
 /// The prefix of length `len` that exactly the roots in `first..end` have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct Prefix {
     first: usize,
     end: usize,
     len: usize,
@@ -34,7 +34,7 @@ pub(crate) struct Prefixes<'a> {
     shared: Vec<usize>,
     /// The root of each text.
     root_of: Vec<usize>,
-    places: Vec<Place>,
+    places: Vec<Prefix>,
     /// Indexed by first root and length, which identify a prefix.
     numbers: HashMap<(usize, usize), State>,
 }
@@ -74,7 +74,7 @@ impl<'a> Prefixes<'a> {
     pub(crate) fn empty(&mut self) -> State {
         match self.roots.len() {
             0 => State::UNOBSERVED,
-            end => self.number(Place { first: 0, end, len: 0 }),
+            end => self.number(Prefix { first: 0, end, len: 0 }),
         }
     }
 
@@ -88,7 +88,7 @@ impl<'a> Prefixes<'a> {
         while end < self.roots.len() && self.shared[end] >= len {
             end += 1;
         }
-        self.number(Place { first, end, len })
+        self.number(Prefix { first, end, len })
     }
 
     /// The state after `piece` was appended.
@@ -96,7 +96,7 @@ impl<'a> Prefixes<'a> {
         if state == State::UNOBSERVED {
             return State::UNOBSERVED;
         }
-        let Place { first, end, len } = self.places[state.0 as usize];
+        let Prefix { first, end, len } = self.places[state.0 as usize];
         let roots = &self.roots[first..end];
         let skipped = roots.partition_point(|root| &root[len..] < piece);
         let kept = roots[skipped..].partition_point(|root| root[len..].starts_with(piece));
@@ -104,13 +104,13 @@ impl<'a> Prefixes<'a> {
             return State::UNOBSERVED;
         }
         let first = first + skipped;
-        self.number(Place { first, end: first + kept, len: len + piece.len() })
+        self.number(Prefix { first, end: first + kept, len: len + piece.len() })
     }
 
     /// A key that sorts states lexicographically, so that the extensions of a state directly follow
     /// it. `state` must not be [`State::UNOBSERVED`].
     pub(crate) fn rank(&self, state: State) -> (usize, usize) {
-        let Place { first, len, .. } = self.places[state.0 as usize];
+        let Prefix { first, len, .. } = self.places[state.0 as usize];
         (first, len)
     }
 
@@ -120,11 +120,11 @@ impl<'a> Prefixes<'a> {
         if state == State::UNOBSERVED {
             return 0..0;
         }
-        let Place { first, end, len } = self.places[state.0 as usize];
+        let Prefix { first, end, len } = self.places[state.0 as usize];
         row.partition_point(|&rank| rank < (first, len))..row.partition_point(|rank| rank.0 < end)
     }
 
-    fn number(&mut self, place: Place) -> State {
+    fn number(&mut self, place: Prefix) -> State {
         let next = State(
             u32::try_from(self.places.len()).expect("fewer than 2^32 states fit into memory"),
         );

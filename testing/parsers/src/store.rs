@@ -84,21 +84,24 @@ pub(crate) fn op_of(line: &str) -> Op {
 /// Whether a store executes slow commands, which are those that do not finish within their fast
 /// attempt of about 5 ms.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Turns {
-    Given,
+pub(crate) enum SlowCommands {
+    Executed,
     /// The store rejects slow commands as a busy leader does, so no input takes long to run.
     Refused,
 }
 
 /// A store with a single replica. It has no listeners, so blocking commands never block.
-pub(crate) struct LoneStore {
+pub(crate) struct SingleReplicaStore {
     pub(crate) replica: Mutex<Replica>,
-    turns: Turns,
+    slow_commands: SlowCommands,
 }
 
-impl LoneStore {
-    pub(crate) fn new(level: Level, turns: Turns) -> Arc<Self> {
-        Arc::new(Self { replica: Mutex::new(Replica::new(KvMachine::default(), level)), turns })
+impl SingleReplicaStore {
+    pub(crate) fn new(level: Level, slow_commands: SlowCommands) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Mutex::new(Replica::new(KvMachine::default(), level)),
+            slow_commands,
+        })
     }
 
     /// Executes a data command. The reply must be valid RESP, but may be an error.
@@ -109,7 +112,7 @@ impl LoneStore {
     }
 }
 
-impl Store for LoneStore {
+impl Store for SingleReplicaStore {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
         let mut replica = self.replica.lock();
         let is_read = ops.iter().all(Op::is_read);
@@ -119,7 +122,7 @@ impl Store for LoneStore {
     }
 
     fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
-        if batch.takes_turn && self.turns == Turns::Refused {
+        if batch.takes_turn && self.slow_commands == SlowCommands::Refused {
             return done(Err(ExecuteError::Busy));
         }
         if self.replica.lock().machine.level() >= Batch::LEVEL {

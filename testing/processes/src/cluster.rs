@@ -29,13 +29,13 @@ pub struct Cluster {
     /// What a node is called in messages and in the names of its files.
     noun: &'static str,
     up: BTreeMap<usize, Process>,
-    places: BTreeMap<usize, Place>,
+    setups: BTreeMap<usize, NodeSetup>,
     /// This is dropped last, when the nodes are dead and their logs have been printed.
     temp_dir: Option<TempDir>,
 }
 
 /// The addresses and the log file of a node, which stay the same across restarts.
-struct Place {
+struct NodeSetup {
     addrs: Addrs,
     log: Log,
 }
@@ -49,7 +49,7 @@ impl Cluster {
             dir,
             noun: "node",
             up: BTreeMap::new(),
-            places: BTreeMap::new(),
+            setups: BTreeMap::new(),
             temp_dir: None,
         }
     }
@@ -72,7 +72,7 @@ impl Cluster {
     /// Assigns the addresses that node `id` uses from its next start on.
     pub fn place(&mut self, id: usize, addrs: Addrs) {
         let log = Log::new(self.dir_of(id).with_extension("log"));
-        self.places.insert(id, Place { addrs, log });
+        self.setups.insert(id, NodeSetup { addrs, log });
     }
 
     /// Gives nodes 1 to `count` consecutive client ports from `first_port`. Each peer port is
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// The nodes that have addresses.
     pub fn ids(&self) -> Vec<usize> {
-        self.places.keys().copied().collect()
+        self.setups.keys().copied().collect()
     }
 
     /// The nodes that are up.
@@ -105,7 +105,7 @@ impl Cluster {
 
     /// The addresses of node `id`.
     pub fn addrs(&self, id: usize) -> Addrs {
-        self.places[&id].addrs
+        self.setups[&id].addrs
     }
 
     /// Where node `id` listens for clients.
@@ -120,7 +120,7 @@ impl Cluster {
 
     /// The log of node `id`, including the output from before any restarts.
     pub fn log(&self, id: usize) -> &Log {
-        &self.places[&id].log
+        &self.setups[&id].log
     }
 
     /// The arguments that give node `id` its id, its directory and its addresses.

@@ -105,7 +105,7 @@ fn add_findings(findings: &mut Vec<Finding>, failed: &FailedRun, found_after: Du
 
 fn report(finding: &Finding, reduce_time: Duration, threads: usize) {
     let Finding { symptom, violation, found_after, seeds } = finding;
-    let case = Case { seed: seeds[0], features: Features::of_seed(seeds[0]) };
+    let case = Case { seed: seeds[0], features: Features::from_seed(seeds[0]) };
     match violation.known_bug {
         Some(KnownBug { summary, .. }) => println!("known bug: {summary}"),
         None => println!("FAILURE"),

@@ -85,7 +85,7 @@ impl RunOptions {
 
     /// The features of a run of whole nodes with `seed`.
     pub fn features_of(self, seed: u64) -> Features {
-        self.features.unwrap_or_else(|| Features::of_seed(seed))
+        self.features.unwrap_or_else(|| Features::from_seed(seed))
     }
 }
 
@@ -160,7 +160,7 @@ fn run_nodes(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> {
     let features = options.features_of(seed);
     let Ending { failures, covered, counters, checks, fingerprint } =
         run_in_child(seed, features, options.mutant, options.show);
-    let coverage = Coverage::of_run(&covered);
+    let coverage = Coverage::from_run(&covered);
     if failures.is_empty() {
         return Ok(PassedRun { counters, checks, coverage, fingerprint });
     }

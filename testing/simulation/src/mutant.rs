@@ -63,7 +63,7 @@ impl Mutant {
     pub(crate) fn features(self) -> Option<Features> {
         match self {
             #[cfg(feature = "mistakes")]
-            Self::Node(mistake) => Some(crate::nodes::aims::features_for(mistake)),
+            Self::Node(mistake) => Some(crate::nodes::mutant_features::features_for(mistake)),
             _ => None,
         }
     }

@@ -58,7 +58,7 @@ impl Symptom {
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<bool> {
     let Arguments { seed, features, seconds } = *arguments;
-    let case = Case { seed, features: features.unwrap_or_else(|| Features::of_seed(seed)) };
+    let case = Case { seed, features: features.unwrap_or_else(|| Features::from_seed(seed)) };
     let violations = case.violations();
     let unexpected = violations.iter().find(|violation| violation.known_bug.is_none());
     let Some(violation) = unexpected.or(violations.last()) else {

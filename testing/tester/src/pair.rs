@@ -144,7 +144,7 @@ impl<'a> Pair<'a> {
         Self {
             subject,
             first: new_machine(subject),
-            second: Arc::clone(subject).open(subject.new_home(), treatment.clock),
+            second: Arc::clone(subject).open(subject.new_dir(), treatment.clock),
             treatment,
             last: EntryId::default(),
             comparison_index: 1,

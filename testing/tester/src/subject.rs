@@ -52,11 +52,11 @@ impl PartialEq for Fingerprint {
 }
 
 /// The directory of one copy of the machine, if it is on disk. It is removed with its last user.
-pub(crate) type Home = Option<Arc<TempDir>>;
+pub(crate) type MachineDir = Option<Arc<TempDir>>;
 
 pub(crate) trait Subject: Send + Sync {
-    fn new_home(&self) -> Home;
-    fn open(self: Arc<Self>, home: Home, clock: Clock) -> Box<dyn Machine>;
+    fn new_dir(&self) -> MachineDir;
+    fn open(self: Arc<Self>, machine_dir: MachineDir, clock: Clock) -> Box<dyn Machine>;
     fn draw(&self, random: &mut Rng) -> Command;
     /// The text of the command that is encoded in `bytes`.
     fn decode(&self, bytes: &[u8]) -> Result<String, CodecError>;
@@ -65,7 +65,7 @@ pub(crate) trait Subject: Send + Sync {
 
 /// A copy of the machine that has applied nothing.
 pub(crate) fn new_machine(subject: &Arc<dyn Subject>) -> Box<dyn Machine> {
-    Arc::clone(subject).open(subject.new_home(), Clock::Real)
+    Arc::clone(subject).open(subject.new_dir(), Clock::Real)
 }
 
 /// A copy of the machine that has restored a `snapshot` of the entries up to `last_included`.
@@ -75,7 +75,7 @@ pub(crate) fn restored_machine(
     last_included: EntryId,
     snapshot: Vec<u8>,
 ) -> Box<dyn Machine> {
-    let mut machine = Arc::clone(subject).open(subject.new_home(), clock);
+    let mut machine = Arc::clone(subject).open(subject.new_dir(), clock);
     let meta = SnapshotMeta { last_included, ..SnapshotMeta::default() };
     machine.restore(Source::Snapshot(&Snapshot::new(meta, Arc::new(snapshot))));
     machine
@@ -140,12 +140,12 @@ impl<M: StateMachine> Clone for Functions<M> {
 }
 
 impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Subject for Functions<M> {
-    fn new_home(&self) -> Home {
+    fn new_dir(&self) -> MachineDir {
         self.is_on_disk.then(|| Arc::new(TempDir::new().expect("TMPDIR has room for a directory")))
     }
 
-    fn open(self: Arc<Self>, home: Home, clock: Clock) -> Box<dyn Machine> {
-        let dir = home.as_deref().map_or(Path::new(""), TempDir::path);
+    fn open(self: Arc<Self>, machine_dir: MachineDir, clock: Clock) -> Box<dyn Machine> {
+        let dir = machine_dir.as_deref().map_or(Path::new(""), TempDir::path);
         let mut machine = guard("Opening the machine", || clock.during(|| (self.open)(dir)));
         guard("`set_spill`", || machine.set_spill(Arc::new(AmpleMemory)));
         Box::new(Instance {
@@ -153,7 +153,7 @@ impl<M: StateMachine<Command: Debug, Output: Debug> + Debug> Subject for Functio
             functions: self,
             clock,
             encoded_answer: Vec::new(),
-            _home: home,
+            _machine_dir: machine_dir,
         })
     }
 
@@ -210,7 +210,7 @@ struct Instance<M: StateMachine> {
     /// What the machine sees while it changes or saves its state. The query and the invariant see the real time.
     clock: Clock,
     encoded_answer: Vec<u8>,
-    _home: Home,
+    _machine_dir: MachineDir,
 }
 
 impl<M: StateMachine<Output: Debug> + Debug> Machine for Instance<M> {

@@ -6,7 +6,7 @@ use std::fs;
 use oarlock_shards::node::group_dirs;
 
 use crate::faults::Faults;
-use crate::groups::{await_replacement, await_sound_groups};
+use crate::groups::{await_healthy_groups, await_replacement};
 
 /// A node is removed only if at least this many other nodes remain, so that there is still a spare
 /// node.
@@ -17,7 +17,7 @@ impl Faults<'_> {
     /// majority. Returns `false` if they are not repaired in time. The round has then failed, and
     /// destroys no more data.
     pub(super) fn may_destroy_data(&mut self) -> bool {
-        let Err(failure) = await_sound_groups(self.cluster) else { return true };
+        let Err(failure) = await_healthy_groups(self.cluster) else { return true };
         self.failures.push(failure);
         self.kinds.retain(|kind| !kind.destroys_data());
         false

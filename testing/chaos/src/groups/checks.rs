@@ -37,22 +37,22 @@ fn state_at(operator: Operator<'_>) -> Result<(Report, Overview), String> {
 
 /// Waits until every node reports that each group has at least three voters, all of them healthy.
 /// The cluster can then tolerate the loss of any one node's data.
-pub(crate) fn await_sound_groups(cluster: &Cluster) -> Result<(), String> {
-    let are_sound = |id| {
+pub(crate) fn await_healthy_groups(cluster: &Cluster) -> Result<(), String> {
+    let are_healthy = |id| {
         let health = operator_at(cluster, id).health();
         let groups = health["groups"].as_array().ok_or(format!("node {id} does not answer"))?;
         groups.iter().try_for_each(|group| {
-            let is_sound = sound_voters(group).is_some_and(|it| it.len() >= REPLICAS_MIN);
-            require(is_sound, || format!("node {id} sees {group}"))
+            let is_healthy = healthy_voters(group).is_some_and(|it| it.len() >= REPLICAS_MIN);
+            require(is_healthy, || format!("node {id} sees {group}"))
         })
     };
-    eventually(|| cluster.ids().try_for_each(are_sound))
+    eventually(|| cluster.ids().try_for_each(are_healthy))
         .map_err(|why| format!("UNHEALTHY: a group was not repaired: {why}"))
 }
 
 /// Returns the nodes that vote in `group`, an item in the output of `oarlock health`. Returns
 /// `None` if one of them is unhealthy.
-fn sound_voters(group: &Value) -> Option<BTreeSet<u64>> {
+fn healthy_voters(group: &Value) -> Option<BTreeSet<u64>> {
     let members = group["members"].as_array()?;
     let voters = members.iter().filter(|member| member["role"] != "Learner");
     voters.map(|voter| voter["node"].as_u64().filter(|_| voter["state"] == "sound")).collect()
@@ -69,7 +69,7 @@ pub(crate) fn await_replacement(cluster: &Cluster, gone: usize) -> Result<(), St
         let groups = health["groups"].as_array().ok_or("`oarlock health` gets no answer")?;
         let mut further = groups.iter().filter(|group| has_spare && group["id"] != FIRST.0);
         further.try_for_each(|group| {
-            let is_whole = sound_voters(group).is_some_and(|it| !it.contains(&(gone as u64)));
+            let is_whole = healthy_voters(group).is_some_and(|it| !it.contains(&(gone as u64)));
             require(is_whole, || {
                 format!("STUCK: the replicas of node {gone} were not rebuilt: {group} {overview:?}")
             })
@@ -122,7 +122,7 @@ fn check_voters(
     for (id, wanted) in &overview.nodes_of {
         let group = groups.iter().find(|group| group["id"] == id.0).unwrap_or(&Value::Null);
         let wanted: BTreeSet<u64> = wanted.iter().map(|node| node.0).collect();
-        let is_whole = wanted.len() == count && sound_voters(group).as_ref() == Some(&wanted);
+        let is_whole = wanted.len() == count && healthy_voters(group).as_ref() == Some(&wanted);
         require(is_whole, || {
             format!("{id} needs {count} replicas, wants {wanted:?}, has {group}")
         })?;

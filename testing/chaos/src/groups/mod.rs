@@ -5,7 +5,7 @@ mod checks;
 mod churn;
 mod operator;
 
-pub(crate) use checks::{await_replacement, await_sound_groups, check_healed};
+pub(crate) use checks::{await_healthy_groups, await_replacement, check_healed};
 pub(crate) use churn::{churn, place};
 pub(crate) use operator::Operator;
 

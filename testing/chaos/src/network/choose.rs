@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use super::tools::{Refused, find_program, run, search_path};
-use super::{Network, NetworkChoice, trial};
+use super::{Network, NetworkChoice, self_test};
 
 /// The environment variable that tells the restarted program which network namespace its parent
 /// had.
@@ -46,7 +46,7 @@ pub fn choose(wanted: NetworkChoice) -> anyhow::Result<Start> {
         return Ok(Start::Here(Network::Proxies { why: "as requested".to_owned() }));
     }
     let start = if is_inside()? {
-        match trial::run() {
+        match self_test::run() {
             Err(error) if !error.is::<Refused>() => return Err(error),
             tried => tried.map(|()| Start::Here(Network::Namespaces)),
         }

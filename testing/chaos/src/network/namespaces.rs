@@ -213,12 +213,12 @@ impl Links for Namespaces {
 
         let cut = std::mem::take(&mut self.cut);
         let narrow = std::mem::take(&mut self.narrow);
-        let mend = by_sender(cut.into_iter(), usual_neighbour);
-        let mend = mend.map(|(from, input)| (self.command(from, "ip", &BATCH), input));
+        let restore = by_sender(cut.into_iter(), usual_neighbour);
+        let restore = restore.map(|(from, input)| (self.command(from, "ip", &BATCH), input));
         let widen = narrow
             .into_iter()
             .map(|id| (self.command(id, "tc", &BATCH), "qdisc del dev eth0 root\n".to_owned()));
-        run_all(mend.chain(widen).collect())
+        run_all(restore.chain(widen).collect())
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::namespaces::Namespaces;
 use super::proxies::Proxies;
-use super::trial::{Sockets, cut_one_way};
+use super::self_test::{Sockets, cut_one_way};
 use super::{Links, Network, NetworkChoice, Start, choose};
 
 /// Runs the rest of a test on three nodes in namespaces, in a process of its own.
@@ -53,8 +53,8 @@ fn a_connection_over_a_cut_link_comes_about_in_neither_direction() {
     in_namespaces(name, |mut network, _| {
         network.cut(&[(1, 2)]).unwrap();
         for (from, to) in [(1, 2), (2, 1)] {
-            let dialled = connect(&network, from, to).map_err(|error| error.kind());
-            assert_eq!(dialled.err(), Some(std::io::ErrorKind::TimedOut), "{from} -> {to}");
+            let outgoing = connect(&network, from, to).map_err(|error| error.kind());
+            assert_eq!(outgoing.err(), Some(std::io::ErrorKind::TimedOut), "{from} -> {to}");
         }
         connect(&network, 1, 3).unwrap();
         network.heal().unwrap();
@@ -67,9 +67,9 @@ fn connect(network: &Namespaces, from: usize, to: usize) -> std::io::Result<TcpS
     let address = network.peer_addr(to);
     let listener = network.within(to, || TcpListener::bind(address)).unwrap();
     let limit = Duration::from_millis(500);
-    let dialled = network.within(from, || TcpStream::connect_timeout(&address, limit));
+    let outgoing = network.within(from, || TcpStream::connect_timeout(&address, limit));
     drop(listener);
-    dialled
+    outgoing
 }
 
 #[test]
@@ -112,14 +112,14 @@ fn a_network_leaves_nothing_behind() {
 fn a_proxy_holds_up_one_direction_only() {
     let mut network = Proxies::start(2).unwrap();
     let listener = TcpListener::bind(network.peer_addr(2)).unwrap();
-    let mut dialled = TcpStream::connect(network.address(1, 2)).unwrap();
+    let mut outgoing = TcpStream::connect(network.address(1, 2)).unwrap();
     let (mut accepted, _) = listener.accept().unwrap();
     let mut byte = [0];
 
     network.cut(&[(1, 2)]).unwrap();
-    dialled.write_all(b"?").unwrap();
+    outgoing.write_all(b"?").unwrap();
     accepted.write_all(b"!").unwrap();
-    dialled.read_exact(&mut byte).unwrap();
+    outgoing.read_exact(&mut byte).unwrap();
     assert_eq!(&byte, b"!");
     thread::sleep(Duration::from_millis(50));
     accepted.set_nonblocking(true).unwrap();

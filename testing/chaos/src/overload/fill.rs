@@ -26,7 +26,7 @@ pub(super) fn run(nodes: &mut Nodes, data_bytes: usize, value_bytes: usize) -> a
         pipelines_of(nth).try_for_each(|keys| {
             let mut pipeline = redis::pipe();
             keys.for_each(|key| _ = pipeline.set(key, value(key)));
-            client.insist(&pipeline)
+            client.send_with_retries(&pipeline)
         })
     })?;
     println!("{keys} values written in {:.1?}, at most {peak_mib} MiB: {tally}", began.elapsed());
@@ -37,7 +37,7 @@ pub(super) fn run(nodes: &mut Nodes, data_bytes: usize, value_bytes: usize) -> a
         pipelines_of(nth).try_for_each(|keys| {
             let mut pipeline = redis::pipe();
             keys.clone().for_each(|key| _ = pipeline.get(key));
-            let found: Vec<Vec<u8>> = client.insist(&pipeline)?;
+            let found: Vec<Vec<u8>> = client.send_with_retries(&pipeline)?;
             ensure!(found.into_iter().eq(keys.clone().map(value)), "keys {keys:?} have changed");
             Ok(())
         })

@@ -62,7 +62,7 @@ impl Nodes {
                 self.cluster.serve(id).peers(ids.len(), |other| self.cluster.addrs(other).peer);
             self.cluster.start(id, serve.command(self.limited.command()))?;
         }
-        let written = self.client(0).insist::<()>(redis::pipe().set("ready", 1));
+        let written = self.client(0).send_with_retries::<()>(redis::pipe().set("ready", 1));
         self.check_running()?;
         written.map(|()| began.elapsed())
     }
@@ -179,7 +179,10 @@ impl Client {
     }
 
     /// Sends `pipeline` until it succeeds.
-    pub(super) fn insist<T: FromRedisValue>(&mut self, pipeline: &Pipeline) -> anyhow::Result<T> {
+    pub(super) fn send_with_retries<T: FromRedisValue>(
+        &mut self,
+        pipeline: &Pipeline,
+    ) -> anyhow::Result<T> {
         let began = Instant::now();
         loop {
             match self.send(pipeline) {

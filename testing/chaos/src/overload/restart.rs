@@ -25,7 +25,7 @@ pub(super) fn run(nodes: &mut Nodes, keys: usize, kills: usize) -> anyhow::Resul
                         let key = format!("session:{key}");
                         pipeline.set_ex(key, "0123456789abcdef", TIME_TO_LIVE_SECONDS).ignore();
                     }
-                    client.insist(&pipeline)
+                    client.send_with_retries(&pipeline)
                 },
             )
         })?;
@@ -43,7 +43,7 @@ pub(super) fn run(nodes: &mut Nodes, keys: usize, kills: usize) -> anyhow::Resul
     }
     println!("{ENDLESS_SCRIPTS} endless scripts: serving again after {:.1?}", nodes.restart()?);
 
-    let (found,): (usize,) = nodes.client(0).insist(redis::pipe().cmd("DBSIZE"))?;
+    let (found,): (usize,) = nodes.client(0).send_with_retries(redis::pipe().cmd("DBSIZE"))?;
     ensure!(found == keys + 1, "found {found} keys, but expected {keys} and the probe key");
     Ok(())
 }

@@ -163,13 +163,15 @@ fn element(number: usize) -> String {
 
 /// Makes a long list, a long set, a long hash and a short set with this tag.
 fn prepare(client: &mut Client, tag: &str) -> anyhow::Result<()> {
-    client.insist::<()>(redis::pipe().sadd(format!("{tag}few"), &["a", "b", "c"]))?;
+    client.send_with_retries::<()>(redis::pipe().sadd(format!("{tag}few"), &["a", "b", "c"]))?;
     for first in (0..ELEMENTS).step_by(ELEMENTS_PER_COMMAND) {
         let elements: Vec<_> = (first..first + ELEMENTS_PER_COMMAND).map(element).collect();
         let fields: Vec<_> = elements.iter().map(|field| (field, 1)).collect();
-        client.insist::<()>(redis::pipe().rpush(format!("{tag}list"), &elements))?;
-        client.insist::<()>(redis::pipe().sadd(format!("{tag}set"), &elements))?;
-        client.insist::<()>(redis::pipe().cmd("HSET").arg(format!("{tag}hash")).arg(fields))?;
+        client.send_with_retries::<()>(redis::pipe().rpush(format!("{tag}list"), &elements))?;
+        client.send_with_retries::<()>(redis::pipe().sadd(format!("{tag}set"), &elements))?;
+        client.send_with_retries::<()>(
+            redis::pipe().cmd("HSET").arg(format!("{tag}hash")).arg(fields),
+        )?;
     }
     Ok(())
 }
@@ -214,14 +216,15 @@ pub(super) fn run(
             println!("{name}: at most {peak_mib} MiB, {tally}");
         }
 
-        nodes.client(0).insist::<()>(redis::pipe().set("kept", "yes"))?;
+        nodes.client(0).send_with_retries::<()>(redis::pipe().set("kept", "yes"))?;
         println!("all nodes killed, and serving again after {:.1?}", nodes.restart()?);
-        let (kept,): (Option<String>,) = nodes.client(0).insist(redis::pipe().get("kept"))?;
+        let (kept,): (Option<String>,) =
+            nodes.client(0).send_with_retries(redis::pipe().get("kept"))?;
         ensure!(kept.is_some(), "the last write before the kill is lost");
 
         if began.elapsed() >= duration {
             return nodes.check_running();
         }
-        nodes.client(0).insist::<()>(redis::pipe().cmd("FLUSHALL"))?;
+        nodes.client(0).send_with_retries::<()>(redis::pipe().cmd("FLUSHALL"))?;
     }
 }

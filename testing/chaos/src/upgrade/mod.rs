@@ -117,7 +117,7 @@ impl Steps<'_> {
     /// it must receive a snapshot when it restarts.
     fn restart_with_snapshot(&mut self, id: usize, build: Build) -> anyhow::Result<()> {
         self.load.during_failover(|| self.nodes.stop(id))?;
-        self.nodes.outrun_stopped_node()?;
+        self.nodes.compact_past_stopped_node()?;
 
         let before = self.nodes.snapshots_installed(id);
         self.load.during_failover(|| self.nodes.start(id, build))?;

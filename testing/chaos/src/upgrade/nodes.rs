@@ -119,7 +119,7 @@ impl Nodes {
     }
 
     /// Writes enough data that each group compacts the entries that a stopped node needs.
-    pub(super) fn outrun_stopped_node(&mut self) -> anyhow::Result<()> {
+    pub(super) fn compact_past_stopped_node(&mut self) -> anyhow::Result<()> {
         let node = self.cluster.running().into_iter().next().context("no node runs")?;
         let mut redis = connect(self.cluster.client_addr(node))?;
         for key in PROBE_KEYS {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt::{Arguments, Write};
 
 use super::escape::Escaped;
-use super::layout::{Layout, Place};
+use super::layout::{BoxPosition, Layout};
 use crate::history::{Effect, Entry, History};
 
 const ROW_HEIGHT: usize = 34;
@@ -97,7 +97,7 @@ fn axis(layout: &Layout, height: usize) -> String {
 fn operation(
     history: &History,
     entry: &Entry,
-    place: &Place,
+    place: &BoxPosition,
     class: &str,
     rank: Option<usize>,
 ) -> String {
@@ -161,7 +161,7 @@ fn hover(entry: &Entry, kind: &str, value: &str, rank: Option<usize>) -> String 
 
 /// A line through the linearization points, each as early as the order allows.
 fn order(section: &Section<'_>, layout: &Layout) -> String {
-    let places: HashMap<usize, &Place> =
+    let places: HashMap<usize, &BoxPosition> =
         section.drawn.iter().copied().zip(&layout.places).collect();
     let mut path = String::new();
     let mut points = String::new();

@@ -14,7 +14,7 @@ const STEP_MIN: usize = 10;
 const STEP_MAX: usize = 130;
 
 /// The position of one operation's box.
-pub(crate) struct Place {
+pub(crate) struct BoxPosition {
     pub(crate) left: usize,
     pub(crate) right: usize,
     pub(crate) row: usize,
@@ -22,7 +22,7 @@ pub(crate) struct Place {
 
 pub(crate) struct Layout {
     /// One for each operation that is drawn, in the same order.
-    pub(crate) places: Vec<Place>,
+    pub(crate) places: Vec<BoxPosition>,
     /// For each client: its number, its first row, and its number of rows. A client whose
     /// operations overlap has several rows.
     pub(crate) lanes: Vec<(usize, usize, usize)>,
@@ -79,7 +79,7 @@ impl Layout {
             rows += busy_until.len();
         }
         let left = |rank: usize| rank * step + step / 2;
-        let place = |((from, to), row)| Place { left: left(from), right: left(to), row };
+        let place = |((from, to), row)| BoxPosition { left: left(from), right: left(to), row };
         Self {
             places: ranks.into_iter().zip(row_of).map(place).collect(),
             lanes,

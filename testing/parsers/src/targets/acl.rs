@@ -9,13 +9,13 @@ use oarlock_keyspace::users::User;
 use oarlock_kvserver::resp::Store as _;
 use oarlock_kvserver::{Level, Op};
 
-use crate::store::{LoneStore, Turns, op_of};
+use crate::store::{SingleReplicaStore, SlowCommands, op_of};
 
 /// Commands whose permissions are checked in different ways.
 const COMMANDS: [&str; 4] = ["SET a:1 v GET", "XINFO STREAM a", "PUBLISH a:1 m", "SORT a BY b*"];
 
 pub(super) fn run(input: &[u8]) -> bool {
-    let store = LoneStore::new(Level::HIGHEST, Turns::Given);
+    let store = SingleReplicaStore::new(Level::HIGHEST, SlowCommands::Executed);
     let mut are_all_valid = true;
     for line in input.split(|byte| *byte == b'\n') {
         // A selector may also come as one argument.
@@ -40,13 +40,13 @@ pub(super) fn run(input: &[u8]) -> bool {
 }
 
 /// Returns whether the store has accepted the rules.
-fn set_user<'a>(store: &LoneStore, rules: impl IntoIterator<Item = &'a [u8]>) -> bool {
+fn set_user<'a>(store: &SingleReplicaStore, rules: impl IntoIterator<Item = &'a [u8]>) -> bool {
     let mut words: Vec<&[u8]> = vec![b"ACL", b"SETUSER", b"u"];
     words.extend(rules);
     store.ask(&words).is_ok()
 }
 
-fn user_of(store: &LoneStore) -> Option<Arc<User>> {
+fn user_of(store: &SingleReplicaStore) -> Option<Arc<User>> {
     store.settings().users().get(b"u").cloned()
 }
 

@@ -6,11 +6,11 @@
 use oarlock_kvserver::Level;
 use oarlock_kvserver::resp::{Flow, FrontEnd, RespOptions};
 
-use crate::store::{LoneStore, Turns};
+use crate::store::{SingleReplicaStore, SlowCommands};
 use crate::test_data::{data_dialogues, release_dialogues};
 
 pub(super) fn run(input: &[u8]) -> bool {
-    let store = LoneStore::new(Level::HIGHEST, Turns::Refused);
+    let store = SingleReplicaStore::new(Level::HIGHEST, SlowCommands::Refused);
     let front = FrontEnd::new(store.clone(), RespOptions::default());
     let mut connection = front.connect().expect("there is room for one client");
     connection.feed(input);

@@ -9,7 +9,7 @@ use oarlock_keyspace::rdb_file::RdbReader;
 use oarlock_kvserver::Level;
 use oarlock_kvserver::command::{Error, Value};
 
-use crate::store::{LoneStore, Turns};
+use crate::store::{SingleReplicaStore, SlowCommands};
 use crate::test_data::text_of;
 
 static CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
@@ -75,10 +75,10 @@ pub(super) fn run(input: &[u8]) -> bool {
     payload.extend(CRC.checksum(&payload).to_le_bytes());
 
     // Feature level 1 uses a different decoder.
-    let level_one = LoneStore::new(Level::ONE, Turns::Given);
+    let level_one = SingleReplicaStore::new(Level::ONE, SlowCommands::Executed);
     let as_string = restore(&level_one, b"a", &payload).and_then(|_| level_one.ask(&["GET", "a"]));
 
-    let store = LoneStore::new(Level::HIGHEST, Turns::Given);
+    let store = SingleReplicaStore::new(Level::HIGHEST, SlowCommands::Executed);
     if restore(&store, b"a", &payload).is_err() {
         return false;
     }
@@ -99,7 +99,7 @@ pub(super) fn run(input: &[u8]) -> bool {
 }
 
 /// Copies the key `a` with `DUMP` and `RESTORE`, and compares the copy with the original.
-fn check_copy(store: &LoneStore, exercise: &Exercise) {
+fn check_copy(store: &SingleReplicaStore, exercise: &Exercise) {
     let Ok(Value::Bytes(dumped)) = store.ask(&["DUMP", "a"]) else { panic!("it has no DUMP") };
     if dumped.len() > VALUE_BYTES_MAX {
         return;
@@ -112,11 +112,15 @@ fn check_copy(store: &LoneStore, exercise: &Exercise) {
     }
 }
 
-pub(super) fn restore(store: &LoneStore, key: &[u8], payload: &[u8]) -> Result<Value, Error> {
+pub(super) fn restore(
+    store: &SingleReplicaStore,
+    key: &[u8],
+    payload: &[u8],
+) -> Result<Value, Error> {
     store.ask(&[b"RESTORE", key, b"0", payload, b"REPLACE"])
 }
 
-fn ask_about(store: &LoneStore, key: &str, line: &str) -> Result<Value, Error> {
+fn ask_about(store: &SingleReplicaStore, key: &str, line: &str) -> Result<Value, Error> {
     let words: Vec<&str> =
         line.split(' ').map(|word| if word == "k" { key } else { word }).collect();
     store.ask(&words)
@@ -133,7 +137,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut payloads: Vec<Vec<u8>> =
         lines.filter_map(|line| line.rsplit(' ').next()).map(from_hex).collect();
 
-    let store = LoneStore::new(Level::HIGHEST, Turns::Given);
+    let store = SingleReplicaStore::new(Level::HIGHEST, SlowCommands::Executed);
     let writes = ["SET k 1.5", "PFADD k a b", "RPUSH k a 1", "XADD k 1 f v"];
     for line in writes {
         ask_about(&store, line, line).expect(line);

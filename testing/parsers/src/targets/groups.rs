@@ -32,18 +32,18 @@ const BROADCAST: u32 = 1;
 const ADOPT_SETTINGS: u32 = 6;
 
 /// A recorded command, with the state of its group just before it was applied.
-struct Scene {
+struct RecordedCommand {
     group: GroupId,
     state: Vec<u8>,
     index: u64,
     command: Bytes,
 }
 
-static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(record_move);
+static RECORDED_COMMANDS: LazyLock<Vec<RecordedCommand>> = LazyLock::new(record_move);
 
 pub(super) fn run(input: &[u8]) -> bool {
     let [step, notes, command @ ..] = input else { return false };
-    let Scene { group, state, index, .. } = choose(&SCENES, *step);
+    let RecordedCommand { group, state, index, .. } = choose(&RECORDED_COMMANDS, *step);
     let mut replica = Replica { machine: open(*group, state.clone()), index: *index };
 
     let batch = choose(&[None, Some(Batch::trial())], *notes).clone();
@@ -70,7 +70,7 @@ fn open(group: GroupId, state: Vec<u8>) -> KvMachine {
 struct Recorder {
     first: Replica,
     second: Replica,
-    scenes: Vec<Scene>,
+    recorded_commands: Vec<RecordedCommand>,
 }
 
 impl Recorder {
@@ -80,7 +80,12 @@ impl Recorder {
         let [Op::Sharded { call, .. }] = &ops[..] else { panic!("{ops:?} are no command") };
 
         let state = replica.machine.to_bytes();
-        self.scenes.push(Scene { group, state, index: replica.index, command: call.clone() });
+        self.recorded_commands.push(RecordedCommand {
+            group,
+            state,
+            index: replica.index,
+            command: call.clone(),
+        });
         ShardRequest::output_of(&replica.write(ops).expect("the group can read the command"))
     }
 
@@ -93,11 +98,11 @@ impl Recorder {
 }
 
 /// Writes some keys, adds a second group, and moves the keys there.
-fn record_move() -> Vec<Scene> {
+fn record_move() -> Vec<RecordedCommand> {
     let (view, first) = GroupView::with_store(FIRST, SHARDS);
     let (_, second) = GroupView::with_store(SECOND, SHARDS);
     let [first, second] = [first, second].map(|machine| Replica::new(machine, Level::HIGHEST));
-    let mut recorder = Recorder { first, second, scenes: Vec::new() };
+    let mut recorder = Recorder { first, second, recorded_commands: Vec::new() };
 
     for (number, line) in (1..).zip(WRITES) {
         let write = rules::Request::Write(Numbering::new(1).next(number), vec![op_of(line)]);
@@ -120,11 +125,12 @@ fn record_move() -> Vec<Scene> {
     recorder.step(FIRST, &slot_move, Step::Delete { page_bytes: u32::MAX });
     recorder.send(FIRST, ShardRequest::of_report(slot_move.num, None));
     recorder.send(FIRST, ShardRequest::of_change(slot_move.num, GroupChange::Replicas(Some(3))));
-    recorder.scenes
+    recorder.recorded_commands
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let recorded = (0..).zip(&*SCENES).map(|(step, scene)| joined(&[step, 0], &[&scene.command]));
+    let recorded =
+        (0..).zip(&*RECORDED_COMMANDS).map(|(step, scene)| joined(&[step, 0], &[&scene.command]));
 
     let mut replica = Replica::new(KvMachine::default(), Level::HIGHEST);
     replica.write(vec![op_of("ACL SETUSER u on ~a +get")]).expect("the request is short");

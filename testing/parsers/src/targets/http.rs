@@ -11,7 +11,7 @@ use oarlock_kvserver::resp::{FrontEnd, RespOptions};
 use oarlock_server::answer_http_while_starting;
 
 use crate::input::{Socket, joined};
-use crate::store::{LoneStore, Turns};
+use crate::store::{SingleReplicaStore, SlowCommands};
 
 const PASSWORD: &str = "opens";
 
@@ -21,7 +21,7 @@ const LOGINS: [&str; 2] = ["ZGVmYXVsdDpvcGVuc", "Om9wZW5z"];
 
 static FRONT: LazyLock<Arc<FrontEnd>> = LazyLock::new(|| {
     let options = RespOptions { password: Some(PASSWORD.to_owned()), ..RespOptions::default() };
-    FrontEnd::new(LoneStore::new(Level::HIGHEST, Turns::Refused), options)
+    FrontEnd::new(SingleReplicaStore::new(Level::HIGHEST, SlowCommands::Refused), options)
 });
 
 pub(super) fn run(input: &[u8]) -> bool {

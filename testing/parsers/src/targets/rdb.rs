@@ -13,13 +13,13 @@ use oarlock_keyspace::rdb_file::{
 use oarlock_kvserver::{Level, SLOTS};
 
 use super::dump::restore;
-use crate::store::{LoneStore, Turns};
+use crate::store::{SingleReplicaStore, SlowCommands};
 use crate::test_data::bytes_of;
 
 type Reader<'a> = RdbReader<Cursor<&'a [u8]>>;
 
 pub(super) fn run(input: &[u8]) -> bool {
-    let store = LoneStore::new(Level::HIGHEST, Turns::Given);
+    let store = SingleReplicaStore::new(Level::HIGHEST, SlowCommands::Executed);
     let result = read_keys(input, |reader, record| import(&store, reader, record));
     check_export(&store);
     result.is_ok()
@@ -41,7 +41,7 @@ fn read_keys(
 
 /// Reads a value element by element, and also restores it in one piece. If `RESTORE` accepts the
 /// value, reading its elements must succeed too.
-fn import(store: &LoneStore, reader: &mut Reader<'_>, record: &KeyRecord) {
+fn import(store: &SingleReplicaStore, reader: &mut Reader<'_>, record: &KeyRecord) {
     let obstacle = reader.obstacle(record);
     let mut head = StreamHead::default();
     let visited = reader.visit(record, |part| {
@@ -61,7 +61,7 @@ fn import(store: &LoneStore, reader: &mut Reader<'_>, record: &KeyRecord) {
     }
 }
 
-fn check_export(store: &LoneStore) {
+fn check_export(store: &SingleReplicaStore) {
     let replica = store.replica.lock();
     let mut writer = RdbWriter::begin(Vec::new(), false).expect("memory takes all bytes");
     let mut exported = Exported::default();

@@ -20,7 +20,7 @@ use crate::engine::random::{Draw, micros, millis, secs};
 /// The client of a scene's writes.
 const SCENE_CLIENT: ClientId = ClientId { born: 0, nonce: 3 };
 /// Longer than any scene.
-const FOR_EVER: Duration = secs(24 * 3600);
+const FOREVER: Duration = secs(24 * 3600);
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 /// The cluster, network and load of a [`Scene`].
@@ -105,12 +105,12 @@ impl Scene {
         };
         let mut cluster = Cluster::new(seed, simulation, None, false);
         let now = cluster.engine.now;
-        cluster.engine.calm_until = now + FOR_EVER;
+        cluster.engine.calm_until = now + FOREVER;
         for id in cluster.nodes.ids() {
             cluster.start_node(id);
         }
 
-        let next_write = if config.write_interval.is_some() { now } else { now + FOR_EVER };
+        let next_write = if config.write_interval.is_some() { now } else { now + FOREVER };
         Self { cluster, write_interval: config.write_interval, next_write, write_count: 0 }
     }
 
@@ -278,7 +278,7 @@ impl Scene {
 
         let now = self.now();
         let change = Change::default().adding(id, format!("S{id}"));
-        self.cluster.peer_mut(leader).change_members(1, change, now + FOR_EVER, now);
+        self.cluster.peer_mut(leader).change_members(1, change, now + FOREVER, now);
         self.cluster.after_step(leader);
         id
     }

@@ -104,7 +104,7 @@ impl Client {
     }
 
     /// A client that needs the [`REVOCABLE_RULES`]. At a node, it acts as the restricted user half of the time.
-    pub(super) fn with_revocable_rights(world: &'static World, node: Host) -> Self {
+    pub(super) fn with_revocable_permissions(world: &'static World, node: Host) -> Self {
         let is_restricted =
             if is_gateway(node) { is_restricted_gateway(node) } else { world.permille(500) };
         let role = if is_restricted { Role::Restricted } else { Role::Ordinary };
@@ -332,20 +332,20 @@ impl Clients {
         Self(world.plan.nodes.iter().map(|&node| Client::new(world, node)).collect())
     }
 
-    /// See [`Client::with_revocable_rights`].
-    pub(super) fn with_revocable_rights(world: &'static World) -> Self {
+    /// See [`Client::with_revocable_permissions`].
+    pub(super) fn with_revocable_permissions(world: &'static World) -> Self {
         Self(
             world
                 .plan
                 .fronts
                 .iter()
-                .map(|&node| Client::with_revocable_rights(world, node))
+                .map(|&node| Client::with_revocable_permissions(world, node))
                 .collect(),
         )
     }
 
     /// Repeats an idempotent command until it succeeds or the faults end. Returns whether it has succeeded.
-    pub(super) fn insist(&mut self, words: &[&str]) -> bool {
+    pub(super) fn retry_until_done(&mut self, words: &[&str]) -> bool {
         let world = self.0[0].world;
         while world.has_faults() {
             if self.any().ask_words(words).is_done() {

@@ -52,7 +52,7 @@ fn cells() -> impl Iterator<Item = Cell> {
 pub struct Coverage(BTreeMap<Cell, u64>);
 
 impl Coverage {
-    pub(crate) fn of_run(covered: &[Cell]) -> Self {
+    pub(crate) fn from_run(covered: &[Cell]) -> Self {
         Self(covered.iter().map(|&cell| (cell, 1)).collect())
     }
 
@@ -134,6 +134,6 @@ mod tests {
 
         let covered = activity.covered_cells();
         assert_eq!(covered, [(Feature::Jobs, Feature::Caches), (Feature::Users, Feature::Kill)]);
-        assert_eq!(Coverage::of_run(&covered).empty_cells().len(), Coverage::cell_count() - 2);
+        assert_eq!(Coverage::from_run(&covered).empty_cells().len(), Coverage::cell_count() - 2);
     }
 }

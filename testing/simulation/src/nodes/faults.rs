@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use oarlock_kernel::{Disk, Host, cut, cut_one_way, elapsed, mend};
+use oarlock_kernel::{Disk, Host, cut, cut_one_way, elapsed, heal};
 use oarlock_server::health::assessment::Health;
 use oarlock_shards::GroupId;
 use oarlock_shards::node::GroupChange;
@@ -61,7 +61,7 @@ impl Faults {
     }
 
     /// Injects faults one after another until `end`. Several threads may call this concurrently.
-    pub(super) fn strike_until(&self, end: Duration) {
+    pub(super) fn inject_until(&self, end: Duration) {
         let kinds = self.world.plan.features.among(Feature::FAULTS);
         loop {
             self.world.pause(if self.world.permille(500) { LONG_CALM } else { CALM });
@@ -108,7 +108,7 @@ impl Faults {
         let gateways: Vec<Host> =
             plan.fronts.iter().copied().filter(|&it| is_gateway(it)).collect();
         let host = match &gateways[..] {
-            [_, ..] if can_strike_gateway(kind) && self.world.permille(250) => {
+            [_, ..] if applies_to_gateway(kind) && self.world.permille(250) => {
                 self.world.pick(&gateways)
             }
             _ => draw(550),
@@ -137,7 +137,7 @@ impl Faults {
             Feature::SlowSnapshot => Fault::SlowSnapshot(host),
             Feature::Stop => Fault::Stop(host),
             Feature::Vanishing => Fault::Vanishing(host),
-            Feature::WrongClock => Fault::WrongClock(plan.has_wrong_clock),
+            Feature::WrongClock => Fault::WrongClock(plan.wrong_clock_node),
             _ => unreachable!("{kind:?} is not a fault"),
         };
         Some((fault, vec![host]))
@@ -187,7 +187,7 @@ impl Faults {
             Fault::CutLinkOneWay(from, to) => {
                 cut_one_way(from, to);
                 last();
-                mend(from, to);
+                heal(from, to);
             }
             Fault::CutLinkUnderMove(node, other) => {
                 return self.move_past_cut_link(node, other).is_some();
@@ -386,7 +386,7 @@ impl Faults {
 
 /// Whether this kind of fault applies to a gateway, which has no disk and no vote, and does not use
 /// its wall clock.
-fn can_strike_gateway(kind: Feature) -> bool {
+fn applies_to_gateway(kind: Feature) -> bool {
     use Feature::{CutLink, CutLinkOneWay, Isolation, Kill, Overload, Pause, Stop, Vanishing};
     [CutLink, CutLinkOneWay, Isolation, Kill, Overload, Pause, Stop, Vanishing].contains(&kind)
 }
@@ -408,7 +408,7 @@ fn while_cut(node: Host, others: &[Host], meanwhile: impl FnOnce()) {
     }
     meanwhile();
     for &other in others {
-        mend(node, other);
+        heal(node, other);
     }
 }
 

@@ -167,7 +167,7 @@ pub struct Features(u128);
 
 impl Features {
     /// The features that `seed` draws.
-    pub fn of_seed(seed: u64) -> Self {
+    pub fn from_seed(seed: u64) -> Self {
         let random = &mut SplitMix64::new(!seed);
         let workloads = draw_subset(Feature::WORKLOADS, random.pick(&WORKLOAD_COUNTS), random);
         let faults = draw_subset(Feature::FAULTS, random.pick(&FAULT_COUNTS), random);
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_thousand_seeds_draw_every_pair_of_features() {
-        let drawn: Vec<Features> = (1..=1000).map(Features::of_seed).collect();
+        let drawn: Vec<Features> = (1..=1000).map(Features::from_seed).collect();
         for &one in Feature::ALL {
             for &other in Feature::ALL {
                 assert!(

@@ -27,7 +27,7 @@ const SNAPSHOT_LOG_BYTES: u64 = 64 << 10;
 const BACKUP_PERIOD: Duration = secs(15);
 
 /// Where all nodes keep their scheduled backups and the archive of their logs.
-pub(super) fn backup_place(world: &World) -> PathBuf {
+pub(super) fn backup_location(world: &World) -> PathBuf {
     if world.plan.has(Feature::Bucket) { bucket::address() } else { world.dir.join("scheduled") }
 }
 
@@ -145,7 +145,7 @@ impl Machines {
         config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
         config.verify_every = Some(secs(10));
         if self.world.plan.has(Feature::Restores) {
-            let mut backups = BackupConfig::new(backup_place(self.world));
+            let mut backups = BackupConfig::new(backup_location(self.world));
             backups.bucket = bucket::options(self.world);
             backups.every = BACKUP_PERIOD;
             config.backups = Some(backups);

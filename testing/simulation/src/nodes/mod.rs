@@ -11,7 +11,7 @@
 //!
 //! Each module depends only on those listed below it:
 //! - `process`: runs a seed in a process of its own.
-//! - `known_bugs`, `aims`: the features with which open bugs and mutants are found.
+//! - `known_bugs`, `mutant_features`: the features with which open bugs and mutants are found.
 //! - `phases`: the phases of a run, and its final checks.
 //! - `workloads`: the clients, and the invariants that each checks.
 //! - `faults`: causes the faults, and ends them.
@@ -25,8 +25,6 @@
 //! - `excuse`: the exceptions that the guarantees make.
 //! - `plan`, `features`: what the seed chooses before the start.
 
-#[cfg(feature = "mistakes")]
-pub(crate) mod aims;
 mod availability;
 mod bucket;
 mod client;
@@ -37,6 +35,8 @@ pub(crate) mod features;
 pub(crate) mod known_bugs;
 mod long_script;
 mod machines;
+#[cfg(feature = "mistakes")]
+pub(crate) mod mutant_features;
 mod operator;
 mod phases;
 mod plan;

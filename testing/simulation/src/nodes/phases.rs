@@ -11,7 +11,7 @@ use oarlock_shards::node::{GroupChange, Report};
 use super::client::{Client, PERMANENT_RULES, RESTRICTED_USER, REVOCABLE_RULES};
 use super::faults::{Faults, set_clock_wrong};
 use super::features::Feature;
-use super::machines::{Machines, backup_place};
+use super::machines::{Machines, backup_location};
 use super::operator::Operator;
 use super::plan::{GUEST, Plan, host_of};
 use super::world::{HEALING_MAX, Phase, World, name_of, note};
@@ -42,7 +42,7 @@ pub(super) fn run(world: &'static World) {
 
     world.enter(Phase::Healing);
     limit_bandwidth(&world.plan, None);
-    wait_until_well(world);
+    wait_until_healthy(world);
 
     world.enter(Phase::Healed);
     for client in clients {
@@ -75,21 +75,21 @@ fn form_cluster(world: &'static World, machines: &'static Machines) {
     if plan.has(Feature::Bucket) {
         bucket::start(world);
     } else {
-        std::fs::create_dir(backup_place(world)).expect("the run's folder is new");
+        std::fs::create_dir(backup_location(world)).expect("the run's folder is new");
     }
     if plan.has(Feature::WrongClockAtStart) {
-        set_clock_wrong(world, plan.has_wrong_clock);
+        set_clock_wrong(world, plan.wrong_clock_node);
     }
     for &node in &plan.nodes {
         machines.start(node);
         world.pause(Duration::ZERO..millis(300));
     }
-    wait_until_well(world);
+    wait_until_healthy(world);
 
     // Limiting the number of replicas implicitly adds a group.
     let operator = Operator::at(world.any_node());
     let change = |change: GroupChange| {
-        let before = wait_until_well(world);
+        let before = wait_until_healthy(world);
         operator.begin(&before, change).expect("a cluster without faults takes a change");
     };
     if plan.has(Feature::LimitedReplicas) {
@@ -98,7 +98,7 @@ fn form_cluster(world: &'static World, machines: &'static Machines) {
     if plan.groups > 1 {
         change(GroupChange::Add(plan.groups - 1));
     }
-    wait_until_well(world);
+    wait_until_healthy(world);
 }
 
 /// Sets up what the workloads rely on: the settings, the restricted user, and the gateways.
@@ -144,14 +144,14 @@ fn cause_faults(world: &'static World, machines: &'static Machines) {
     let end = elapsed() + FAULTS_TIME;
     thread::scope(|scope| {
         if world.plan.has(Feature::OverlappingFaults) {
-            scope.spawn(|| faults.strike_until(end));
+            scope.spawn(|| faults.inject_until(end));
         }
-        faults.strike_until(end);
+        faults.inject_until(end);
     });
 }
 
 /// Waits until every node is ready and reports no health findings, and no change is in progress.
-fn wait_until_well(world: &World) -> Report {
+fn wait_until_healthy(world: &World) -> Report {
     let operators: Vec<_> =
         world.plan.nodes.iter().map(|&node| (node, Operator::at(node))).collect();
     world.eventually(Invariant::ClusterHeals, HEALING_MAX, || {
@@ -178,7 +178,7 @@ fn wait_until_well(world: &World) -> Report {
 
 fn compare_replicas(world: &World) {
     let operator = Operator::at(world.any_node());
-    for group in wait_until_well(world).groups {
+    for group in wait_until_healthy(world).groups {
         let compare = || operator.compare(group.group);
         let comparison = world.eventually(Invariant::ClusterHeals, HEALING_MAX, compare);
         let mut replicas = comparison.replicas.iter();

@@ -58,7 +58,7 @@ pub(super) struct Plan {
     /// How many groups there are at the start.
     pub(super) groups: u16,
     /// The one node whose wall clock is ever wrong.
-    pub(super) has_wrong_clock: Host,
+    pub(super) wrong_clock_node: Host,
     /// The size of the values and messages in the workloads that use large ones.
     pub(super) large_bytes: usize,
     /// The bandwidth of the slow links, if there are any.
@@ -91,7 +91,7 @@ impl Plan {
             gateways,
             fronts,
             groups: groups.into(),
-            has_wrong_clock: random.pick(&nodes),
+            wrong_clock_node: random.pick(&nodes),
             large_bytes: random.pick(&[100_000, 1_000_000, 1_000_000, 1_000_000, 3_000_000]),
             slow_bytes_per_second: random.pick(&[500_000, 1_250_000, 5_000_000]),
             nodes,

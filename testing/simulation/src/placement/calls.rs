@@ -43,7 +43,7 @@ impl World {
 
     /// Sends `request` from `node` to the controller, and waits for no answer.
     pub(super) fn tell_controller(&mut self, node: PeerId, request: ShardRequest) {
-        let ticket = self.new_ticket(Caller::Informant, node);
+        let ticket = self.new_ticket(Caller::FireAndForget, node);
         self.send_call(ticket, FIRST, Some(request));
     }
 
@@ -78,7 +78,7 @@ impl World {
             && let Some(replica) = self.route(node, group)
         {
             self.engine.count(Counter::LateCopies);
-            let ticket = self.new_ticket(Caller::Informant, node);
+            let ticket = self.new_ticket(Caller::FireAndForget, node);
             let call = Event::Call { ticket, group, replica, request: Some(request) };
             self.send_between(node, replica.node(), &call);
         }

@@ -63,7 +63,7 @@ pub(super) struct RunConfig {
     pub(super) zones: u64,
     pub(super) replace_after: Duration,
     /// The longest time between two ticks of a node's supervisor and surveyor.
-    pub(super) look_interval_max: Duration,
+    pub(super) tick_interval_max: Duration,
     /// With 1, a page holds a single record.
     pub(super) page_bytes: u32,
     pub(super) snapshot_log_bytes: u64,
@@ -130,7 +130,7 @@ impl RunConfig {
             size: random.pick(&[3, 3, 4, 4, 5, 6]),
             zones: random.pick(&[0, 0, 2, 3]),
             replace_after: secs(random.pick(&[3, 3, 12])),
-            look_interval_max: millis(random.pick(&[250, 500])),
+            tick_interval_max: millis(random.pick(&[250, 500])),
             page_bytes: random.pick(&[1, 300, 24 << 10]),
             snapshot_log_bytes: size_factor * random.pick(&[2_000, 8_000, 50_000]),
             sessions_max: random.pick(&[1, 2, CLIENTS, CLIENTS]),

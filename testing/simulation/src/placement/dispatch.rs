@@ -40,10 +40,10 @@ impl Simulation for World {
             Event::Retry(ticket) => match ticket.caller {
                 Caller::Client(client) => self.on_client_retry(client, ticket),
                 Caller::Migration(position) => self.on_migration_retry(position, ticket),
-                Caller::Newcomer(_) | Caller::Informant => {}
+                Caller::StartingProcess(_) | Caller::FireAndForget => {}
             },
 
-            Event::Look(node, process) => self.on_look((node, process)),
+            Event::SupervisorTick(node, process) => self.on_supervisor_tick((node, process)),
             Event::ReportQuestion { from, to } => self.on_report_question(from, to),
             Event::ReportAnswer { from, to, report } => self.on_report_answer(from, to, report),
 
@@ -65,7 +65,7 @@ impl Simulation for World {
 impl World {
     fn on_call_ended(&mut self, ticket: Ticket, outcome: Outcome) {
         match (ticket.caller, outcome) {
-            (Caller::Newcomer(process), Outcome::ReadIndex(index)) => {
+            (Caller::StartingProcess(process), Outcome::ReadIndex(index)) => {
                 if let Some(process) = self.process((ticket.node, process)) {
                     process.barrier.get_or_insert(index);
                 }
@@ -77,7 +77,7 @@ impl World {
                 self.on_migration_answer(position, ticket, output);
             }
             (Caller::Client(_) | Caller::Migration(_), _) => self.retry_soon(ticket),
-            (Caller::Newcomer(_) | Caller::Informant, _) => {}
+            (Caller::StartingProcess(_) | Caller::FireAndForget, _) => {}
         }
     }
 }

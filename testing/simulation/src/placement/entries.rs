@@ -135,7 +135,7 @@ impl World {
                 } else {
                     Counter::Releases
                 });
-                self.stir_up_move(group);
+                self.disturb_migration(group);
             }
             (Step::Install(_), _) if has_changed_owner => {
                 self.repeat_last_writes(&slot_move.slots, group);

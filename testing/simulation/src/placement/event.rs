@@ -35,9 +35,9 @@ pub(super) enum Caller {
     /// The migration with this position in the node's migrator.
     Migration(usize),
     /// A newly started process that must catch up with the first group.
-    Newcomer(ProcessId),
+    StartingProcess(ProcessId),
     /// A node that sends a command without waiting for the reply.
-    Informant,
+    FireAndForget,
 }
 
 /// Identifies one attempt of a call to a group.
@@ -90,7 +90,7 @@ pub(crate) enum Event {
     Retry(Ticket),
 
     /// A periodic tick of the supervisor and the surveyor of a process.
-    Look(PeerId, ProcessId),
+    SupervisorTick(PeerId, ProcessId),
     ReportQuestion {
         from: (PeerId, ProcessId),
         to: PeerId,

@@ -61,7 +61,7 @@ impl World {
                 self.run_replica(replica);
             }
         }
-        self.engine.schedule_within(millis(1)..millis(50), Event::Look(id, process));
+        self.engine.schedule_within(millis(1)..millis(50), Event::SupervisorTick(id, process));
     }
 
     fn crash(&mut self, id: PeerId, is_power_cut: bool) {
@@ -107,7 +107,7 @@ impl World {
         if self.records.replaced.contains(&id) {
             let mut losses = self.records.losses.clone();
             losses.nodes.insert(id);
-            self.suffer(losses);
+            self.record_losses(losses);
         }
     }
 
@@ -125,7 +125,7 @@ impl World {
 
     /// Called when a step of a change has involved `nodes`. Sometimes schedules a fault for one of
     /// them, at most `within` from now.
-    pub(super) fn strike_soon(&mut self, nodes: &[PeerId], within: Duration) {
+    pub(super) fn maybe_schedule_fault(&mut self, nodes: &[PeerId], within: Duration) {
         if self.engine.random.permille(self.config.faults.after_step_permille)
             && let Some(victim) = self.pick(nodes)
         {
@@ -135,9 +135,9 @@ impl World {
 
     /// Called when `group` has released slots. Sometimes injects a fault, cancels the change or
     /// restarts the migrator, because random timing would rarely hit this moment.
-    pub(super) fn stir_up_move(&mut self, group: GroupId) {
+    pub(super) fn disturb_migration(&mut self, group: GroupId) {
         let leaders = [self.leaders(group), self.leaders(FIRST)].concat();
-        self.strike_soon(&leaders, HAND_OVER_TAKES);
+        self.maybe_schedule_fault(&leaders, HAND_OVER_TAKES);
         if self.engine.random.permille(self.config.cancel_permille / 2) {
             self.engine
                 .schedule_within(Duration::ZERO..HAND_OVER_TAKES, Event::AdministratorCancels);
@@ -262,7 +262,7 @@ impl World {
         self.engine.record("LOST", &[victim.0], format_args!("S{victim} loses {groups:?}"));
         self.crash(victim, false);
         self.node(victim).folders.retain(|group, _| !groups.contains(group));
-        self.suffer(losses);
+        self.record_losses(losses);
         true
     }
 
@@ -274,20 +274,20 @@ impl World {
             self.crash(victim, true);
             self.node(victim).fate = Fate::Gone;
             self.engine.count(Counter::NodesVanished);
-            self.suffer(losses);
+            self.record_losses(losses);
         }
     }
 
     fn allows(&self, losses: &Losses) -> bool {
-        self.config.faults.may_lose_majority || !self.takes_majority(losses)
+        self.config.faults.may_lose_majority || !self.loses_majority(losses)
     }
 
-    fn takes_majority(&self, losses: &Losses) -> bool {
+    fn loses_majority(&self, losses: &Losses) -> bool {
         self.records.open_groups().any(|(group, _)| self.records.lacks_majority(group, losses))
     }
 
-    fn suffer(&mut self, losses: Losses) {
-        self.records.is_beyond_repair |= self.takes_majority(&losses);
+    fn record_losses(&mut self, losses: Losses) {
+        self.records.has_lost_majority |= self.loses_majority(&losses);
         self.records.losses = Losses { last_at: Some(self.engine.now), ..losses };
     }
 

@@ -88,7 +88,7 @@ pub(super) struct Process {
 /// Whether a node is intact, or why it is not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    Sound,
+    Healthy,
     /// It has lost its directory, and needs the administrator.
     Wiped,
     /// It has learned of its removal, and would refuse to start again.
@@ -137,7 +137,7 @@ impl Node {
 }
 
 /// A copy of everything that one node knows about the replicas, as input for the planner.
-pub(super) struct Outlook {
+pub(super) struct ClusterView {
     pub(super) controller: Arc<ClusterController>,
     pub(super) nodes: Configuration,
     pub(super) observed: ObservedPlacement,
@@ -145,7 +145,7 @@ pub(super) struct Outlook {
     pub(super) now: Instant,
 }
 
-impl Outlook {
+impl ClusterView {
     pub(super) fn input(&self) -> PlannerInput<'_> {
         let Self { controller, nodes, observed, replace_after, now } = self;
         PlannerInput {

@@ -30,7 +30,7 @@ const FAULTS_LAST: Duration = secs(20);
 /// After this time, no message from before the healing is in flight.
 const OLD_MESSAGES_LAST: Duration = secs(2);
 /// How long a cluster that has lost a majority keeps running after the faults.
-const BEYOND_REPAIR_LASTS: Duration = secs(5);
+const LOST_MAJORITY_LASTS: Duration = secs(5);
 /// Each condition must be met within this time.
 const DEMAND_WITHIN: Duration = secs(90);
 const POLL_INTERVAL: Duration = millis(250);
@@ -66,7 +66,7 @@ impl World {
 
         self.heal();
         self.run_for(OLD_MESSAGES_LAST);
-        self.wait_for(Invariant::ReplicasAreMadeAnew, Self::have_groups_their_replicas);
+        self.wait_for(Invariant::ReplicasAreMadeAnew, Self::are_groups_fully_replicated);
 
         self.administrator.only_repairs = true;
         self.wait_for(Invariant::MigrationsFinish, Self::have_moves_ended);
@@ -80,10 +80,10 @@ impl World {
             world.have_changes_ended().and(world.have_replicas_caught_up())
         });
 
-        if self.records.is_beyond_repair {
+        if self.records.has_lost_majority {
             self.engine.count(Counter::MajoritiesLost);
             self.are_clients_resting = false;
-            return self.run_for(BEYOND_REPAIR_LASTS);
+            return self.run_for(LOST_MAJORITY_LASTS);
         }
         let spread = self.are_replicas_spread();
         self.engine.require(Invariant::PlacementIsEven, spread.is_ok(), || format!("{spread:?}"));
@@ -94,7 +94,7 @@ impl World {
     /// `invariant` if that takes too long.
     fn wait_for(&mut self, invariant: Invariant, is_met: impl Fn(&Self) -> Demand) {
         let deadline = self.engine.now + DEMAND_WITHIN;
-        while !self.records.is_beyond_repair {
+        while !self.records.has_lost_majority {
             let Err(lack) = is_met(self) else { return self.engine.checks.passed(invariant) };
             if self.engine.now >= deadline {
                 let state = self.describe();
@@ -107,34 +107,34 @@ impl World {
     }
 
     /// The healthy nodes that are not being drained.
-    fn sound_hosts(&self) -> Vec<PeerId> {
+    fn healthy_hosts(&self) -> Vec<PeerId> {
         let leaving = &self.records.controller.desired().leaving;
         let mut hosts = self.voters();
-        hosts.retain(|node| self.nodes[node].fate == Fate::Sound && !leaving.contains(node));
+        hosts.retain(|node| self.nodes[node].fate == Fate::Healthy && !leaving.contains(node));
         hosts
     }
 
     /// Whether the replica `id` of `group` runs, and counts in a majority.
-    fn is_sound(&self, group: GroupId, id: PeerId) -> bool {
+    fn is_healthy(&self, group: GroupId, id: PeerId) -> bool {
         let peer = self.nodes[&id.node()].replica(group).map(|replica| &replica.peer);
         peer.is_some_and(|it| {
             it.id() == id && it.configuration().is_voter(id) && it.health_issue().is_none()
         })
     }
 
-    fn have_groups_their_replicas(&self) -> Demand {
-        let due = self.records.controller.desired().replicas_among(self.sound_hosts().len());
+    fn are_groups_fully_replicated(&self) -> Demand {
+        let due = self.records.controller.desired().replicas_among(self.healthy_hosts().len());
         self.records.open_groups().skip(1).try_for_each(|(group, record)| {
-            let sound =
-                record.members.voters().iter().filter(|it| self.is_sound(group, **it)).count();
-            demand(sound >= due, || format!("{group} has {sound} of {due} healthy replicas"))
+            let healthy =
+                record.members.voters().iter().filter(|it| self.is_healthy(group, **it)).count();
+            demand(healthy >= due, || format!("{group} has {healthy} of {due} healthy replicas"))
         })
     }
 
     /// The plan of the first group's leader.
     fn plan(&self) -> Option<Plan> {
         let leader = *self.leaders(FIRST).first()?;
-        Some(self.outlook(leader)?.input().plan())
+        Some(self.cluster_view(leader)?.input().plan())
     }
 
     fn have_moves_ended(&self) -> Demand {
@@ -144,7 +144,7 @@ impl World {
     fn have_changes_ended(&self) -> Demand {
         let controller = &self.records.controller;
         let desired = controller.desired();
-        let hosts = self.sound_hosts();
+        let hosts = self.healthy_hosts();
         self.have_moves_ended()?;
         demand(self.administrator.change.is_none(), || "the nodes are changing".to_owned())?;
         demand(desired.leaving.is_empty(), || "nodes are leaving".to_owned())?;
@@ -156,9 +156,9 @@ impl World {
             let members = self.records.groups.get(&group).map(|record| &record.members);
             let are_members =
                 members.is_some_and(|it| *it.voters() == wanted && it.members() == wanted);
-            let are_sound =
-                wanted.iter().all(|it| hosts.contains(&it.node()) && self.is_sound(group, *it));
-            demand(wanted.len() == due && are_members && are_sound, || {
+            let are_healthy =
+                wanted.iter().all(|it| hosts.contains(&it.node()) && self.is_healthy(group, *it));
+            demand(wanted.len() == due && are_members && are_healthy, || {
                 format!("{group} does not have {due} healthy replicas")
             })?;
         }
@@ -198,7 +198,7 @@ impl World {
 
         for (group, replica_set) in replica_sets {
             let nodes = replica_set.nodes();
-            for new in self.sound_hosts().into_iter().filter(|host| !nodes.contains(host)) {
+            for new in self.healthy_hosts().into_iter().filter(|host| !nodes.contains(host)) {
                 for &old in &nodes {
                     let others = || nodes.iter().filter(|it| **it != old && zone(**it).is_some());
                     let neighbours = |node| others().filter(|it| zone(**it) == zone(node)).count();
@@ -213,7 +213,7 @@ impl World {
     }
 
     fn are_folders_as_wanted(&self) -> Demand {
-        for node in self.sound_hosts() {
+        for node in self.healthy_hosts() {
             let folders = self.nodes[&node].folders.iter().skip(1);
             let held: BTreeMap<_, _> = folders.map(|(group, folder)| (*group, folder.id)).collect();
             let replica_sets = self.records.controller.desired().groups.iter();
@@ -231,10 +231,10 @@ impl World {
 
     /// Waits until every abandoned lease must have expired, and checks that its job has returned.
     fn check_deliveries_end(&mut self) {
-        if self.records.is_beyond_repair || self.oracle.queues.are_deliveries_over() {
+        if self.records.has_lost_majority || self.oracle.queues.are_deliveries_over() {
             return;
         }
-        self.run_for(RETURNED_WITHIN / CLOCK_SPEED + 2 * self.config.look_interval_max);
+        self.run_for(RETURNED_WITHIN / CLOCK_SPEED + 2 * self.config.tick_interval_max);
         let are_over = self.oracle.queues.are_deliveries_over();
         self.engine.require(Invariant::DeliveriesEnd, are_over, || {
             "a forgotten delivery has not returned".to_owned()
@@ -259,7 +259,7 @@ impl World {
             let Some(reference) = &record.reference else { continue };
             self.oracle.check_served_keys(*group, reference, &mut self.engine.checks);
             for id in record.members.voters() {
-                let replica = self.nodes[&id.node()].replica(*group).expect("it is sound");
+                let replica = self.nodes[&id.node()].replica(*group).expect("it is healthy");
                 check_same_state(replica, reference, &mut self.engine.checks);
             }
         }

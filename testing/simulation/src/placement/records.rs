@@ -64,7 +64,7 @@ pub(super) struct Records {
     pub(super) withdrawn: BTreeSet<u64>,
     pub(super) losses: Losses,
     /// Whether a group has lost a majority permanently. The run then checks only safety.
-    pub(super) is_beyond_repair: bool,
+    pub(super) has_lost_majority: bool,
 }
 
 impl Records {

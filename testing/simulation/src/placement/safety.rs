@@ -106,7 +106,7 @@ impl World {
         let is_unnoticed =
             records.losses.last_at.is_some_and(|at| self.engine.now < at + LOSS_UNNOTICED);
         if is_unnoticed && records.controller.is_open(group) {
-            records.is_beyond_repair |= records.lacks_majority(group, &records.losses);
+            records.has_lost_majority |= records.lacks_majority(group, &records.losses);
         }
     }
 
@@ -173,7 +173,7 @@ impl World {
         }
         self.records.groups.retain(|group, _| !latest.has_left(*group));
 
-        self.strike_soon(&touched, millis(800));
+        self.maybe_schedule_fault(&touched, millis(800));
     }
 
     fn on_replica_set(&mut self, group: GroupId, former: &ReplicaSet, replica_set: &ReplicaSet) {
@@ -206,7 +206,7 @@ impl World {
                 },
             );
             self.engine.count(Counter::GroupsOpened);
-            records.is_beyond_repair |= records.lacks_majority(group, &records.losses);
+            records.has_lost_majority |= records.lacks_majority(group, &records.losses);
         } else if replica_set.founding.is_none() {
             let added = replica_set.wanted.difference(&former.wanted).count();
             self.engine.counters.add(Counter::ReplicasAdded, added as u64);

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::config::{CLIENTS, RunConfig};
 use super::event::{Event, Outcome, Run, Ticket};
-use super::node::{Fate, Node, Outlook, Process, Replica};
+use super::node::{ClusterView, Fate, Node, Process, Replica};
 use super::oracle::Oracle;
 use super::records::Records;
 use crate::engine::Engine;
@@ -98,8 +98,10 @@ impl World {
         let zones = self.config.zones;
         let zone = (zones > 0).then(|| format!("zone {}", self.engine.random.below(zones)));
         let folders = BTreeMap::new();
-        self.nodes
-            .insert(id, Node { zone, fate: Fate::Sound, folders, process: None, lags_until: None });
+        self.nodes.insert(
+            id,
+            Node { zone, fate: Fate::Healthy, folders, process: None, lags_until: None },
+        );
         self.engine.queue.push(self.engine.now, Event::Start(id));
         id
     }
@@ -125,10 +127,10 @@ impl World {
     }
 
     /// What `node` knows of the replicas; `None` if it is down.
-    pub(super) fn outlook(&self, node: PeerId) -> Option<Outlook> {
+    pub(super) fn cluster_view(&self, node: PeerId) -> Option<ClusterView> {
         let node = &self.nodes[&node];
         let first = node.first()?;
-        Some(Outlook {
+        Some(ClusterView {
             controller: first.view.controller(),
             nodes: first.peer.configuration().clone(),
             observed: node.process.as_ref()?.observed.clone(),

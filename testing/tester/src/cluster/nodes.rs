@@ -46,12 +46,12 @@ impl<S: Served> World<'_, S> {
         let persister =
             DiskPersister::open_simulated(&node.disk, &disk).expect("the log survives any crash");
 
-        let origin = if node.home.is_some() && node.starts > 0 {
+        let origin = if node.machine_dir.is_some() && node.starts > 0 {
             Origin::OwnFiles
         } else {
             Origin::Commands
         };
-        let machine = Arc::clone(self.subject).open(node.home.clone(), Clock::Real);
+        let machine = Arc::clone(self.subject).open(node.machine_dir.clone(), Clock::Real);
         if let Some(stated) = machine.applied_index().filter(|it| *it > node.applied_max) {
             found(
                 Problem::LostAtRestart,
@@ -104,8 +104,8 @@ impl<S: Served> World<'_, S> {
 
         let node = self.node(id);
         node.applied_max = node.applied_max.max(peer.applied());
-        if let Some(home) = &node.home {
-            own_files::kill(peer, home.path())
+        if let Some(machine_dir) = &node.machine_dir {
+            own_files::kill(peer, machine_dir.path())
                 .expect("the machine's files are at rest, and can be copied");
         }
         self.summary.crashes += 1;

@@ -18,7 +18,7 @@ use crate::engine::queue::EventQueue;
 use crate::engine::random::{Draw, millis};
 use crate::history::History;
 use crate::plan::{NODES, Plan};
-use crate::subject::{Home, Subject};
+use crate::subject::{MachineDir, Subject};
 
 /// What the runs of a [`Tester`](crate::Tester) have covered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(super) struct World<'a, S: Served> {
 
 pub(super) struct Node<S: Served> {
     pub(super) disk: SimFs,
-    pub(super) home: Home,
+    pub(super) machine_dir: MachineDir,
     pub(super) starts: u32,
     /// The last entry that any earlier start has applied.
     pub(super) applied_max: Index,
@@ -137,7 +137,7 @@ impl<'a, S: Served> World<'a, S> {
         let now = Instant::now();
         let node = || Node {
             disk: SimFs::new(),
-            home: subject.new_home(),
+            machine_dir: subject.new_dir(),
             starts: 0,
             applied_max: 0,
             cut_off_until: now,

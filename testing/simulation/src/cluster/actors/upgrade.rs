@@ -25,13 +25,13 @@ use crate::mutant::ServiceMutant;
 const TICK_INTERVAL: Range<Duration> = millis(50)..millis(500);
 /// How long a node is down for an upgrade, and for a downgrade.
 const UPGRADE_TAKES: Range<Duration> = millis(1)..millis(300);
-const GOING_BACK_TAKES: Range<Duration> = millis(800)..millis(1_500);
+const DOWNGRADE_TAKES: Range<Duration> = millis(800)..millis(1_500);
 
 /// The share of the operator's visits to an upgraded node that downgrade it.
-const GO_BACK_PERMILLE: u64 = 400;
+const DOWNGRADE_PERMILLE: u64 = 400;
 /// The share of ticks at which the operator upgrades a voter while a learner still has the old
 /// build.
-const VISIT_BESIDE_LEARNER_PERMILLE: u64 = 700;
+const UPGRADE_VOTER_FIRST_PERMILLE: u64 = 700;
 /// The share of level queries to which an old build replies. It then behaves like a new build that
 /// runs with `--hold-level`.
 const HELD_PERMILLE: u64 = 500;
@@ -86,7 +86,7 @@ impl Cluster {
         let is_old = |id: &&PeerId| self.nodes[**id].build.level == Level::ONE;
         let has_old_learner = members.learners().iter().any(|id| is_old(&id));
         if let Some(&voter) = members.voters().iter().find(is_old).filter(|_| has_old_learner)
-            && self.engine.random.permille(VISIT_BESIDE_LEARNER_PERMILLE)
+            && self.engine.random.permille(UPGRADE_VOTER_FIRST_PERMILLE)
         {
             return self.install_new_build(voter);
         }
@@ -98,10 +98,11 @@ impl Cluster {
         let id = self.random_node();
         if self.nodes[id].build.level == Level::ONE {
             self.install_new_build(id);
-        } else if self.upgrade.raises.is_empty() && self.engine.random.permille(GO_BACK_PERMILLE) {
+        } else if self.upgrade.raises.is_empty() && self.engine.random.permille(DOWNGRADE_PERMILLE)
+        {
             self.crash(id, CrashKind::Kill);
-            self.nodes[id].build.is_going_back = true;
-            self.engine.schedule_within(GOING_BACK_TAKES, Event::Start(id));
+            self.nodes[id].build.is_downgrading = true;
+            self.engine.schedule_within(DOWNGRADE_TAKES, Event::Start(id));
         }
     }
 
@@ -127,9 +128,9 @@ impl Cluster {
     /// Downgrades a node that is about to start, if the operator asked for that and it is safe. It
     /// is safe if no leader has raised the feature level, and the node's last offer is too old for
     /// any round to count it.
-    pub(crate) fn go_back_if_wanted(&mut self, id: PeerId) {
+    pub(crate) fn downgrade_if_wanted(&mut self, id: PeerId) {
         let build = &mut self.nodes[id].build;
-        let is_wanted = std::mem::take(&mut build.is_going_back) && !self.engine.healed;
+        let is_wanted = std::mem::take(&mut build.is_downgrading) && !self.engine.healed;
         let is_forgotten =
             build.offered_at.is_none_or(|at| at + LevelRound::AGE_MAX < self.engine.now);
         if is_wanted && is_forgotten && self.upgrade.raises.is_empty() {

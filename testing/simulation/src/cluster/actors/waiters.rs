@@ -16,7 +16,7 @@ use oarlock_rpc::codec;
 
 use crate::cluster::event::{Event, Ticket};
 use crate::cluster::state::node::Process;
-use crate::cluster::state::waiters::{Bell, CLIENTS, Stage, Wait, WaitingClient};
+use crate::cluster::state::waiters::{CLIENTS, Stage, Wait, WaitingClient, WakeSignal};
 use crate::cluster::world::Cluster;
 use crate::engine::counters::Counter;
 use crate::engine::random::{Draw, millis, secs};
@@ -59,12 +59,12 @@ impl Cluster {
     }
 
     fn begin_wait(&mut self, id: PeerId, client: usize) {
-        let bell = Arc::default();
+        let wake_signal = Arc::default();
         let expects_data = self.client(id, client).expects_data;
         let (waiter, attempt) = if self.mutant == Some(ServiceMutant::JoinsAfterProbe) {
             (None, Attempt::Probe)
         } else {
-            let (waiter, attempt) = self.join(id, expects_data, &bell);
+            let (waiter, attempt) = self.join(id, expects_data, &wake_signal);
             (Some(waiter), attempt)
         };
 
@@ -73,7 +73,7 @@ impl Cluster {
         let deadline = self.engine.now + self.engine.random.duration(Duration::ZERO..timeout_max);
         self.client(id, client).wait = Some(Wait {
             waiter,
-            bell,
+            wake_signal,
             stage: Stage::Asking,
             deadline,
             has_slept: false,
@@ -82,10 +82,15 @@ impl Cluster {
         self.attempt_or_sleep(id, client, Some(attempt));
     }
 
-    fn join(&self, id: PeerId, expects_data: bool, bell: &Arc<Bell>) -> (Waiter, Attempt) {
+    fn join(
+        &self,
+        id: PeerId,
+        expects_data: bool,
+        wake_signal: &Arc<WakeSignal>,
+    ) -> (Waiter, Attempt) {
         let listeners = self.peer(id).machine().listeners();
         let call = self.awaited_queue().waiting_pop();
-        Waiter::join(listeners, &call, expects_data, Arc::clone(bell).into())
+        Waiter::join(listeners, &call, expects_data, Arc::clone(wake_signal).into())
     }
 
     fn end_wait(&mut self, id: PeerId, client: usize, has_taken: bool) {
@@ -183,7 +188,7 @@ impl Cluster {
     fn follow_finding(&mut self, id: PeerId, client: usize, finding: Finding) {
         let mut wait = self.client(id, client).wait.take().expect("the client waits");
         wait.has_sign_of_job |= finding != Finding::Nothing;
-        let waiter = wait.waiter.get_or_insert_with(|| self.join(id, false, &wait.bell).0);
+        let waiter = wait.waiter.get_or_insert_with(|| self.join(id, false, &wait.wake_signal).0);
         let next = waiter.next_attempt(finding);
 
         self.client(id, client).wait = Some(wait);
@@ -216,7 +221,7 @@ impl Cluster {
 
         for (client, WaitingClient { wait, .. }) in waiters.clients.iter_mut().enumerate() {
             if let Some(wait) = wait
-                && wait.bell.take_ring()
+                && wait.wake_signal.take_signal()
                 && wait.stage == Stage::Asleep
             {
                 wait.stage = Stage::Woken;

@@ -29,7 +29,7 @@ const CALM_AFTER_ROLLBACK: Duration = millis(1_500);
 impl Cluster {
     /// Kills `victim` and deletes its data directory, if the cluster can tolerate that.
     pub(super) fn lose_directory(&mut self, victim: PeerId) {
-        if !self.can_bear_loss_of(victim) {
+        if !self.can_tolerate_loss_of(victim) {
             return;
         }
         self.crash(victim, CrashKind::Kill);
@@ -42,7 +42,7 @@ impl Cluster {
     pub(super) fn roll_back_directory(&mut self, victim: PeerId) {
         let node = &self.nodes[victim];
         let Some(backup) = &node.disk.backup else { return };
-        if !self.can_bear_loss_of(victim) {
+        if !self.can_tolerate_loss_of(victim) {
             return;
         }
         let fs = backup.after_kill();
@@ -107,7 +107,7 @@ impl Cluster {
     }
 
     /// Whether the cluster keeps working if `victim` loses its data.
-    fn can_bear_loss_of(&self, victim: PeerId) -> bool {
+    fn can_tolerate_loss_of(&self, victim: PeerId) -> bool {
         let configuration = self.committed_configuration();
         let keeps_data = |id: PeerId| {
             let disk = &self.nodes[id].disk;

@@ -184,7 +184,7 @@ impl Cluster {
         if node.is_running() || node.disk.is_dead || node.is_decommissioned {
             return;
         }
-        self.go_back_if_wanted(id);
+        self.downgrade_if_wanted(id);
         self.try_foreign_directory(id);
         if !self.engine.is_calm() && self.engine.random.permille(CRASH_AT_START_PERMILLE) {
             self.plan_crash(id);

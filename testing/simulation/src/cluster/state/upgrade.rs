@@ -15,14 +15,14 @@ pub(crate) struct Build {
     /// The highest feature level that the build supports.
     pub(crate) level: Level,
     /// Whether the operator wants to downgrade the node at its next start.
-    pub(crate) is_going_back: bool,
+    pub(crate) is_downgrading: bool,
     /// When the node last offered a level above 1 to a leader.
     pub(crate) offered_at: Option<Instant>,
 }
 
 impl Build {
     pub(crate) fn of(level: Level) -> Self {
-        Self { level, is_going_back: false, offered_at: None }
+        Self { level, is_downgrading: false, offered_at: None }
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct WaitingClient {
 pub(crate) struct Wait {
     /// `None` only under a mutant.
     pub(crate) waiter: Option<Waiter>,
-    pub(crate) bell: Arc<Bell>,
+    pub(crate) wake_signal: Arc<WakeSignal>,
     pub(crate) stage: Stage,
     pub(crate) deadline: Instant,
     pub(crate) has_slept: bool,
@@ -55,16 +55,16 @@ pub(crate) enum Stage {
 }
 
 #[derive(Default)]
-pub(crate) struct Bell(AtomicBool);
+pub(crate) struct WakeSignal(AtomicBool);
 
-impl Bell {
+impl WakeSignal {
     /// Returns whether a wake-up was signalled since the last call, and clears the signal.
-    pub(crate) fn take_ring(&self) -> bool {
+    pub(crate) fn take_signal(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
 }
 
-impl Wake for Bell {
+impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }

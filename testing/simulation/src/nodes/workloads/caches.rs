@@ -56,7 +56,7 @@ impl Caches {
     }
 
     fn write(&self) {
-        let mut clients = Clients::with_revocable_rights(self.world);
+        let mut clients = Clients::with_revocable_permissions(self.world);
         while self.world.has_faults() {
             self.increment(clients.any(), &self.any_key());
             self.world.pause(millis(100)..secs(1));
@@ -75,7 +75,7 @@ impl Caches {
         while self.world.is_before(Phase::Healed) {
             let mut tracker = Tracker {
                 caches: self,
-                client: Client::with_revocable_rights(self.world, node),
+                client: Client::with_revocable_permissions(self.world, node),
                 connected_at: elapsed(),
                 is_broadcast: self.world.permille(200),
                 cached: BTreeMap::new(),
@@ -104,14 +104,14 @@ impl Tracker<'_> {
     /// Uses the cache until the connection ends, or until the cluster is healed.
     fn work(&mut self) {
         let world = self.caches.world;
-        let mut writer = Client::with_revocable_rights(world, self.client.node);
+        let mut writer = Client::with_revocable_permissions(world, self.client.node);
         while self.client.is_connected() && world.is_before(Phase::Healed) {
             let key = self.caches.any_key();
             match world.below(40) {
                 // A tracker that only listens gives its node no reason to catch up.
                 0 => self.listen_for(world.duration(secs(1)..secs(9))),
                 1..=4 => self.ping(),
-                5..=14 if world.has_faults() => self.write_beside(&mut writer, &key),
+                5..=14 if world.has_faults() => self.write_on_other_connection(&mut writer, &key),
                 _ => self.read(key),
             }
             self.listen_for(world.duration(millis(10)..millis(200)));
@@ -140,7 +140,7 @@ impl Tracker<'_> {
     }
 
     /// Writes `key` on another connection to the same node.
-    fn write_beside(&mut self, writer: &mut Client, key: &str) {
+    fn write_on_other_connection(&mut self, writer: &mut Client, key: &str) {
         let world = self.caches.world;
         let sent_at = elapsed();
         if !self.cached.contains_key(key) || !self.caches.increment(writer, key) {

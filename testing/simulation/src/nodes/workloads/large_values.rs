@@ -50,7 +50,7 @@ pub(super) fn run_writes(world: &'static World) {
 fn load(world: &'static World, words: Vec<String>) {
     let write = move || {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        Clients::at_nodes(world).insist(&words)
+        Clients::at_nodes(world).retry_until_done(&words)
     };
     Host::default().spawn("loader", write).join().expect("a panic ends the process");
 }

@@ -19,7 +19,7 @@ const CREATE: &str =
 pub(super) fn run(world: &'static World) {
     let tag = world.pick(&TAGS);
     let lists = &[format!("{tag}waiting"), format!("{tag}active")];
-    if !Clients::new(world).insist(&["EVAL", CREATE, "2", &lists[0], &lists[1]]) {
+    if !Clients::new(world).retry_until_done(&["EVAL", CREATE, "2", &lists[0], &lists[1]]) {
         return;
     }
 

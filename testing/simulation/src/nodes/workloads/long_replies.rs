@@ -77,8 +77,9 @@ fn ask(world: &World, client: &mut Client) {
         // Results that are too large for a session's cache are not migrated with their slot, so
         // runs with slot migrations are not checked.
         let faults = world.faults_during(sent_at.saturating_sub(AFTERMATH)..now);
-        let is_sound = faults.into_iter().all(|fault| ends_other_node(fault, client.node));
-        if is_sound && now < sent_at + REQUEST_TIMEOUT && !world.plan.changes_groups() {
+        let is_own_node_healthy =
+            faults.into_iter().all(|fault| ends_other_node(fault, client.node));
+        if is_own_node_healthy && now < sent_at + REQUEST_TIMEOUT && !world.plan.changes_groups() {
             world.require_unless(
                 world.slowdown(sent_at..now),
                 Invariant::LongRepliesOutlastLeaders,

@@ -88,7 +88,7 @@ impl Messages {
     }
 
     fn publish(&self) {
-        let mut clients = Clients::with_revocable_rights(self.world);
+        let mut clients = Clients::with_revocable_permissions(self.world);
         self.world.pause(Duration::ZERO..self.pause.end);
         while self.world.has_faults() {
             let number = self.sent.lock().record_sent(elapsed());
@@ -116,7 +116,7 @@ impl Messages {
 
     fn subscribe_again_and_again(&self, node: Host, is_brief: bool) {
         let subscribe_once = || {
-            let mut client = Client::with_revocable_rights(self.world, node);
+            let mut client = Client::with_revocable_permissions(self.world, node);
             if let Some(subscriber) = self.subscribe(&mut client) {
                 self.follow(&mut client, subscriber, is_brief);
             }

@@ -38,7 +38,7 @@ pub(super) fn run(world: &'static World) {
         let had_access =
             is_lent && writer.as_mut().is_some_and(|writer| writer.ask(&set).is_done());
 
-        let is_without_rights = world.begin_excuse(Excuse::TakenPermission);
+        let lacks_permissions = world.begin_excuse(Excuse::TakenPermission);
         let is_revoked = change(&format!("resetkeys resetchannels {PERMANENT_RULES}"));
         if let Some(writer) = writer.as_mut().filter(|_| had_access && is_revoked) {
             world.count(Counter::RightsTaken);
@@ -51,7 +51,7 @@ pub(super) fn run(world: &'static World) {
         // End the excuse only if both changes were acknowledged. Otherwise the user may still lack
         // its permissions, or lose them later.
         if change(REVOCABLE_RULES) && is_revoked {
-            is_without_rights.end_in(USERS_AGE_MAX);
+            lacks_permissions.end_in(USERS_AGE_MAX);
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::engine::invariant::Invariant;
 use crate::engine::random::secs;
 use crate::nodes::bucket::{self, moment_of};
 use crate::nodes::features::Feature;
-use crate::nodes::machines::backup_place;
+use crate::nodes::machines::backup_location;
 use crate::nodes::plan::GUEST;
 use crate::nodes::world::{World, client_addr, note, peer_addr};
 
@@ -76,7 +76,7 @@ fn restore_moments(world: &World, chain: &Chain) {
 
 /// The steps of `oarlock restore`.
 fn restore(world: &World, until: Until, destination: &Path) -> Result<(), Error> {
-    let sources = Sources::choose(&[backup_place(world)], &bucket::options(world), None, until)?;
+    let sources = Sources::choose(&[backup_location(world)], &bucket::options(world), None, until)?;
     let scratch = Arc::new(Scratch::beside(destination, SCRATCH_MEMORY_BYTES));
     let restored = replay(&sources, until, &scratch, &InTrace)?;
     let node = FirstNode { id: None, peer_addr: peer_addr(GUEST), client_addr: client_addr(GUEST) };

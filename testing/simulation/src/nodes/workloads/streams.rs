@@ -29,7 +29,7 @@ struct Stream {
 pub(super) fn run(world: &'static World) {
     let key = format!("{}stream", world.pick(&TAGS));
     let mut clients = Clients::new(world);
-    if !clients.insist(&["EVAL", CREATE, "1", &key]) {
+    if !clients.retry_until_done(&["EVAL", CREATE, "1", &key]) {
         return;
     }
 

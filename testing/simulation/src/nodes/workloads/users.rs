@@ -67,14 +67,14 @@ pub(super) fn run(world: &'static World) {
             scope.spawn(move || {
                 let mut admins = Clients::new(world);
                 for number in (0..).take_while(|_| world.has_faults()) {
-                    give_and_take(world, &mut admins, &format!("user.{lane}.{number}"));
+                    grant_and_revoke(world, &mut admins, &format!("user.{lane}.{number}"));
                 }
             });
         }
     });
 }
 
-fn give_and_take(world: &'static World, admins: &mut Clients, user: &str) {
+fn grant_and_revoke(world: &'static World, admins: &mut Clients, user: &str) {
     // A creation with an unknown outcome could take effect after the revocation.
     let creation = format!("ACL SETUSER {user} on >{PASSWORD} ~* &* +@all");
     if !admins.any().ask(&creation).is_done() {

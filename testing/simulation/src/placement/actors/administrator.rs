@@ -123,7 +123,7 @@ impl World {
         }
         let hosts = self.hosts();
         let broken: Vec<_> =
-            hosts.iter().copied().filter(|it| self.nodes[it].fate != Fate::Sound).collect();
+            hosts.iter().copied().filter(|it| self.nodes[it].fate != Fate::Healthy).collect();
         let old = self.pick(&broken)?;
         let adds = hosts.len() <= NODES_MIN || self.engine.random.permille(500);
         Some(self.node_change(adds, Some(old)))
@@ -175,8 +175,8 @@ impl World {
     ) -> Option<Result<ChangeState, ChangeError>> {
         let node = &self.nodes[&leader];
         let first = node.replica(FIRST).filter(|_| node.is_current())?.run;
-        let outlook = self.outlook(leader)?;
-        let input = outlook.input();
+        let cluster_view = self.cluster_view(leader)?;
+        let input = cluster_view.input();
 
         let before_drain = match input.before_drain(change) {
             Ok(before_drain) => before_drain,

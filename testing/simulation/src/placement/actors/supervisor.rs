@@ -22,20 +22,21 @@ const LEADERSHIP_TRANSFER_TIMEOUT: Duration = millis(500);
 const DELETE_DEPARTED_PERMILLE: u64 = 200;
 
 impl World {
-    pub(in crate::placement) fn on_look(&mut self, me: (PeerId, ProcessId)) {
+    pub(in crate::placement) fn on_supervisor_tick(&mut self, me: (PeerId, ProcessId)) {
         let (id, process) = me;
         let Some(has_barrier) = self.process(me).map(|it| it.barrier.is_some()) else { return };
-        let interval_max = self.config.look_interval_max;
-        self.engine.schedule_within(interval_max / 5..interval_max, Event::Look(id, process));
+        let interval_max = self.config.tick_interval_max;
+        self.engine
+            .schedule_within(interval_max / 5..interval_max, Event::SupervisorTick(id, process));
 
         if !has_barrier {
-            let ticket = self.new_ticket(Caller::Newcomer(process), id);
+            let ticket = self.new_ticket(Caller::StartingProcess(process), id);
             self.send_call(ticket, FIRST, None);
         } else if self.nodes[&id].is_current() {
-            let outlook = self.outlook(id).expect("the node runs");
-            self.reconcile_replicas(me, outlook.input());
-            self.lead(id, outlook.input());
-            self.begin_migrator(id, &outlook.controller);
+            let cluster_view = self.cluster_view(id).expect("the node runs");
+            self.reconcile_replicas(me, cluster_view.input());
+            self.lead(id, cluster_view.input());
+            self.begin_migrator(id, &cluster_view.controller);
         }
         self.survey(me);
     }

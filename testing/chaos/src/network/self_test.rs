@@ -105,10 +105,11 @@ fn slow_down(network: &mut Namespaces, sockets: &Sockets) -> anyhow::Result<()> 
 fn reset(network: &mut Namespaces) -> anyhow::Result<()> {
     let address = network.peer_addr(2);
     let listener = network.within(2, || TcpListener::bind(address))?;
-    let mut dialled = network.within(1, || TcpStream::connect_timeout(&address, ARRIVES_WITHIN))?;
+    let mut outgoing =
+        network.within(1, || TcpStream::connect_timeout(&address, ARRIVES_WITHIN))?;
     let (mut accepted, _) = listener.accept()?;
     network.reset(1, 2)?;
-    for stream in [&mut dialled, &mut accepted] {
+    for stream in [&mut outgoing, &mut accepted] {
         stream.set_read_timeout(Some(ARRIVES_WITHIN))?;
         let broke = matches!(
             stream.read(&mut [0]).map_err(|error| error.kind()),
