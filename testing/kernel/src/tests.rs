@@ -414,7 +414,7 @@ fn a_paused_host_answers_later_and_a_killed_one_never() {
 }
 
 #[test]
-fn a_host_that_was_killed_silently_is_missed_only_at_the_next_byte() {
+fn a_silently_killed_host_is_detected_only_when_data_is_sent_to_it() {
     own_process!();
     run(1, || {
         let mut stream = connect_to(echo);
@@ -449,7 +449,7 @@ fn a_killed_host_loses_the_locks_of_its_files() {
 }
 
 #[test]
-fn a_disk_has_the_room_and_the_speed_that_it_was_given() {
+fn a_disk_has_its_configured_capacity_and_speed() {
     own_process!();
     let dir = tempfile::tempdir().unwrap();
     let path = |name| dir.path().join(name);

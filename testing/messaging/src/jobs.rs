@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_was_refused_or_is_of_another_queue_is_invented() {
+    fn a_refused_job_or_one_from_another_queue_is_reported_as_invented() {
         let mut jobs = Jobs::<_>::default();
         jobs.record_push("1 of list", Outcome::Refused);
         jobs.record_push("2 of list", Outcome::Unknown);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_is_done_must_not_be_held() {
+    fn a_finished_job_must_not_be_listed_as_in_progress() {
         let mut jobs = Jobs::default();
         jobs.record_push(1, ACKNOWLEDGED);
         jobs.record_received(1);

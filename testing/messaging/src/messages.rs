@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_swap_places_only_while_slots_move() {
+    fn messages_may_be_reordered_only_while_slots_move() {
         for received in [&["bacd"][..], &["abcd", "acbd"]] {
             assert_eq!(verdict(received, 40, true), "ORDER");
             assert_eq!(verdict(received, 40, false), "");

@@ -24,7 +24,7 @@ fn shell(script: &str) -> Command {
 }
 
 #[test]
-fn a_reserved_port_takes_a_listener_but_no_second_reservation() {
+fn a_reserved_port_can_be_listened_on_but_not_reserved_again() {
     let first = consecutive_ports(3);
     for port in first..first + 3 {
         assert_eq!(reserve(port).unwrap_err().kind(), ErrorKind::AddrInUse);
@@ -40,7 +40,7 @@ fn a_port_with_a_listener_is_not_reserved() {
 }
 
 #[test]
-fn a_wait_leaves_the_input_open_and_a_stop_closes_it() {
+fn wait_leaves_standard_input_open_and_stop_closes_it() {
     let dir = tempfile::tempdir().unwrap();
     let start = || Process::start(&mut Command::new("cat"), dir.path().join("log")).unwrap();
 
@@ -51,7 +51,7 @@ fn a_wait_leaves_the_input_open_and_a_stop_closes_it() {
 }
 
 #[test]
-fn a_dropped_process_is_gone() {
+fn dropping_a_process_kills_and_reaps_it() {
     let process = Process::spawn(&mut shell("exec sleep 10")).unwrap();
     let entry = format!("/proc/{}", process.id());
     assert!(Path::new(&entry).exists());
@@ -60,7 +60,7 @@ fn a_dropped_process_is_gone() {
 }
 
 #[test]
-fn a_node_that_exits_is_reported_and_its_log_has_all_its_lives() {
+fn an_exited_node_is_reported_and_its_log_survives_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new(Program::new("true"), dir.path());
     cluster.place(1, Addrs::free());
@@ -79,7 +79,7 @@ fn a_node_that_exits_is_reported_and_its_log_has_all_its_lives() {
 }
 
 #[test]
-fn a_retry_that_is_out_of_time_tells_the_last_error() {
+fn a_retry_that_times_out_returns_the_last_error() {
     let error = Polling::within(Duration::ZERO).retry::<()>(|| Err(anyhow!("down"))).unwrap_err();
     assert_eq!(format!("{error:#}"), "not within 0ns: down");
 }

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_removed_without_time() {
+    fn no_feature_is_removed_after_the_deadline() {
         let all = "caches,jobs".parse().unwrap();
         assert_eq!(minimise(all, 2, |_| true, || false), all);
     }

@@ -143,7 +143,7 @@ fn every_invariant_holds_during_an_upgrade() {
 }
 
 #[test]
-fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
+fn every_change_completes_and_no_data_is_lost_while_nodes_join_and_leave() {
     let counters = run_clean_seeds_until(
         Subject::Placement,
         60,
@@ -178,7 +178,7 @@ fn every_change_ends_and_nothing_is_lost_while_nodes_come_and_go() {
 }
 
 #[test]
-fn every_promise_holds_at_whole_nodes_with_the_features_that_the_seeds_draw() {
+fn every_invariant_of_whole_nodes_holds_with_random_features() {
     let campaign = run_passing_seeds(1..seed_count(10) + 1, RunOptions::new(Subject::Nodes));
     assert_more_than(0, &campaign.counters, &[Counter::Seeds]);
 }
@@ -257,7 +257,7 @@ fn each_known_bug_is_found() {
 }
 
 #[test]
-fn a_seed_is_the_same_run_in_every_process() {
+fn a_seed_produces_the_same_run_in_every_process() {
     let seeds = [1, 2, 3, 4, 5, 60, 700];
     let features = "caches,jobs,large-writes,restores,kill,bucket,gateways";
     let runs = [

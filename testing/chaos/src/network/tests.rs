@@ -48,8 +48,8 @@ fn frames_are_cut_off_in_one_direction_only() {
 
 #[test]
 #[ignore = "needs network namespaces"]
-fn a_connection_over_a_cut_link_comes_about_in_neither_direction() {
-    let name = "a_connection_over_a_cut_link_comes_about_in_neither_direction";
+fn a_one_way_cut_prevents_new_connections_in_both_directions() {
+    let name = "a_one_way_cut_prevents_new_connections_in_both_directions";
     in_namespaces(name, |mut network, _| {
         network.cut(&[(1, 2)]).unwrap();
         for (from, to) in [(1, 2), (2, 1)] {
@@ -74,8 +74,8 @@ fn connect(network: &Namespaces, from: usize, to: usize) -> std::io::Result<TcpS
 
 #[test]
 #[ignore = "needs network namespaces"]
-fn what_is_launched_is_the_process_that_is_signalled() {
-    in_namespaces("what_is_launched_is_the_process_that_is_signalled", |network, _| {
+fn a_launched_program_has_the_pid_of_the_child_process() {
+    in_namespaces("a_launched_program_has_the_pid_of_the_child_process", |network, _| {
         let mut command = network.launch(2, Path::new("cat"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -109,7 +109,7 @@ fn a_network_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_proxy_holds_up_one_direction_only() {
+fn a_proxy_blocks_only_the_direction_that_is_cut() {
     let mut network = Proxies::start(2).unwrap();
     let listener = TcpListener::bind(network.peer_addr(2)).unwrap();
     let mut outgoing = TcpStream::connect(network.address(1, 2)).unwrap();

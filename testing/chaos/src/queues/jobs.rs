@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_popped_job_may_come_twice_and_it_is_counted() {
+    fn only_popped_jobs_may_be_redelivered_and_redeliveries_are_counted() {
         for queue in Queue::ALL {
             let job = Job { queue, text: job_text(0, 1) };
             let mut jobs = Jobs::default();

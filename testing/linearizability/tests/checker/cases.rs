@@ -22,7 +22,7 @@ fn good_histories_are_linearizable() {
 }
 
 #[test]
-fn bad_histories_are_not_and_the_right_operation_is_blamed() {
+fn bad_histories_are_rejected_and_the_right_operation_is_blamed() {
     for case in read(include_str!("histories/bad.txt")) {
         let verdict = check(&case.history, BUDGET);
         let Verdict::Illegal(violations) = &verdict else { panic!("{verdict:?}: {}", case.text) };

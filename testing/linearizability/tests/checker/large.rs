@@ -130,12 +130,12 @@ fn both_ways(what: &str, load: Load) {
 }
 
 #[test]
-fn appends_and_gets_of_twenty_clients() {
+fn a_large_history_of_appends_and_gets_by_twenty_clients_is_decided() {
     both_ways("appends", APPENDS);
 }
 
 #[test]
-fn appends_with_a_single_get_at_the_end() {
+fn a_large_history_of_appends_with_one_final_get_is_decided() {
     let mut operations = history(Load { get_percent: 0, ..APPENDS }, 1);
     // They were recorded in the order in which they were executed.
     let texts = operations.iter().map(|operation| match &operation.action {
@@ -162,20 +162,20 @@ fn appends_with_a_single_get_at_the_end() {
 }
 
 #[test]
-fn with_puts() {
+fn a_large_history_with_puts_is_decided() {
     both_ways("few puts", Load { put_percent: 5, ..APPENDS });
     both_ways("many puts", Load { put_percent: 30, ..APPENDS });
     both_ways("puts, few gets", Load { put_percent: 40, get_percent: 10, ..APPENDS });
 }
 
 #[test]
-fn with_clients_that_are_killed() {
+fn a_large_history_with_killed_clients_is_decided() {
     both_ways("killed, appends", Load { pending_permille: 10, ..APPENDS });
     both_ways("killed, puts", Load { put_percent: 10, pending_permille: 10, ..APPENDS });
 }
 
 #[test]
-fn with_appends_that_look_alike() {
+fn a_large_history_with_similar_appends_is_decided() {
     let load = Load { alike: true, ..APPENDS };
     for seed in 0..3 {
         assert_eq!(decide("alike", history(load, seed)), Verdict::Linearizable);

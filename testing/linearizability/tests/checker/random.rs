@@ -21,7 +21,7 @@ const TEXTS: [&str; 6] = ["", "a", "b", "ab", "ba", "aab"];
 const TOKENS: [&str; OPERATIONS_MAX] = ["1;", "2;", "3;", "4;", "5;", "6;", "7;"];
 
 #[test]
-fn the_checker_agrees_with_trying_everything() {
+fn the_checker_agrees_with_a_brute_force_search() {
     let (mut good, mut bad) = (0u32, 0u32);
     for seed in 0..SEEDS {
         let mut rng = Rng::with_seed(seed);

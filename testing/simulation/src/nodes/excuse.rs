@@ -46,7 +46,7 @@ mod tests {
     use super::Excuse::*;
 
     #[test]
-    fn the_guarantees_make_every_exception() {
+    fn every_excuse_is_quoted_from_the_guarantees_page() {
         let page = include_str!("../../../../docs/guarantees.md");
         let all = [
             SlowNetwork,

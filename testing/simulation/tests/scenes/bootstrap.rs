@@ -236,7 +236,7 @@ fn a_leader_that_is_rolled_back_learns_so_from_its_followers() {
 }
 
 #[test]
-fn the_bootstrap_continues_if_only_a_voter_that_it_does_not_name_has_the_first_entry() {
+fn the_bootstrap_continues_if_only_a_voter_unlisted_in_the_first_entry_has_that_entry() {
     let mut scene = start(1, 3);
     let late = PeerId(3);
     scene.isolate(late);

@@ -11,7 +11,7 @@ use bank::{Mistake, tester};
 use oarlock_tester::{Problem, Reads, Retries};
 
 #[test]
-fn the_right_bank_passes_although_faults_reach_it() {
+fn the_correct_bank_passes_and_is_exercised_by_faults() {
     let runs = std::env::var("OARLOCK_RUNS").map_or(100, |runs| runs.parse().unwrap());
     for (mistake, retries) in
         [(Mistake::None, Retries::Plain), (Mistake::IgnoresRequestIds, Retries::Once)]

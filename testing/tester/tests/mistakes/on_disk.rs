@@ -80,7 +80,7 @@ impl StateMachine for Sum {
 }
 
 #[test]
-fn a_machine_that_states_its_index_applies_each_command_once() {
+fn a_machine_that_reports_its_applied_index_applies_each_command_once() {
     tester(|_| ()).run();
 }
 
@@ -94,7 +94,7 @@ fn a_missing_or_wrong_index_is_found() {
 }
 
 #[test]
-fn once_refuses_a_machine_that_states_an_index() {
+fn once_refuses_a_machine_that_reports_an_applied_index() {
     let failure = tester(|_| ()).retries(Retries::Once).check().unwrap_err();
     assert!(failure.to_string().contains("`Once` cannot wrap"), "{failure}");
 }

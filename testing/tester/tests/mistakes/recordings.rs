@@ -85,7 +85,7 @@ fn refusal<C: Wire + Debug + Send + 'static>(
 }
 
 #[test]
-fn a_recording_holds_until_a_command_or_a_snapshot_means_something_else() {
+fn a_recording_passes_until_the_meaning_of_a_command_or_snapshot_changes() {
     let dir = tempfile::tempdir().unwrap();
     let file = &dir.path().join("recorded/account.json");
     let first_build = || refusal(file, First::Withdraw, first_change, i64::from_le_bytes);

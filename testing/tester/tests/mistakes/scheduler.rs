@@ -206,7 +206,7 @@ fn a_scheduler_that_only_measures_itself_passes() {
 
 #[test]
 #[cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
-fn a_look_at_a_clock_is_found() {
+fn a_state_machine_that_reads_a_clock_is_detected() {
     let now_ms = wall_clock_ms();
     for (mistake, start_ms, words) in [
         (Mistake::ComparesLeaseWithWallClock, now_ms, "ten years ahead"),
