@@ -16,7 +16,7 @@
 //!
 //! **Unix time** is the replicated clock plus an offset. The offset jumps after an outage, and when the wall clocks are
 //! set. The leader chooses it, from the latest time that a majority of the nodes' wall clocks has reached
-//! (`kvserver/src/service/clock/walls.rs`). Replicas only apply the result, so that choice is not part of a feature
+//! (`kvserver/src/service/clock/wall_clocks.rs`). Replicas only apply the result, so that choice is not part of a feature
 //! level.
 //!
 //! **A deadline** is either a time on the replicated clock in milliseconds, or *absolute*: a Unix time that a client

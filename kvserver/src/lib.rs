@@ -84,10 +84,10 @@ pub mod sharding {
     pub use crate::service::request::may_have_long_answer;
     pub use crate::service::request::{Action, RequestOutcome, ServiceRequest, ShardCall};
     pub use crate::service::workload::KV_WORKLOAD;
-    pub use oarlock_front_end::listeners::interest::Interest;
     #[doc(hidden)]
-    pub use oarlock_front_end::listeners::journal::AGE_MAX as FEED_AGE_MAX;
-    pub use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
+    pub use oarlock_front_end::listeners::change_feed::AGE_MAX as FEED_AGE_MAX;
+    pub use oarlock_front_end::listeners::change_feed::{FeedBatch, Selection};
+    pub use oarlock_front_end::listeners::interest::Interest;
     pub use oarlock_front_end::{BatchDone, BatchResult};
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};

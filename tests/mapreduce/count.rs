@@ -63,7 +63,7 @@ fn an_output_file_is_complete_and_replaces_an_existing_one_only_with_force() {
     assert_eq!(mode("result"), mode("a"), "others may read it as any file");
 
     let error = refused(folder.path(), &["count", "a", "a", "--output", "result"]);
-    assert_eq!(error, "oarlock: result is there already; --force replaces it\n");
+    assert_eq!(error, "oarlock: result already exists; use --force to replace it\n");
     assert!(refused(folder.path(), &["count", "a", "-o", "new/"]).contains("no such folder"));
     let bad = ["count", "a", "bad", "--json", ".", "--output", "result", "--force"];
     refused(folder.path(), &bad);

@@ -76,7 +76,7 @@ fn the_output_is_never_read_as_input() {
 
     let (_, said) = printed_and_said(folder.path(), &["count", "in", "-o", "in/result", "--force"]);
     assert_eq!(read(), "apple\t1\n");
-    assert_eq!(said, "oarlock: skipped in/result: this command writes there\n");
+    assert_eq!(said, "oarlock: skipped in/result: this command writes its output there\n");
 
     let appended = File::options().append(true).open(&result).expect("the result");
     mr(folder.path(), &["count", "in"]).stdout(appended).output().expect("the program starts");
@@ -134,7 +134,7 @@ fn a_timeline_replaces_only_a_timeline() {
     for name in ["a.txt", "mine.html"] {
         let before = fs::read(folder.path().join(name)).expect("the file");
         let error = refused(folder.path(), &["count", "--timeline", name, "b.txt"]);
-        assert!(error.contains("is no timeline page"), "{error}");
+        assert!(error.contains("is not a timeline page"), "{error}");
         assert_eq!(fs::read(folder.path().join(name)).expect("the file"), before);
     }
     refused(folder.path(), &["count", "--timeline", "missing/page.html", "b.txt"]);

@@ -38,7 +38,7 @@ fn a_backup_is_a_consistent_prefix_with_every_write_acknowledged_before_it() {
             });
             let before = answered.load(Ordering::SeqCst);
             let said = run_ok(&["backup", &place(id), "--addr", &nodes.client_addr(id)]);
-            assert!(said.contains("read again and whole"), "{said}");
+            assert!(said.contains("read back and verified"), "{said}");
             before
         });
         over.store(true, Ordering::SeqCst);
@@ -181,7 +181,7 @@ fn a_backup_is_not_passed_over_by_a_roll_back_or_by_a_new_bootstrap() {
             serve.flag("--backup-dir", backup_dir.display()).command(oarlock::<&str>([]));
         let empty =
             Process::start(&mut command, nodes.path().join(format!("empty-{nth}.log"))).unwrap();
-        empty.log().wait_for("bootstraps no new cluster beside the backup");
+        empty.log().wait_for("will not bootstrap a new cluster, because it has found the backup");
         if name == "with-id" {
             empty.log().wait_for("serves clients on");
             let refusal = redis_at(addrs.client).set::<_, _, ()>("k", "v").unwrap_err();

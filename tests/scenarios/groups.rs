@@ -167,7 +167,7 @@ fn a_busy_list_migrates_and_returns_with_its_workers_and_leaks_no_chunk() {
     let nodes = &Nodes::start();
     let redis = &mut nodes.redis(nodes.leader());
     push_jobs(redis, 0..JOBS);
-    assert_fails_at(nodes, 1, "get {a}jobs", "holds another type than a string");
+    assert_fails_at(nodes, 1, "get {a}jobs", "does not hold a string");
 
     let mut blocked = nodes.redis(3);
     let done = &AtomicBool::new(false);
@@ -347,7 +347,7 @@ fn new_cluster_merges_the_groups_of_a_backup_or_of_one_node() {
     for new in [backup, survivor] {
         let dir = nodes.dir_of(new).display().to_string();
         let output = run_ok(&["log", "new-cluster", &dir, &nodes.member(new)]);
-        assert!(output.contains("2 groups are one now"), "{output}");
+        assert!(output.contains("2 groups were merged into one"), "{output}");
         assert!(!output.contains("given up"), "{output}");
 
         nodes.start_node(new);

@@ -40,7 +40,7 @@ fn a_node_that_wakes_from_a_pause_executes_only_the_writes_of_clients_that_still
     nodes.signal(paused, Signal::CONT);
 
     assert_eq!(staying.recv_response().unwrap(), redis::Value::Int(1));
-    nodes.log(paused).wait_for("has left while its commands waited");
+    nodes.log(paused).wait_for("disconnected while its commands were waiting");
     assert_eq!(value_of(&nodes, paused, "order"), "shipped");
 }
 

@@ -133,7 +133,7 @@ fn a_node_that_has_moved_is_found_by_all_also_after_they_were_started_again() {
     nodes.start_node(3);
     let stranger = nodes.member(3).replace("3=", "9=");
     let error = run_err(&["member", "move", &stranger, "--addr", &nodes.client_addr(1)]);
-    assert!(error.contains("node 9 is no member"), "{error}");
+    assert!(error.contains("node 9 is not a member"), "{error}");
     for _again in 0..2 {
         let there = nodes.member(3);
         run_ok(&["member", "move", &there, "--addr", &nodes.client_addr(1)]);
@@ -236,13 +236,16 @@ fn wiped_and_removed_members_and_unsafe_membership_changes_are_refused() {
         let error = run_err(&[&["serve", "--id", "3", "--dir", &dir][..], &given].concat());
         (!error.contains("no answer from")).then_some(error)
     });
-    assert!(error.contains("is no voter of a cluster yet") && !empty.exists(), "{error}");
+    assert!(
+        error.contains("is not a voting member of a cluster yet") && !empty.exists(),
+        "{error}"
+    );
     nodes.kill(waiting);
 
     // A removed member exits when it learns of its removal. It exits again if it is restarted, with
     // or without its directory.
     let unknown = run_err(&["member", "remove", "9", "--addr", &addr]);
-    assert!(unknown.contains("node 9 is no member; the members are 1, 2, 3"), "{unknown}");
+    assert!(unknown.contains("node 9 is not a member; the members are 1, 2, 3"), "{unknown}");
     run_ok(&["member", "remove", "3", "--addr", &addr]);
     assert!(nodes.last_words(3).contains("removed from its cluster"));
     nodes.start_node(3);

@@ -314,15 +314,15 @@ fn a_newest_file_that_was_cut_off_is_refused_and_a_torn_write_is_named() {
         &["log", "dump", &backup_dir],
     ] {
         let error = run_err(command);
-        assert!(error.contains("it is cut off"), "{command:?}: {error}");
+        assert!(error.contains("it is truncated"), "{command:?}: {error}");
     }
-    assert!(warnings("cut", &["--until", "end"]).contains("it is cut off"));
+    assert!(warnings("cut", &["--until", "end"]).contains("it is truncated"));
 
     for (name, tail) in [("torn", &b"OAL1"[..]), ("zeros", &[0; 4096])] {
         for (path, bytes) in &files {
             fs::write(path, [bytes, tail].concat()).unwrap();
         }
-        assert!(warnings(name, &[]).contains("ends within a write"), "{name}");
+        assert!(warnings(name, &[]).contains("ends in the middle of a write"), "{name}");
     }
 }
 
@@ -371,7 +371,7 @@ fn a_truncated_log_is_distinguished_from_a_growing_one_regardless_of_the_clock()
     let at_once = String::from_utf8(restore_behind_by(1, &[]).stderr).unwrap();
     assert!(at_once.contains("was stopped first"), "{at_once}");
     let an_hour_later = String::from_utf8(restore_behind_by(-3600, &[]).stderr).unwrap();
-    assert!(an_hour_later.contains("If the cluster has served since"), "{an_hour_later}");
+    assert!(an_hour_later.contains("since then, other machines have them"), "{an_hour_later}");
     let moment = humantime::format_rfc3339(short_end).to_string();
     assert!(restore_behind_by(3600, &["--until", &moment]).status.success());
 }

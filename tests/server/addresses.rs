@@ -157,5 +157,5 @@ fn a_leftover_directory_is_named_to_a_node_that_joins_another_cluster() {
     let mut command = serve.command(program().command());
     let node = Process::start(&mut command, dir.with_extension("log")).unwrap();
     node.log().wait_for(&dir.display().to_string());
-    node.log().wait_for("name another --dir");
+    node.log().wait_for("use another --dir");
 }

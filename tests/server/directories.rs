@@ -143,7 +143,7 @@ fn a_damaged_snapshot_is_inspected_piece_by_piece() {
     assert!(error.contains("1 defects"), "{error}");
     // The log reaches back to its beginning, so a node starts all the same.
     let error = err(&log("verify", &dir, &[]));
-    assert!(error.contains("a node starts in spite of them"), "{error}");
+    assert!(error.contains("a node can start despite them"), "{error}");
 }
 
 #[test]

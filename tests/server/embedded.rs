@@ -296,7 +296,7 @@ fn a_wrong_configuration_is_refused_with_its_field_before_the_disk_is_touched() 
         ("segment_bytes", |it| it.segment_bytes = 1),
         ("hold_level", |it| it.hold_level = Some(Level::new(77))),
         ("password", |it| it.password = Some(String::new())),
-        ("line end", |it| it.password = Some("secret\n".into())),
+        ("newline", |it| it.password = Some("secret\n".into())),
         ("zone", |it| it.placement.zone = Some("a b".into())),
         ("within --dir", |it| it.backups = Some(BackupConfig::new(it.dir.join("backups")))),
     ];

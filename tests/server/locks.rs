@@ -174,7 +174,10 @@ fn a_command_that_may_not_be_signalled_is_named_and_waited_for() {
 
     kill_process(Pid::from_raw(watchdog).unwrap(), Signal::TERM).unwrap();
     let remark = holder.remark();
-    assert!(remark.starts_with(&format!("oarlock: may not signal process {job} (sh)")), "{remark}");
+    assert!(
+        remark.starts_with(&format!("oarlock: not permitted to signal process {job} (sh)")),
+        "{remark}"
+    );
     assert!(lives(job));
 }
 

@@ -30,11 +30,11 @@ use std::{fmt, mem};
 
 use oarlock_front_end::listeners::Listeners;
 use oarlock_front_end::listeners::audience::Audience;
-use oarlock_front_end::listeners::journal::Journal;
+use oarlock_front_end::listeners::change_feed::ChangeFeed;
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_keyspace::tree::compaction::{
-    DiskRoom, Policy, all_parts_kept, parts_kept, parts_kept_beside_merges,
+    DiskRoom, Policy, all_parts_kept, parts_kept, parts_kept_with_background_merges,
 };
 use oarlock_keyspace::{
     Answer, Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported,
@@ -195,12 +195,15 @@ impl KvMachine {
     /// on.
     ///
     /// Every group other than group 1 passes that group's listeners as `of_first_group`, and shares them.
-    pub(crate) fn begin_journal(&mut self, of_first_group: Option<Arc<Listeners>>) -> Arc<Journal> {
+    pub(crate) fn begin_journal(
+        &mut self,
+        of_first_group: Option<Arc<Listeners>>,
+    ) -> Arc<ChangeFeed> {
         if let Some(listeners) = of_first_group {
             self.audience.listeners = listeners;
-            self.audience.is_of_further_group = true;
+            self.audience.is_additional_group = true;
         }
-        Arc::clone(self.audience.journal.insert(Arc::default()))
+        Arc::clone(self.audience.change_feed.insert(Arc::default()))
     }
 
     /// The numbers that other threads can read.
@@ -470,7 +473,7 @@ impl KvMachine {
 
         let policy = match reclaim {
             Reclaim::ByRewrite(_) => parts_kept,
-            Reclaim::ByMerges => parts_kept_beside_merges,
+            Reclaim::ByMerges => parts_kept_with_background_merges,
             Reclaim::Later => all_parts_kept,
         };
         FrozenKv { reclaim, ..self.freeze_by(policy, current, room) }
@@ -642,7 +645,7 @@ impl StateMachine for KvMachine {
         if let Some((tap, group)) = &self.tap {
             tap.take(*group, entries);
         }
-        if let Some(journal) = &self.audience.journal
+        if let Some(journal) = &self.audience.change_feed
             && let Some(entry) = entries.iter().rfind(|it| it.tag != EntryKind::Command.tag())
         {
             journal.pass(entry.id.index);

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use oarlock_keyspace::tree::compaction::wastes_room;
+use oarlock_keyspace::tree::compaction::wastes_space;
 
 /// A snapshot is bloated if it is more than this many times the size of the live state.
 const COPIES_MAX: u64 = 3;
@@ -78,9 +78,9 @@ impl Reclaimer {
             self.merging_from_bytes = Some(snapshot_bytes);
         }
 
-        let are_merges_done = !wastes_room(snapshot_bytes, self.saved_bytes);
+        let are_merges_done = !wastes_space(snapshot_bytes, self.saved_bytes);
         let do_merges_fail =
-            self.merging_from_bytes.is_some_and(|from| wastes_room(snapshot_bytes, from));
+            self.merging_from_bytes.is_some_and(|from| wastes_space(snapshot_bytes, from));
         if are_merges_done || do_merges_fail {
             self.merging_from_bytes = None;
         }

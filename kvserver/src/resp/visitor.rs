@@ -66,7 +66,7 @@ impl Visitor {
                     Err(_) => return Err(unknown()),
                 };
                 call.request.ops.iter_mut().try_for_each(|op| user.authorize(op))?;
-                for change in call.request.ops.iter().filter_map(ShownCommand::of_admin) {
+                for change in call.request.ops.iter().filter_map(ShownCommand::from_admin_op) {
                     self.log_deed(&format!("has sent `{change}`"));
                 }
                 let callers = Callers::of(call.request.ops.len(), caller);

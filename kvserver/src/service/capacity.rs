@@ -152,7 +152,7 @@ impl Section for CapacitySection {
         answers.asked_at = commit_index;
         drop(answers);
 
-        let topic = Topic::call(KV_CAPACITY).of_group(self.group);
+        let topic = Topic::call(KV_CAPACITY).with_group(self.group);
         for (member, end) in self.raft.ends() {
             let answers = Arc::clone(&self.tracker.answers);
             let hear = move |reply: Option<Vec<u8>>| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
+use oarlock_front_end::listeners::change_feed::{FeedBatch, Selection};
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_raft::{EntryId, Index};
 use oarlock_rpc::codec::{self, CodecError, Wire};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::node::{Node, Route};
 
-/// The method that takes a `FeedPoll`, and replies with a [`NewsBatch`].
+/// The method that takes a `FeedPoll`, and replies with a [`FeedBatch`].
 pub const KV_NEWS: Method = Method::urgent("Kv.News");
 
 /// A poll for a replica's change feed events after the index `after`. Without an index, it asks only where the feed
@@ -62,12 +62,12 @@ impl FeedPoll {
 
     /// Polls the replica behind `route`. `done` gets `None` if the call fails, or if that replica may be missing
     /// events.
-    pub(super) fn ask(self, route: &Route, done: impl FnOnce(Option<NewsBatch>) + Send + 'static) {
+    pub(super) fn ask(self, route: &Route, done: impl FnOnce(Option<FeedBatch>) + Send + 'static) {
         match route {
             Route::Here(node) => self.ask_if_healthy(node, None, done),
             Route::Peer(end) => {
                 let decode = |bytes: Vec<u8>| {
-                    let batch = NewsBatch::decode(&bytes);
+                    let batch = FeedBatch::decode(&bytes);
                     batch
                         .map_err(|error| log::warn!(target: "CLNT", "cannot decode a batch of change feed events from another node: {error}"))
                         .ok()
@@ -88,7 +88,7 @@ impl FeedPoll {
         self,
         node: &Node,
         selection: Option<Arc<Selection>>,
-        done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
+        done: impl FnOnce(Option<FeedBatch>) + Send + 'static,
     ) {
         let replicated = &node.replicated;
         let has_all_events =
@@ -101,7 +101,7 @@ impl FeedPoll {
     }
 
     /// Returns the reply at once if `node` has already applied the entry `through`, and is not in quarantine.
-    pub(super) fn read_applied(self, node: &Node) -> Option<NewsBatch> {
+    pub(super) fn read_applied(self, node: &Node) -> Option<FeedBatch> {
         let is_applied = self.through?.index <= node.journal.read(None).through;
         if !is_applied || node.replicated.is_quarantined() {
             return None;
@@ -117,7 +117,7 @@ impl FeedPoll {
         self,
         node: &Node,
         selection: Option<Arc<Selection>>,
-        done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
+        done: impl FnOnce(Option<FeedBatch>) + Send + 'static,
     ) {
         let journal = &node.journal;
         let lacks_changes =

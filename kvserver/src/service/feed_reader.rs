@@ -28,7 +28,7 @@ use std::{cmp, mem};
 
 use oarlock_front_end::ExecuteError;
 use oarlock_front_end::listeners::Listeners;
-use oarlock_front_end::listeners::journal::{AGE_MAX, HOLD, NewsBatch};
+use oarlock_front_end::listeners::change_feed::{AGE_MAX, FeedBatch, HOLD};
 use oarlock_front_end::mistake::NodeMistake;
 use oarlock_keyspace::Change;
 use oarlock_raft::{EntryId, Index, PeerId};
@@ -290,7 +290,7 @@ impl FeedReader {
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         if !mem::replace(&mut state.is_closed, true) && state.is_draining {
-            self.listeners.on_missed_news(
+            self.listeners.on_missed_events(
                 "this node did not receive the final events of a group that was removed",
             );
         }
@@ -342,7 +342,7 @@ impl FeedReader {
         self: &Arc<Self>,
         source: Source,
         poll: FeedPoll,
-        batch: Option<&NewsBatch>,
+        batch: Option<&FeedBatch>,
         mut catch_up: CatchUp,
     ) {
         // Advance the cursor first, so that the next poll does not fetch the same events again.
@@ -455,7 +455,7 @@ impl FeedReader {
         &self,
         asked: (Source, Instant),
         poll: FeedPoll,
-        batch: Option<&NewsBatch>,
+        batch: Option<&FeedBatch>,
     ) -> PollOutcome {
         let (source, _) = asked;
         // The reader may have switched away from the local replica because it is in quarantine, so its events cannot be
@@ -490,7 +490,7 @@ impl FeedReader {
         if short_feed_end > reading.cursor {
             reading.cursor = short_feed_end;
             self.listeners
-                .on_missed_news("this node has fallen behind the change feed of one of the groups, and no replica still has \
+                .on_missed_events("this node has fallen behind the change feed of one of the groups, and no replica still has \
                      the missed events");
         }
     }
@@ -504,7 +504,7 @@ impl FeedReader {
         &self,
         source: Source,
         poll: FeedPoll,
-        batch: &NewsBatch,
+        batch: &FeedBatch,
     ) -> Result<PollOutcome, Index> {
         let mut state = self.state.lock();
         let Some(reading) = state.open_reading() else { return Ok(PollOutcome::All) };
@@ -518,7 +518,7 @@ impl FeedReader {
                 }
             }
             Some(cursor) if batch.after <= cursor => {
-                let news = || batch.news.iter().filter(move |news| news.index > cursor);
+                let news = || batch.events.iter().filter(move |news| news.index > cursor);
                 let has_messages = news().any(|news| !news.messages.is_empty());
                 let users = self.listeners.compare_users_with(batch.settings_changes);
                 let lacks_users = has_messages && users == Some(cmp::Ordering::Less);
@@ -527,7 +527,7 @@ impl FeedReader {
                 // attempts. They are also woken for the first local batch after remote ones, because a replica that has
                 // just become current has not woken them for all its entries.
                 if is_distant || reading.is_distant {
-                    news().for_each(|news| self.listeners.on_distant_writes(news));
+                    news().for_each(|news| self.listeners.on_remote_writes(news));
                 }
 
                 // The replying node filtered by an older ACL than ours, and the user may have regained the permission
@@ -583,7 +583,7 @@ fn ask(
     poll: FeedPoll,
     source: Source,
     route: &Route,
-    done: impl FnOnce(Option<NewsBatch>) + Send + 'static,
+    done: impl FnOnce(Option<FeedBatch>) + Send + 'static,
 ) {
     match (source, route) {
         (Source::Own | Source::Late, Route::Here(node)) => poll.read(node, None, done),

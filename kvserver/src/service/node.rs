@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use oarlock_front_end::NodeStatus;
 use oarlock_front_end::listeners::Listeners;
-use oarlock_front_end::listeners::journal::Journal;
+use oarlock_front_end::listeners::change_feed::ChangeFeed;
 use oarlock_front_end::pauses::Pauses;
 use oarlock_keyspace::Level;
 use oarlock_raft::{PeerId, Raft, Replicated};
@@ -59,7 +59,7 @@ pub(crate) struct Node {
     pub(crate) workload: Arc<WorkloadWatch>,
     pub(crate) reporter: StatusReporter,
     pub(crate) listeners: Arc<Listeners>,
-    pub(crate) journal: Arc<Journal>,
+    pub(crate) journal: Arc<ChangeFeed>,
     pub(crate) is_first_group: bool,
     pub(crate) freshness: SharedFreshness,
     pub(crate) pauses: Arc<Pauses>,

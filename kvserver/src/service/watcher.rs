@@ -160,7 +160,7 @@ impl Watcher<'_> {
             && self.freshness.is_left_behind()
             && !NodeMistake::KeepsBlindSubscribers.is_made()
         {
-            self.node.listeners.send_subscribers_away("this node gets no entries from a leader");
+            self.node.listeners.disconnect_subscribers("this node gets no entries from a leader");
         }
     }
 }

@@ -61,7 +61,7 @@ fn messages_and_wake_ups_replay_as_released() {
 /// Sends the commands that `;` separates as one client's transaction, and shows the last answer.
 fn send(scene: &mut Scene, is_consumer: bool, transaction: &str) -> String {
     let mut flags = ClientFlags::default();
-    flags.hears_of_takes = true;
+    flags.wants_taken_answers = true;
     flags.is_consumer = is_consumer;
 
     let mut ops: Vec<_> = transaction.split("; ").map(command).collect();

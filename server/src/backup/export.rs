@@ -21,7 +21,7 @@ pub fn write_rdb(
     destination: Option<Destination>,
     mut on_key: impl FnMut(u64),
 ) -> io::Result<Exported> {
-    let is_valkey = destination.is_some_and(Destination::has_types_of_valkey);
+    let is_valkey = destination.is_some_and(Destination::has_valkey_types);
     let mut writer = RdbWriter::begin(file, is_valkey)?.for_server(destination);
     let mut exported = Exported::default();
 

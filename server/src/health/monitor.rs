@@ -15,7 +15,7 @@ use oarlock_kvserver::{KvServer, Level, MemberRole};
 use oarlock_raft::PeerId;
 use oarlock_rpc::ReplySlot;
 use oarlock_shards::GroupId;
-use oarlock_shards::node::{Overview, ShardedNode, Tenure};
+use oarlock_shards::node::{Overview, ShardedNode, SlotOwnership};
 use oarlock_storage::inspect;
 use parking_lot::Mutex;
 
@@ -344,7 +344,7 @@ impl Monitor {
 ///
 /// A learner, or a member that has lost its data or diverged, never starts an election, so its status keeps naming a
 /// leader that may be long gone. Its report therefore names a leader only while it actually hears from that leader.
-fn report_of(server: &KvServer, tenure: Tenure) -> MemberReport {
+fn report_of(server: &KvServer, tenure: SlotOwnership) -> MemberReport {
     let raft = server.replicated().raft();
     let mut status = server.status();
     let own = status.members.iter().find(|member| member.id == status.id);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use oarlock_kvserver::NodeStatus;
 use oarlock_raft::{Configuration, Consistency, PeerId, RoundId, Verdict};
-use oarlock_shards::node::{Overview, Tenure};
+use oarlock_shards::node::{Overview, SlotOwnership};
 use oarlock_shards::{GroupId, Slots};
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +90,7 @@ pub(crate) struct MemberReport {
     pub(crate) writing_for: Duration,
     /// `None` if the node's version does not report this.
     #[serde(default)]
-    pub(crate) tenure: Option<Tenure>,
+    pub(crate) tenure: Option<SlotOwnership>,
     #[serde(default)]
     pub(crate) integrity: Integrity,
     /// The name of the long command that the member is executing, and for how long it has done so.
@@ -309,7 +309,7 @@ impl ClusterView {
 
     /// The slots of `group`, according to the replica with the highest applied index. `None` if no replica replies, or
     /// if that replica does not report its slots.
-    fn tenure(&self, group: u64) -> Option<&Tenure> {
+    fn tenure(&self, group: u64) -> Option<&SlotOwnership> {
         let members = self.reports().filter_map(|(_, report)| report.members.get(&group));
         let furthest = members.max_by_key(|it| (it.status.last_applied, it.tenure.is_some()))?;
         furthest.tenure.as_ref()

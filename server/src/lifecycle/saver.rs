@@ -90,10 +90,10 @@ fn write_keys(dir: &Path, file: &File, on_progress: &dyn Fn()) -> io::Result<()>
     drop(first);
 
     let exported = write_rdb(dir, &groups, &scratch, file, None, |_| on_progress())?;
-    if exported.misfits.newest || exported.misfits.redis_7_0 {
+    if exported.incompatible_servers.newest || exported.incompatible_servers.redis_7_0 {
         log::warn!("some servers cannot load a stream in the RDB file; see `oarlock export --for`");
     }
-    if exported.misfits.all_but_redis_7_4 {
+    if exported.incompatible_servers.all_but_redis_7_4 {
         log::warn!(
             "the RDB file has expiring fields, which only Redis 7.4 and later load; for Valkey, use `oarlock export --for`"
         );

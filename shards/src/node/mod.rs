@@ -13,7 +13,7 @@
 //! A node's own replica may lag by any amount without the node knowing. So everything that a node takes from it is
 //! either checked again where the command executes, or is used only while the replica is *in step*. A follower is out
 //! of step if its commit index has not followed its leader's for half a second, or if it is in quarantine
-//! (`kvserver/src/service/step.rs`). A node is also out of step while it reaches another group, but not group 1. Add
+//! (`kvserver/src/service/freshness.rs`). A node is also out of step while it reaches another group, but not group 1. Add
 //! any new use of local state to this list, with the reason why it is safe.
 //!
 //! - **The feature level, to choose a request's metadata.** A request that omits metadata names the level that it

@@ -38,7 +38,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     let mut defects = Vec::new();
     let mut of_newest_cluster = None;
     for sources in
-        Sources::of_all_clusters(&[&*args.dirs, &args.with].concat(), &args.bucket.options())?
+        Sources::for_all_clusters(&[&*args.dirs, &args.with].concat(), &args.bucket.options())?
     {
         let survey = survey(&sources, &scratch, &TerminalObserver::new());
         say(if args.json {

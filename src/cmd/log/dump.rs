@@ -64,7 +64,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<()> {
     };
 
     let find_sources =
-        || Sources::of_all_clusters(std::slice::from_ref(&args.dir), &args.bucket.options());
+        || Sources::for_all_clusters(std::slice::from_ref(&args.dir), &args.bucket.options());
     if let Some(address) = args.bucket.open(&args.dir)? {
         let clusters = find_sources()?;
         if clusters.iter().any(Sources::has_archive) {

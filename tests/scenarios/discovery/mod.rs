@@ -79,7 +79,9 @@ fn a_node_whose_disk_was_missing_is_replaced_in_all_groups_and_its_files_are_kep
     machines.kill(2);
     fs::rename(machines.dir_of(2), &unmounted).unwrap();
     start(&mut machines, 2, &["--hold-level", "1"]);
-    machines.log(2).wait_for("the cluster is at level 4, and this node offers level 1");
+    machines
+        .log(2)
+        .wait_for("the cluster is at feature level 4, but this node offers only level 1");
     machines.kill(2);
     start(&mut machines, 2, &[]);
     assert_eq!(settled(&machines)[2], 4);
@@ -269,7 +271,7 @@ fn a_removed_node_that_only_lists_itself_stays_out() {
     });
 
     machines.ask(0, &["member", "remove", "4"]).unwrap();
-    machines.log(3).wait_for("it was removed, and no member that answers lists its address");
+    machines.log(3).wait_for("it was removed, and no reachable member lists its address");
     settled(&machines);
 }
 

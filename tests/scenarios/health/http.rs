@@ -33,7 +33,7 @@ fn invalid_requests_get_an_error_that_explains_the_problem() {
     let long = format!("GET / HTTP/1.1\r\nCookie: {}\r\n\r\n", "x".repeat(20_000));
     for (request, code, words) in [
         (&*long, 431, "16384 bytes"),
-        ("POST /readyz HTTP/1.1\r\nContent-Length: 2\r\n\r\nhi", 405, "only reads"),
+        ("POST /readyz HTTP/1.1\r\nContent-Length: 2\r\n\r\nhi", 405, "read-only"),
         ("*1\r\n$4\r\nPING\r\n", 400, "client address"),
         ("GET /../password HTTP/1.0\n\n", 404, "/metrics"),
         ("GET /readyz?sync HTTP/1.1\r\n\r\n", 400, "?voter"),

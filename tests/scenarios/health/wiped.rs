@@ -101,7 +101,10 @@ impl Site {
     fn assert_explains(&self, text: &str) {
         let backups = self.path("backups");
         let dir = self.dir_of(1);
-        let cause = format!("bootstraps no new cluster beside the backup {}", backups.display());
+        let cause = format!(
+            "will not bootstrap a new cluster, because it has found the backup {}",
+            backups.display()
+        );
         let restore = format!("restore {} --dir {}", backups.display(), dir.display());
         let cures = [&restore, "`--with DIR`", "with an empty --backup-dir"];
         for words in cures.into_iter().chain([cause.as_str()]) {

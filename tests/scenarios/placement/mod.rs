@@ -165,7 +165,7 @@ fn a_lost_replica_is_recreated_and_a_change_that_cannot_finish_is_refused_or_wit
 
         let added = added.join().unwrap();
         assert!(
-            !added.status.success() && String::from_utf8_lossy(&added.stderr).contains("withdrawn")
+            !added.status.success() && String::from_utf8_lossy(&added.stderr).contains("cancelled")
         );
     });
     check_keys(&mut nodes.redis(2));

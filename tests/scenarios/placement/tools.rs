@@ -112,11 +112,11 @@ fn merge_survivors(nodes: &Nodes, survivor: usize, holders: [usize; 2]) {
     let command = ["log", "new-cluster", &dir(nodes, survivor), &nodes.member(survivor)];
 
     let error = run_err(&[&command[..], &["--with", &second]].concat());
-    assert!(error.contains("no whole copy of group 3, with the slots 8192-16383."), "{error}");
+    assert!(error.contains("no complete copy of group 3, with the slots 8192-16383."), "{error}");
     let error = run_err(&[&command[..], &["--with", &format!("{second}/group-2")]].concat());
     assert!(error.contains("is the folder of one group"), "{error}");
     let said = run_ok(&[&command[..], &["--with", &second, "--with", &third]].concat());
-    assert!(said.contains("3 groups are one now") && !said.contains("given up"), "{said}");
+    assert!(said.contains("3 groups were merged into one") && !said.contains("given up"), "{said}");
 
     let command = ["log", "new-cluster", &third, &nodes.member(survivor), "--allow-missing-groups"];
     let said = run_ok(&command);
@@ -139,7 +139,7 @@ fn check_log_commands(nodes: &Nodes, holder: usize) {
     };
     damage("group-2");
     let error = run_err(&["log", "repair", &node_dir, "--as-node", "9"]);
-    assert!(error.contains("group 2") && error.contains("made anew"), "{error}");
+    assert!(error.contains("group 2") && error.contains("recreated"), "{error}");
 
     damage("");
     let output = run(&["log", "verify", &node_dir]);

@@ -95,7 +95,7 @@ fn renewed_certificates_are_reloaded_without_a_restart_unless_the_key_does_not_m
     let mut early = connect(&node.addr, first.files(None)).unwrap();
 
     fs::copy(&renewed.key, link.join("node.key")).unwrap();
-    node.wait_for_log("the earlier files for TLS stay in use");
+    node.wait_for_log("the previous TLS files stay in use");
     connect(&node.addr, first.files(None)).unwrap();
     let wait_for_health = |authority: &Authority, words: &str| {
         let command =
@@ -104,10 +104,10 @@ fn renewed_certificates_are_reloaded_without_a_restart_unless_the_key_does_not_m
             String::from_utf8_lossy(&node.tool(&command).stdout).contains(words).then_some(())
         });
     };
-    wait_for_health(&first, "could not start with the new ones");
+    wait_for_health(&first, "would fail to restart with the new ones");
 
     swap("second");
-    node.wait_for_log("took the renewed files");
+    node.wait_for_log("loaded the renewed TLS files");
     wait_for_health(&second, "All is well");
     connect(&node.addr, second.files(None)).unwrap();
     assert!(connect(&node.addr, first.files(None)).is_err());

@@ -69,7 +69,7 @@ fn the_users_file_is_applied_once_before_any_client_is_served_and_changes_are_lo
         ("user a on >tiger +@all\nuser a off", "line 2 repeats"),
         ("user a on >tiger +gte", "line 1: Unknown command"),
         ("", "add the line `user admin on"),
-        ("user a on >tiger #the admin", "put a blank after its #"),
+        ("user a on >tiger #the admin", "put a space after its #"),
         ("user >tiger on", "line 1 has a password in place"),
     ] {
         fs::write(&file, text).unwrap();
@@ -155,7 +155,7 @@ fn the_first_step_of_the_users_file_secures_all_groups_and_a_restart_completes_t
     nodes.add_args(&["--users-file", file.to_str().unwrap()]);
     nodes.kill(2);
     nodes.start_node(2);
-    nodes.log(2).wait_for("made the first users");
+    nodes.log(2).wait_for("created the initial users");
     let users: Vec<String> =
         redis::cmd("ACL").arg("LIST").query(&mut login(&nodes, 2, "tiger")).unwrap();
     assert!(
@@ -170,7 +170,7 @@ fn restart_with_users(nodes: &mut Nodes, id: usize, users: &str) {
     nodes.add_args(&["--users-file", file.to_str().unwrap()]);
     nodes.kill(id);
     nodes.start_node(id);
-    nodes.log(id).wait_for("made the first users");
+    nodes.log(id).wait_for("created the initial users");
 }
 
 #[test]

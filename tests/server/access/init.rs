@@ -118,7 +118,7 @@ fn wrong_lists_and_incomplete_directories_are_refused_without_a_change() {
     fs::copy(dir.join("node/node.key"), dir.join("ca.key")).unwrap();
     assert_denied(&init(&dir, ""), "not the one in ca.key");
     fs::write(dir.join("node/members"), "a # first\nb, c:7001\n").unwrap();
-    assert_denied(&init(&dir, ""), "line 2: give the host alone");
+    assert_denied(&init(&dir, ""), "line 2: give the host without a port");
     fs::remove_file(dir.join("ca.key")).unwrap();
     assert_denied(&init(&dir, "--members a,b,c"), "lacks ca.key");
     assert_eq!(read(&dir, "node/node.crt"), certificate);

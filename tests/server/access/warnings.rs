@@ -64,7 +64,7 @@ fn log_and_health_tell_of_a_certificate_that_lacks_the_nodes_host() {
     assert_eq!(warning_count(), 1);
 
     ca.sign("node");
-    node.wait_for_log("took the renewed files");
+    node.wait_for_log("loaded the renewed TLS files");
     wait_for_finding(false);
     assert_eq!(warning_count(), 1);
 

@@ -462,7 +462,10 @@ fn a_damaged_log_object_with_a_duplicate_restores_all_writes_but_reports_failure
 
     let said = site.restore(&[]).unwrap_err();
     assert_eq!(restored_keys(&said), 10);
-    assert!(said.contains("the bucket needs a look") && said.contains(&twin), "{said}");
+    assert!(
+        said.contains("the bucket has a damaged or missing object") && said.contains(&twin),
+        "{said}"
+    );
 }
 
 #[test]
@@ -533,7 +536,10 @@ fn a_damaged_backup_that_the_log_covers_restores_all_writes_but_reports_failure(
 
     let said = site.restore(&[]).unwrap_err();
     assert_eq!(restored_keys(&said), 10);
-    assert!(said.contains("the bucket needs a look") && said.contains(&manifest), "{said}");
+    assert!(
+        said.contains("the bucket has a damaged or missing object") && said.contains(&manifest),
+        "{said}"
+    );
 }
 
 #[test]
@@ -614,7 +620,9 @@ fn an_idle_cluster_makes_no_requests_and_a_bucket_that_was_emptied_gets_a_backup
 
     std::fs::remove_dir_all(site.nodes.dir_of(1)).unwrap();
     site.nodes.start_node(1);
-    site.nodes.log(1).wait_for("bootstraps no new cluster beside the backups of cluster");
+    site.nodes
+        .log(1)
+        .wait_for("will not bootstrap a new cluster, because it has found the backups of cluster");
 }
 
 #[test]
@@ -630,7 +638,7 @@ fn a_tool_with_a_wrong_clock_reads_the_bucket_and_every_tool_takes_its_address()
             &["log", "dump", ADDRESS, "--find", "set 2"],
             "restore 's3://shop/site é+1' --s3-endpoint",
         ),
-        (&["export", &file, "--from", ADDRESS], "keys, of one moment"),
+        (&["export", &file, "--from", ADDRESS], "keys, from one point in time"),
     ] {
         let output = site.tool(line);
         assert!(output.status.success() && said(&output).contains(words), "{line:?}: {output:?}");

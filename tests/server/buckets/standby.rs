@@ -40,7 +40,7 @@ fn a_standby_follows_moves_and_an_outage_and_ends_with_a_directory_that_has_ever
     site.server.set(Fault::Down);
     steady.log().wait_for("breaks off: cannot");
     site.server.set(Fault::None);
-    steady.log().wait_for("the log goes on again");
+    steady.log().wait_for("replay of the archived log has resumed");
     let written = writer.end().len();
     site.write_and_wait(1);
     site.lose_all_machines();
@@ -87,7 +87,7 @@ fn a_standby_says_that_the_log_has_a_gap_and_goes_on_from_the_backup_that_the_no
     (1..=3).for_each(|id| site.nodes.start_node(id));
     wait_for("a second backup", || (site.server.names("/backups/").len() > 1).then_some(()));
     late.signal(Signal::CONT);
-    late.log().wait_for("beginning again with a newer backup");
+    late.log().wait_for("restarting from a newer backup");
     site.write_and_wait(4);
     let (code, said) = end(late);
     assert_eq!((code, restored_keys(&said)), (Some(0), 10), "{said}");
@@ -125,7 +125,12 @@ fn a_standby_fails_if_a_group_that_is_newer_than_its_backup_has_lost_log_and_hea
     early.log().wait_for("breaks off: cannot");
     site.server.set(Fault::None);
     wait_for("the end of the outage", || {
-        early.log().text().split_once("breaks off: cannot")?.1.find("the log goes on again")
+        early
+            .log()
+            .text()
+            .split_once("breaks off: cannot")?
+            .1
+            .find("replay of the archived log has resumed")
     });
     let (_, late) = follow(&mut site);
     site.server.bucket().delete(&site.server.names("/group-2")).unwrap();
@@ -149,7 +154,7 @@ fn a_standby_names_the_cluster_that_has_replaced_the_one_that_it_follows() {
     wait_for("its backup", || site.tool(&backup).status.success().then_some(()));
 
     let (code, said) = end(standby);
-    assert!(code == Some(1) && said.contains("run a stand-by with --cluster-id"), "{said}");
+    assert!(code == Some(1) && said.contains("run a standby with --cluster-id"), "{said}");
 }
 
 #[test]

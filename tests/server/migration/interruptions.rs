@@ -104,7 +104,7 @@ fn an_import_resumes_after_kills_and_duplicates_no_element() {
         nodes.kill(leader);
         second.join().unwrap()
     });
-    assert!(code == super::LEFT_OUT && said.contains("going on after"), "{said}");
+    assert!(code == super::LEFT_OUT && said.contains("resuming after"), "{said}");
     assert!(
         said.contains("\"long\" of database 0: its value, or an element of it, is longer"),
         "{said}"

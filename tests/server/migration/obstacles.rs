@@ -81,7 +81,7 @@ fn a_check_predicts_whether_the_data_fits_maxmemory_and_each_groups_share() {
     query::<()>(&mut redis, "SET {oarlock-import}filler x");
     let (code, said) = outcome(&mut import_at(&nodes, 1, "keys.rdb"));
     assert!(code == 1 && said.contains("CONFIG SET maxmemory"), "{said}");
-    assert!(said.contains("the same command goes on with it"), "{said}");
+    assert!(said.contains("the same command will resume it"), "{said}");
 }
 
 #[test]

@@ -67,19 +67,19 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
              may not finish them, stop the workers, and export again",
         );
     }
-    if exported.misfits.newest {
+    if exported.incompatible_servers.newest {
         remark(
             "warning: Redis 8.8, Valkey 9.1 and later ones crash on a stream in this file, because they store strings \
              of its length differently. For such a server, export again with `--for redis-8.8` or `--for valkey-9.1`",
         );
     }
-    if exported.misfits.all_but_redis_7_4 {
+    if exported.incompatible_servers.all_but_redis_7_4 {
         remark(
             "note: the expiring fields in this file need Redis 7.4 or later. For Valkey, export again with its \
              version, such as `--for valkey-9.1`",
         );
     }
-    if exported.misfits.redis_7_0 {
+    if exported.incompatible_servers.redis_7_0 {
         remark(
             "note: the consumers of a stream in this file need Redis 7.2 or later. For Redis 7.0, export again with \
              `--for redis-7.0`",

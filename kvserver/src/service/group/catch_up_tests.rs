@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::channel;
 
-use oarlock_front_end::listeners::journal::NewsBatch;
+use oarlock_front_end::listeners::change_feed::FeedBatch;
 use oarlock_raft::{EntryId, Index};
 use oarlock_rpc::{Completion, End, Method, codec};
 use parking_lot::Mutex;
@@ -44,10 +44,10 @@ impl SlowLeader {
     /// Answers that question, and returns its index.
     fn answer(&self) -> Index {
         let (through, done) = self.take_question();
-        let batch = NewsBatch {
+        let batch = FeedBatch {
             after: 0,
             through,
-            news: Vec::new(),
+            events: Vec::new(),
             is_cut_short: false,
             changes_after: 0,
             settings_changes: 0,

@@ -9,8 +9,8 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use oarlock_front_end::listeners::change_feed::{FeedBatch, Selection};
 use oarlock_front_end::listeners::interest::Interest;
-use oarlock_front_end::listeners::journal::{NewsBatch, Selection};
 use oarlock_keyspace::{Op, SizeLimits};
 use oarlock_raft::{PeerId, Vouch};
 use oarlock_rpc::{Lane, ReplySlot, codec};
@@ -166,7 +166,7 @@ impl GroupClient {
         &self,
         question: &[u8],
         (reader, interest): (u64, Interest),
-        done: impl FnOnce(&NewsBatch, &Selection) + Send + 'static,
+        done: impl FnOnce(&FeedBatch, &Selection) + Send + 'static,
     ) {
         let Ok(question) = FeedPoll::decode(question) else { return };
         let wants_changes = question.wants_changes;
@@ -177,7 +177,7 @@ impl GroupClient {
         {
             return done(&batch, &selected);
         }
-        let done = move |batch: Option<NewsBatch>| {
+        let done = move |batch: Option<FeedBatch>| {
             if let Some(batch) = batch {
                 done(&batch, &selected);
             }

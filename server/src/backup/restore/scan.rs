@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use oarlock_kvserver::ClientId;
 use oarlock_kvserver::sharding::RequestReader;
-use oarlock_shards::node::logged::{Tie, is_undated_write, tie_of};
+use oarlock_shards::node::logged::{GroupDependency, dependency_of, is_undated_write};
 use oarlock_shards::{GroupId, Move};
 use oarlock_storage::{Entry, EntryId};
 
@@ -80,7 +80,7 @@ pub(super) fn scan(
     for entry in entries {
         let request = reader.read(&entry);
         let time = request.as_ref().and_then(|it| it.wall_micros).map(Moment);
-        let link = request.as_ref().and_then(tie_of);
+        let link = request.as_ref().and_then(dependency_of);
         found.first_time = found.first_time.or(time);
 
         if goal == Goal::Index(position.last.index)
@@ -98,7 +98,7 @@ pub(super) fn scan(
                 // A large request is timestamped before its first piece is logged, so it may be completed after
                 // requests with later timestamps.
                 let before = time.just_before().max(position.time.unwrap_or(Moment(0)));
-                let is_flush = matches!(link, Some(Tie::Flush));
+                let is_flush = matches!(link, Some(GroupDependency::Flush));
                 found.of_others =
                     Some(if is_flush { Goal::Flush(time) } else { Goal::Time(before) });
                 break;
@@ -107,14 +107,20 @@ pub(super) fn scan(
         }
 
         match (link, time.zip(request.as_ref())) {
-            (Some(Tie::Deletion(it)), _)
+            (Some(GroupDependency::Deletion(it)), _)
                 if found.deletions.iter().rev().all(|(seen, _)| *seen != it) =>
             {
                 found.deletions.push((it, position));
             }
-            (Some(Tie::Flush), Some((time, request))) => flushes.push((time, request.id, position)),
-            (Some(Tie::Opening(group)), Some((time, _))) => _ = found.openings.insert(group, time),
-            (Some(Tie::Removal(group)), Some((time, _))) => _ = found.removals.insert(group, time),
+            (Some(GroupDependency::Flush), Some((time, request))) => {
+                flushes.push((time, request.id, position))
+            }
+            (Some(GroupDependency::Opening(group)), Some((time, _))) => {
+                _ = found.openings.insert(group, time)
+            }
+            (Some(GroupDependency::Removal(group)), Some((time, _))) => {
+                _ = found.removals.insert(group, time)
+            }
             _ => {}
         }
         let undated = request.is_some_and(|it| is_undated_write(&it)).then_some(entry.id.index);

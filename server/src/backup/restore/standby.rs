@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use oarlock_kvserver::SLOTS;
 use oarlock_kvserver::sharding::RequestReader;
-use oarlock_shards::node::logged::{Tie, tie_of};
+use oarlock_shards::node::logged::{GroupDependency, dependency_of};
 use oarlock_shards::node::{FIRST, Replayed};
 use oarlock_shards::{GroupId, Move};
 use oarlock_storage::inspect::Scratch;
@@ -264,12 +264,14 @@ impl Iterator for Log {
     fn next(&mut self) -> Option<Entry> {
         let entry = self.next.as_ref().filter(|_| self.awaited.is_none())?;
         if let Some(request) = self.reader.read(entry) {
-            match tie_of(&request) {
-                Some(Tie::Deletion(slot_move)) if self.cleared.as_ref() != Some(&slot_move) => {
+            match dependency_of(&request) {
+                Some(GroupDependency::Deletion(slot_move))
+                    if self.cleared.as_ref() != Some(&slot_move) =>
+                {
                     self.awaited = Some(slot_move);
                     return None;
                 }
-                Some(Tie::Opening(group)) => _ = self.opened.insert(group),
+                Some(GroupDependency::Opening(group)) => _ = self.opened.insert(group),
                 _ => {}
             }
             self.time = request.wall_micros.map(Moment).or(self.time);

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use oarlock_kvserver::{MemberStatus, NodeRole};
 use oarlock_shards::GroupId;
-use oarlock_shards::node::Tenure;
+use oarlock_shards::node::SlotOwnership;
 
 use super::*;
 use crate::health::finding::{Finding, Kind};
@@ -53,7 +53,7 @@ fn cluster(groups: &[&[u64]]) -> ClusterView {
             view.trends.entry(group).or_default().due_index = 90;
             if members.contains(&node) {
                 let status = status(node, members);
-                let tenure = Some(Tenure::default());
+                let tenure = Some(SlotOwnership::default());
                 report
                     .members
                     .insert(group, MemberReport { tenure, ..MemberReport::from_status(status) });
@@ -515,7 +515,7 @@ fn no_finding_advises_stopping_a_node_that_the_verdict_says_must_run() {
     }
 }
 
-fn tenure(view: &mut ClusterView, node: u64, group: u64) -> &mut Option<Tenure> {
+fn tenure(view: &mut ClusterView, node: u64, group: u64) -> &mut Option<SlotOwnership> {
     &mut report(view, node).members.get_mut(&group).unwrap().tenure
 }
 
@@ -569,7 +569,7 @@ fn slots_that_stay_between_two_owners_are_a_critical_finding() {
 fn neither_a_member_that_lags_nor_an_earlier_version_makes_slots_look_ownerless() {
     let mut lagging = cluster_amid_a_move();
     member(&mut lagging, 2, 1).last_applied += 1;
-    *tenure(&mut lagging, 2, 1) = Some(Tenure::default());
+    *tenure(&mut lagging, 2, 1) = Some(SlotOwnership::default());
     assert_eq!(ownerless_after(&[&lagging; 4]), None);
 
     let mut mixed = cluster_amid_a_move();

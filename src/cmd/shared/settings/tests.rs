@@ -68,7 +68,10 @@ fn an_invalid_setting_is_reported_with_its_line_and_a_fix() {
         ("\n\ndir = /var/lib", "node.toml:3: "),
         ("dir = /var/lib", "with text in quotes"),
         ("dir = ['a', 'b']", "node.toml:1: dir takes one value"),
-        ("\npeer-addr = 'a'", "node.toml:2: peer-addr cannot be \"a\": \"a\" is no address"),
+        (
+            "\npeer-addr = 'a'",
+            "node.toml:2: peer-addr cannot be \"a\": \"a\" is not a valid address",
+        ),
         ("no-bootstrap = 'perhaps'", "true or false"),
         ("id = 1\nmembers = 'a,b'", "node.toml:2: members cannot be combined with id"),
         ("\ntls-cert = 'a'", "node.toml:2: tls-cert needs tls-key; add"),

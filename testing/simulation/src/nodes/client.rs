@@ -140,7 +140,7 @@ impl Client {
 
     /// Sends `lines` as one pipeline, and returns the outcome of the last.
     pub(super) fn ask_all(&mut self, lines: &[&str]) -> Outcome {
-        let commands: Vec<Command> = lines.iter().map(|line| Command::of_text(line)).collect();
+        let commands: Vec<Command> = lines.iter().map(|line| Command::from_text(line)).collect();
         if let Err(outcome) = self.send(&commands) {
             return outcome;
         }
@@ -150,7 +150,7 @@ impl Client {
     /// Like [`ask`](Self::ask), but closes the connection and returns `None` if no reply arrives
     /// within `patience`.
     pub(super) fn ask_or_leave(&mut self, text: &str, patience: Duration) -> Option<Outcome> {
-        if let Err(outcome) = self.send(&[Command::of_text(text)]) {
+        if let Err(outcome) = self.send(&[Command::from_text(text)]) {
             return Some(outcome);
         }
         if !self.has_input_within(patience) {
@@ -163,7 +163,7 @@ impl Client {
     /// Like [`ask`](Self::ask), with the command `next` in the same pipeline, whose reply is dropped. Also
     /// returns when the first reply came.
     pub(super) fn ask_in_pipeline(&mut self, text: &str, next: &str) -> (Outcome, Duration) {
-        if let Err(outcome) = self.send(&[text, next].map(Command::of_text)) {
+        if let Err(outcome) = self.send(&[text, next].map(Command::from_text)) {
             return (outcome, elapsed());
         }
         let first = (self.receive(), elapsed());

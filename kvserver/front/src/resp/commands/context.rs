@@ -266,7 +266,7 @@ impl ClientState {
     pub(crate) fn flags(&self, front: &FrontEnd) -> ClientFlags {
         let mut flags = ClientFlags::default();
         if front.store.known_level() >= ClientFlags::LEVEL {
-            flags.hears_of_takes = true;
+            flags.wants_taken_answers = true;
             flags.is_consumer = self.consumes_until.is_some_and(|until| Instant::now() < until);
             flags.touches_no_keys = self.touches_no_keys;
         }

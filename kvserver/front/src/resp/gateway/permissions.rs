@@ -106,7 +106,7 @@ impl GatewayUser {
                 .extend(self.front.monitor_buffers.are_open().then(|| self.line(op)).flatten());
             checked
                 .audit_lines
-                .extend(ShownCommand::of_admin(op).map(|it| format!("has sent `{it}`")));
+                .extend(ShownCommand::from_admin_op(op).map(|it| format!("has sent `{it}`")));
         }
 
         // `CLIENT PAUSE` does not block the settlement of leases: a worker must be able to acknowledge a job that it

@@ -132,7 +132,7 @@ fn log_slow(sent: &Sent, answers: &[Answer], log: &dyn Fn(&[&[u8]])) {
 
 /// Logs `op` if it is a change by an admin that may have taken effect.
 fn audit(op: Option<&Op>, answer: Option<&Answer>, front: &FrontEnd, state: &ClientState) {
-    let Some(command) = op.and_then(ShownCommand::of_admin) else { return };
+    let Some(command) = op.and_then(ShownCommand::from_admin_op) else { return };
     let verb = match answer {
         Some(answer) if answer.is_postponed() => return,
         Some(answer) => match error_code_of(answer) {

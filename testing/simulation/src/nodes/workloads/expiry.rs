@@ -121,7 +121,7 @@ fn set_keys(world: &World, client: &mut Client, prefix: &str, round: u64) -> Vec
         } else {
             (format!("{prefix}.{suffix}"), format!("SET {prefix}.{suffix} v {expiry}"))
         };
-        commands.push(Command::of_text(&command));
+        commands.push(Command::from_text(&command));
         keys.push(Key { name, is_field, lives_until, is_absolute });
     }
 

@@ -124,7 +124,7 @@ impl Queue {
 
     fn pop(&self, client: &mut Client) {
         let began = elapsed();
-        let command = Command::of_text(&format!("BRPOP {} {}", self.key, POP_TIMEOUT.as_secs()));
+        let command = Command::from_text(&format!("BRPOP {} {}", self.key, POP_TIMEOUT.as_secs()));
         let outcome = match client.send(&[command]) {
             Ok(()) if self.dies_before_reading(client) => Outcome::Disconnected,
             Ok(()) => client.receive(),

@@ -29,7 +29,7 @@ pub(super) fn run(world: &'static World) {
         let holder = holders.any();
         let sent_at = elapsed();
         let script_runs = world.begin_excuse(Excuse::LongCommand);
-        let is_taken = holder.send(&[script.command, Command::of_text(&set)]).is_ok()
+        let is_taken = holder.send(&[script.command, Command::from_text(&set)]).is_ok()
             && [(); 2].map(|()| holder.receive()).iter().all(Outcome::is_done);
         script_runs.end_in(script.time);
 

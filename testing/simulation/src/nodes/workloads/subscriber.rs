@@ -45,7 +45,7 @@ pub(super) fn subscribe(
 
 /// Returns whether the client is still connected.
 pub(super) fn ping(client: &mut Client) -> bool {
-    client.is_connected() && client.send(&[Command::of_text("PING")]).is_ok()
+    client.is_connected() && client.send(&[Command::from_text("PING")]).is_ok()
 }
 
 pub(super) fn listen(client: &mut Client, time: Duration) -> Heard {
