@@ -29,6 +29,10 @@ use crate::service::timing::TICK;
 /// remaining second must cover this time in the log, and the 50 ms for which reads share one scan of the log.
 const OVERDUE_AFTER: Duration = Duration::from_millis(900);
 
+/// How long one attempt of a read may wait here. A retry also waits for the writes that have become overdue meanwhile, so
+/// it might never be served while commits are slow. One attempt therefore outlasts the default request deadline.
+pub(super) const READ_WAIT_MAX: Duration = Duration::from_secs(3);
+
 /// A set of keys, without their databases. `None` stands for all keys.
 type Keys = Option<BTreeSet<Vec<u8>>>;
 

@@ -6,7 +6,7 @@
 //! waiting requests again, in the order of their arrival. The leader watcher does so on each of its ticks too. A request
 //! that must wait does not hold up the requests behind it.
 //!
-//! # No attempt waits for longer than a second
+//! # No attempt of a write waits for longer than a second
 //!
 //! The leader cannot see whether a client is still connected, and a write that its client has abandoned must not
 //! overwrite a newer one. So within [`QUEUE_WAIT_MAX`] the leader replies [`KvReply::Superseded`], which means "not
@@ -73,14 +73,14 @@ use parking_lot::Mutex;
 use self::line::ClaimState;
 use self::slots::{SlotClaim, Slots};
 use crate::service::executor::Executor;
-use crate::service::in_doubt::WritesInDoubt;
+use crate::service::in_doubt::{READ_WAIT_MAX, WritesInDoubt};
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::{KvReply, REQUEST_BYTES_MAX};
 use crate::service::request::{RequestOutcome, Scheduling, ServiceRequest};
 use crate::service::timekeeper::NoStamp;
 use crate::service::timing::{QUEUE_WAIT_MAX, TICK};
 
-/// Why a request waits, and what ends the wait before [`QUEUE_WAIT_MAX`] does.
+/// Why a request waits, and what ends the wait before its [deadline](Call::deadline) does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wait {
     /// The leader may be about to raise the feature level, and a new store must execute its first request at the
@@ -145,6 +145,11 @@ impl Call {
             needs_upload: false,
             claim: None,
         }
+    }
+
+    /// When the call is sent back to its sender if it is still waiting.
+    fn deadline(&self) -> Instant {
+        self.arrived_at + self.awaited_write.map_or(QUEUE_WAIT_MAX, |_| READ_WAIT_MAX)
     }
 
     fn scheduling(&self, level: Level) -> Scheduling {
@@ -343,8 +348,7 @@ impl RequestQueue {
 
     /// Runs, rejects or times out `call`. Returns it if it must go on waiting.
     fn advance(self: &Arc<Self>, mut call: Call, now: Instant) -> Option<Call> {
-        let deadline = call.arrived_at + QUEUE_WAIT_MAX;
-        if now > deadline {
+        if now > call.deadline() {
             self.time_out(call, now);
             return None;
         }
@@ -367,7 +371,7 @@ impl RequestQueue {
             (call.done)(KvReply::Stopped { may_have_taken_effect: false });
         } else if let Err(not_leader) = self.executor.leader_term() {
             (call.done)(not_leader);
-        } else if now + TICK > deadline {
+        } else if now + TICK > call.deadline() {
             // The next tick would come too late.
             self.time_out(call, now);
         } else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The longest time from the arrival of a request in the leader's [queue](super::queue) to its execution.
+/// The longest time from the arrival of a write in the leader's [queue](super::queue) to its execution.
 pub(super) const QUEUE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The [leader watcher](super::watcher) runs, and wakes the leader's queue, at least this often.

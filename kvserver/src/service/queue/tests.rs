@@ -180,6 +180,29 @@ fn a_read_does_not_wait_for_writes_that_fall_into_doubt_after_its_arrival() {
     assert!(in_doubt.holds(&read, &mut None, Instant::now()), "a new read waits for it");
 }
 
+/// A retry would wait for later writes too, so a read of a busy key would never be served while commits are slow.
+#[virtual_time::test]
+fn a_read_waits_for_a_write_in_doubt_within_one_attempt_until_its_request_deadline() {
+    let (cluster, leader, cut_off) = cluster_with_write_in_doubt(append("busy", "x"));
+    let read = Arc::new(ServiceRequest::new(Action::Execute(get("busy")), None));
+    let attempt_read = || {
+        let (sender, reply) = mpsc::channel();
+        cluster.node(leader).execute_here(Arc::clone(&read), move |it| _ = sender.send(it));
+        reply
+    };
+    assert_eq!(attempt_read().recv_timeout(LONG), Ok(KvReply::Superseded), "the wait has a limit");
+
+    let default_deadline = Duration::from_secs(2);
+    let reply = attempt_read();
+    assert_eq!(reply.recv_timeout(default_deadline), Err(mpsc::RecvTimeoutError::Timeout));
+
+    cluster.connect(cut_off, true);
+    match reply.recv_timeout(LONG).unwrap() {
+        KvReply::Answers(answers) => assert_eq!(text(&answers[0]), "x"),
+        other => panic!("the read got {other:?}"),
+    }
+}
+
 #[virtual_time::test]
 fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another() {
     let (cluster, leader, _) = cluster_with_write_in_doubt(append("first", "x"));
