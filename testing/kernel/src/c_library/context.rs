@@ -9,7 +9,9 @@
 //!
 //! A debugger therefore shows the stack of the running thread only. All other threads appear to wait in [`park`].
 
+use std::alloc::{GlobalAlloc as _, Layout, System};
 use std::arch::asm;
+use std::mem::MaybeUninit;
 use std::ptr::NonNull;
 
 use libc::{pthread_barrier_t, ucontext_t};
@@ -17,6 +19,8 @@ use libc::{pthread_barrier_t, ucontext_t};
 /// The spare stack only holds a call of `pthread_barrier_wait`.
 const SPARE_STACK_BYTES: usize = 32 << 10;
 
+/// This is allocated by [`System`], not by the program's global allocator. The real thread frees it after the simulated
+/// thread has finished, at a moment that Linux chooses, so a test that measures its heap would get a random result.
 struct State {
     registers: ucontext_t,
     thread_pointer: usize,
@@ -25,7 +29,7 @@ struct State {
     /// The owning real thread synchronises with the running thread here twice: after lending its context, and to get it
     /// back.
     barrier: pthread_barrier_t,
-    spare_stack: Vec<u8>,
+    spare_stack: MaybeUninit<[u8; SPARE_STACK_BYTES]>,
     /// The finished thread that has switched to this one. Its real thread may resume only after that switch has saved
     /// its registers, so this thread releases it.
     finished: Option<Context>,
@@ -42,18 +46,13 @@ unsafe impl Send for Context {}
 impl Context {
     /// The context of a thread that will be created, and will then call [`lend`](Self::lend).
     pub(super) fn new() -> Self {
-        // SAFETY: both C structs are valid if they are zero. The barrier is initialised at its final address.
+        // SAFETY: the other fields are valid if they are zero. The barrier is initialised at its final address.
         unsafe {
-            let state = Box::leak(Box::new(State {
-                registers: std::mem::zeroed(),
-                thread_pointer: 0,
-                real_thread: 0,
-                barrier: std::mem::zeroed(),
-                spare_stack: Vec::with_capacity(SPARE_STACK_BYTES),
-                finished: None,
-            }));
-            libc::pthread_barrier_init(&raw mut state.barrier, std::ptr::null(), 2);
-            Self(state.into())
+            let state = System.alloc_zeroed(Layout::new::<State>());
+            let state = NonNull::new(state).expect("there is memory for a thread").cast::<State>();
+            (&raw mut (*state.as_ptr()).finished).write(None);
+            libc::pthread_barrier_init(&raw mut (*state.as_ptr()).barrier, std::ptr::null(), 2);
+            Self(state)
         }
     }
 
@@ -130,7 +129,7 @@ impl Context {
         // SAFETY: the first call waits until the other thread has left the barrier. No other use of the context remains.
         unsafe {
             libc::pthread_barrier_destroy(&raw mut (*self.0.as_ptr()).barrier);
-            drop(Box::from_raw(self.0.as_ptr()));
+            System.dealloc(self.0.as_ptr().cast(), Layout::new::<State>());
         }
     }
 
