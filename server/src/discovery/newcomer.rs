@@ -56,7 +56,7 @@ impl Newcomer<'_> {
             }
             match step {
                 Step::Accept(proposal) => {
-                    self.record.change(|state| state.accepted.push(proposal))?
+                    self.record.change(|state| state.accepted.push(proposal))?;
                 }
                 Step::Join(cluster) => {
                     log::info!("this node is empty, and asks to join cluster {cluster}");

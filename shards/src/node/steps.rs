@@ -190,7 +190,7 @@ impl Service for RelayService {
         match codec::decode::<StepCall>(args) {
             Ok(call) => call.submit(&self.groups, reply),
             Err(error) => {
-                log::warn!(target: "MOVE", "ignored a migration step that cannot be decoded: {error}")
+                log::warn!(target: "MOVE", "ignored a migration step that cannot be decoded: {error}");
             }
         }
         Ok(())

@@ -130,7 +130,7 @@ impl Dump<'_> {
                 let mut is_damaged = false;
                 unless_unread(
                     archived_entries(sources, group, &TerminalObserver::new(), || {
-                        is_damaged = true
+                        is_damaged = true;
                     })
                     .try_for_each(|entry| self.commands(named, &entry)),
                 )?;

@@ -34,7 +34,7 @@ pub(crate) fn check_history(
     match &verdict {
         Verdict::Linearizable => return Ok(HistoryFindings { failures, is_undecided: false }),
         Verdict::Unknown(keys) => {
-            failures.push(format!("undecided: the check timed out on {} keys", keys.len()))
+            failures.push(format!("undecided: the check timed out on {} keys", keys.len()));
         }
         Verdict::Illegal(violations) => failures.push(format!(
             "NOT LINEARIZABLE: {} keys; {:?}",

@@ -113,13 +113,13 @@ pub(super) fn scan(
                 found.deletions.push((it, position));
             }
             (Some(GroupDependency::Flush), Some((time, request))) => {
-                flushes.push((time, request.id, position))
+                flushes.push((time, request.id, position));
             }
             (Some(GroupDependency::Opening(group)), Some((time, _))) => {
-                _ = found.openings.insert(group, time)
+                _ = found.openings.insert(group, time);
             }
             (Some(GroupDependency::Removal(group)), Some((time, _))) => {
-                _ = found.removals.insert(group, time)
+                _ = found.removals.insert(group, time);
             }
             _ => {}
         }

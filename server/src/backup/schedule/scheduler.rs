@@ -92,7 +92,7 @@ impl Scheduler {
                 log::error!("the scheduled backup has failed: {error}");
             }
             self.failed_at = error.is_some().then(Instant::now);
-            self.schedule.state.lock().schedule_state.error = error;
+            self.schedule.state.lock().reported.error = error;
         }
         let activity = if self.rests() { Activity::Aside } else { Activity::Ready };
         self.schedule.announce(activity, CHECK_INTERVAL);
@@ -141,7 +141,7 @@ impl Scheduler {
         let newest = times.filter(|time| *time <= context.now + every).max();
 
         let mut state = self.schedule.state.lock();
-        state.schedule_state.newest = newest;
+        state.reported.newest = newest;
         // Expire an old error. A node that substituted for another only once makes no later attempt that would clear
         // it. An error of a bucket is also over once any node has written a backup there again.
         let is_served = !is_due(newest, context.now, every);
@@ -150,7 +150,7 @@ impl Scheduler {
             at.elapsed() > 2 * self.policy.every || (own.is_bucket && newest >= Some(failed))
         };
         if is_served && self.failed_at.take_if(is_over).is_some() {
-            state.schedule_state.error = None;
+            state.reported.error = None;
         }
         state.holding = Some(own);
         state.bucket_gaps = gaps;

@@ -37,7 +37,7 @@ pub(crate) struct Schedule {
 }
 
 pub(super) struct State {
-    pub(super) schedule_state: ScheduleState,
+    pub(super) reported: ScheduleState,
     /// If the thread has not announced its next activity by this time, it is considered hung.
     expected_by: Instant,
     /// What the thread's last check has found.
@@ -53,7 +53,7 @@ impl Schedule {
         let backups = config.backups.as_ref();
         let bucket = backups.map(BackupConfig::open_bucket).transpose()?.flatten();
         let state = State {
-            schedule_state: ScheduleState::default(),
+            reported: ScheduleState::default(),
             expected_by: Instant::now() + CHECK_TIME_MAX,
             // The other nodes must learn which bucket this node uses before they learn what it has uploaded there.
             holding: bucket.as_ref().map(Holding::for_bucket),
@@ -99,15 +99,15 @@ impl Schedule {
     pub(crate) fn schedule_state(&self) -> ScheduleState {
         let state = self.state.lock();
         if self.every.is_none() || Instant::now() < state.expected_by {
-            return state.schedule_state.clone();
+            return state.reported.clone();
         }
         let error = Some("the disk for backups does not answer".to_owned());
-        ScheduleState { error, activity: Activity::Aside, ..state.schedule_state.clone() }
+        ScheduleState { error, activity: Activity::Aside, ..state.reported.clone() }
     }
 
     /// Waits until the thread has abandoned its current backup, if any. Call this after group 1 has stopped.
     pub(crate) fn wait_until_idle(&self) {
-        let is_working = |state: &mut State| state.schedule_state.activity == Activity::Working;
+        let is_working = |state: &mut State| state.reported.activity == Activity::Working;
         if self
             .announced
             .wait_while_for(&mut self.state.lock(), is_working, END_WAIT_MAX)
@@ -123,7 +123,7 @@ impl Schedule {
     /// Publishes the thread's current activity, and how long it may take.
     pub(super) fn announce(&self, activity: Activity, time_max: Duration) {
         let mut state = self.state.lock();
-        state.schedule_state.activity = activity;
+        state.reported.activity = activity;
         state.expected_by = Instant::now() + time_max + CHECK_TIME_MAX;
         self.announced.notify_all();
     }

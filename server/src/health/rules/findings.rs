@@ -297,6 +297,27 @@ impl Fault<'_> {
         self.with_replacement(finding, node, verb)
     }
 
+    fn dead_node(&self, node: u64) -> Finding {
+        let seconds = self.view.silence(node).as_secs();
+        let me = self.view.me;
+        let replicas = placement::fate_of_replicas(self.view, self.all_groups, node);
+        let cure = &format!(
+            "Start it. If it runs, give both nodes the same --secret-file, or fix the network; their logs \
+             say which.{replicas}"
+        );
+        let summary = format!("Node {node} has not answered node {me} for {seconds} s.");
+        let dead = Finding::new(Kind::DeadNode, summary, cure);
+        let unlisted = listing::advice_for_unlisted(self.view, self.all_groups, node);
+        let displaced = listing::advice_for_displaced(self.view, node, self.has_leaders());
+        if let Some(cure) = displaced.or(unlisted.filter(|_| self.has_leaders())) {
+            return Finding { cure, ..dead };
+        }
+        let verb = format!(
+            " If it is permanently lost, shrink the cluster with `oarlock member remove {node}`; or start"
+        );
+        self.with_replacement(dead, node, &verb)
+    }
+
     fn node_finding(&self, kind: Kind, node: u64) -> Finding {
         let in_groups = self.in_groups();
         let groups = self.groups();
@@ -304,25 +325,7 @@ impl Fault<'_> {
             Finding::new(kind, format!("Node {node} {predicate}."), cure)
         };
         match kind {
-            Kind::DeadNode => {
-                let seconds = self.view.silence(node).as_secs();
-                let me = self.view.me;
-                let replicas = placement::fate_of_replicas(self.view, self.all_groups, node);
-                let cure = &format!(
-                    "Start it. If it runs, give both nodes the same --secret-file, or fix the network; their logs \
-                     say which.{replicas}"
-                );
-                let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
-                let unlisted = listing::advice_for_unlisted(self.view, self.all_groups, node);
-                let displaced = listing::advice_for_displaced(self.view, node, self.has_leaders());
-                if let Some(cure) = displaced.or(unlisted.filter(|_| self.has_leaders())) {
-                    return Finding { cure, ..dead };
-                }
-                let verb = format!(
-                    " If it is permanently lost, shrink the cluster with `oarlock member remove {node}`; or start"
-                );
-                self.with_replacement(dead, node, &verb)
-            }
+            Kind::DeadNode => self.dead_node(node),
             Kind::DivergedReplica => {
                 let predicate = format!("has data that differs from the majority's{in_groups}");
                 let cure = "It does not become leader, and does not send its data to other nodes. Replace it.";

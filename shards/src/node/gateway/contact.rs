@@ -47,7 +47,7 @@ pub(super) struct Contact {
 
 #[derive(Default)]
 struct State {
-    serving_state: ServingState,
+    serving: ServingState,
     has_been_asked: bool,
     has_open_beat: bool,
     /// Whether the node has reported a `CLIENT KILL` of this gateway that the `NodePoller` has not handled yet.
@@ -71,7 +71,7 @@ impl Contact {
     }
 
     pub(super) fn serving_state(&self) -> ServingState {
-        match self.state.lock().serving_state.clone() {
+        match self.state.lock().serving.clone() {
             ServingState::Serves(_) if !self.end.is_connected() => ServingState::NoReport,
             serving_state => serving_state,
         }
@@ -125,7 +125,7 @@ impl Contact {
             let mut state = shared.lock();
             state.is_killed |=
                 matches!(&serving_state, ServingState::Serves(report) if report.is_killed);
-            state.serving_state = serving_state;
+            state.serving = serving_state;
             state.has_open_beat = false;
             drop(state);
             heartbeat.upgrade().iter().for_each(|it| it.hurry());

@@ -53,7 +53,7 @@ pub(super) fn carry_out(
     // If this call fails, the supervisor starts another migrator, which repeats it.
     match report.map(|report| groups.clients.ask_controller(&report)) {
         Some(Ok(_)) if direction.withdraws() => {
-            log::info!(target: "MOVE", "the cancelled move has stopped")
+            log::info!(target: "MOVE", "the cancelled move has stopped");
         }
         Some(Ok(_)) => log::info!(target: "MOVE", "all slots have arrived at their new groups"),
         _ => {}

@@ -19,7 +19,7 @@ const QUERY_INTERVAL: Duration = Duration::from_millis(50);
 pub(in crate::resp) struct Monitor {
     id: u64,
     waker: Waker,
-    monitor_buffers: Arc<MonitorBuffers>,
+    buffers: Arc<MonitorBuffers>,
     cluster_query: Option<Arc<ClusterQuery>>,
     /// When the current cluster query times out, or else when the next one begins.
     pub(in crate::resp) due_at: Instant,
@@ -28,12 +28,12 @@ pub(in crate::resp) struct Monitor {
 impl Monitor {
     pub(in crate::resp) fn new(
         client: &Arc<Client>,
-        monitor_buffers: Arc<MonitorBuffers>,
+        buffers: Arc<MonitorBuffers>,
         now: Instant,
     ) -> Self {
         let waker = Waker::from(Arc::clone(client));
-        monitor_buffers.read(client.id, Some(waker.clone()), now);
-        Self { id: client.id, waker, monitor_buffers, cluster_query: None, due_at: now }
+        buffers.read(client.id, Some(waker.clone()), now);
+        Self { id: client.id, waker, buffers, cluster_query: None, due_at: now }
     }
 
     /// Returns the new lines, or `None` if a node's buffer has overflowed. `cluster_queries` is `None` if there are no
@@ -44,7 +44,7 @@ impl Monitor {
         now: Instant,
     ) -> Option<Vec<Bytes>> {
         let question = Question::Commands { monitor: self.id };
-        let mut lines = self.monitor_buffers.read(self.id, None, now)?;
+        let mut lines = self.buffers.read(self.id, None, now)?;
         if let Some(cluster_query) =
             self.cluster_query.take_if(|it| it.is_complete() || it.deadline <= now)
         {
@@ -62,6 +62,6 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        self.monitor_buffers.close(self.id);
+        self.buffers.close(self.id);
     }
 }

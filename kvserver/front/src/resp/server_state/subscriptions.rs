@@ -258,7 +258,7 @@ impl Subscriptions {
         let [before, after] = [before, after].map(|count| count.min(GATEWAY_SUBSCRIBERS_MAX));
         if before != after {
             self.change(topic, name, |it| {
-                it.gateway_subscribers = it.gateway_subscribers + after as usize - before as usize
+                it.gateway_subscribers = it.gateway_subscribers + after as usize - before as usize;
             });
         }
     }
