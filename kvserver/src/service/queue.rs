@@ -255,6 +255,8 @@ impl RequestQueue {
         }
 
         if is_read && self.in_doubt.holds(request, &mut call.awaited_write, now) {
+            // A slow read may have claimed the slot already. Holding it unused would block other groups' slow commands.
+            call.claim = None;
             return Verdict::Wait(Wait::WriteInDoubt);
         }
 

@@ -204,6 +204,21 @@ fn a_read_waits_for_a_write_in_doubt_within_one_attempt_until_its_request_deadli
 }
 
 #[virtual_time::test]
+fn a_slow_read_releases_its_slot_while_it_waits_for_a_write_in_doubt() {
+    let (cluster, leader, _) = cluster_with_write_in_doubt(append("busy", "x"));
+    let queue = &cluster.node(leader).queue;
+    let slow_read =
+        |key| Arc::new(ServiceRequest::new(Action::Execute(get(key)), Some(batch(true))));
+    let mut call = Call::new(slow_read("busy"), Box::new(drop));
+    call.claim = Some(queue.claim_slot(&call.request));
+    let next = queue.claim_slot(&slow_read("k"));
+    assert_eq!(next.state(), ClaimState::Waiting);
+
+    assert!(matches!(queue.check(&mut call, Instant::now()), Verdict::Wait(Wait::WriteInDoubt)));
+    assert!(matches!(next.state(), ClaimState::Granted { .. }));
+}
+
+#[virtual_time::test]
 fn reads_wait_for_each_of_several_writes_that_fall_into_doubt_one_after_another() {
     let (cluster, leader, _) = cluster_with_write_in_doubt(append("first", "x"));
     let client = cluster.servers[leader].client();
