@@ -490,7 +490,7 @@ impl FeedReader {
         if short_feed_end > reading.cursor {
             reading.cursor = short_feed_end;
             self.listeners
-                .on_missed_events("this node has fallen behind the change feed of one of the groups, and no replica still has \
+                .on_missed_events("this node has fallen behind the change feed of one of the groups, and no reachable replica has \
                      the missed events");
         }
     }

@@ -72,7 +72,7 @@ pub(super) fn review(
             return LoginVerdict::Stays;
         }
         Review::Deleted => "has been deleted",
-        _ => "has lost a permission that the client's subscription or waiting command needs",
+        _ => "no longer permits the client's subscription, MONITOR, tracking or waiting command",
     };
 
     dismiss(front, state, format_args!("its user {} {why}", user.name()))
