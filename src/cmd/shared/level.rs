@@ -19,7 +19,7 @@ mod tests {
     fn only_a_known_level_can_be_held() {
         assert_eq!(parse("1"), Ok(1));
         for wrong in ["0", "11", "one"] {
-            assert!(parse(wrong).unwrap_err().contains("are 1 to"), "{wrong}");
+            assert!(parse(wrong).unwrap_err().contains("levels 1 to"), "{wrong}");
         }
     }
 }

@@ -117,7 +117,7 @@ impl Site {
     /// until then.
     fn assert_probe_and_log_explain(&self) {
         let port = self.http_addr.port();
-        let names_backup = |body: &str| body.contains("beside the backup");
+        let names_backup = |body: &str| body.contains("it has found the backup");
         let unready = wait_for("the node names the backup", || {
             try_get(port, "/readyz").filter(|it| it.code == 503 && names_backup(&it.body))
         });

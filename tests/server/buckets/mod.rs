@@ -638,7 +638,7 @@ fn a_tool_with_a_wrong_clock_reads_the_bucket_and_every_tool_takes_its_address()
             &["log", "dump", ADDRESS, "--find", "set 2"],
             "restore 's3://shop/site é+1' --s3-endpoint",
         ),
-        (&["export", &file, "--from", ADDRESS], "keys, from one point in time"),
+        (&["export", &file, "--from", ADDRESS], "keys, of one moment"),
     ] {
         let output = site.tool(line);
         assert!(output.status.success() && said(&output).contains(words), "{line:?}: {output:?}");

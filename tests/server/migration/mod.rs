@@ -137,10 +137,7 @@ fn a_damaged_file_changes_nothing_and_several_groups_are_imported_into_and_expor
 
     let export = nodes.path().join("export.rdb").display().to_string();
     let said = run_ok(&["export", &export, "--addr", &nodes.client_addr(2)]);
-    assert!(
-        said.contains(&format!("{key_count} keys, from one point in time for each group")),
-        "{said}"
-    );
+    assert!(said.contains(&format!("{key_count} keys, of one moment for each group")), "{said}");
     query::<()>(&mut redis, "FLUSHALL");
     assert_eq!(outcome(&mut import_at(&nodes, 3, &export)).0, 0);
     check_common_keys(&mut redis);

@@ -85,11 +85,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
              `--for redis-7.0`",
         );
     }
-    let moment = if groups == 1 {
-        "from one point in time"
-    } else {
-        "from one point in time for each group"
-    };
+    let moment = if groups == 1 { "of one moment" } else { "of one moment for each group" };
     Ok(say(format_args!("{}: {} keys, {moment}", args.file.display(), exported.keys))?)
 }
 
