@@ -383,7 +383,7 @@ impl Cluster {
         for node in &mut self.nodes {
             if let Some(status) = node.just_ended()? {
                 let next = if node.has_no_directory() {
-                    "its directory is gone: restart this command to replace it with a new node"
+                    "its directory is gone: stop this and run it again, and a new node takes its place"
                         .to_owned()
                 } else {
                     format!("start it again with\n  {}", node.command_line())
@@ -413,7 +413,7 @@ impl Cluster {
         let table = table::aligned(["node", "pid", "clients", "directory"], &rows);
 
         let lead = self.leader.map_or_else(String::new, |(leader, term)| {
-            format!("node {leader} leads term {term}. Any node accepts any command:\n")
+            format!("node {leader} leads term {term}. Every node takes every command:\n")
         });
         let console = self.http_addrs.values().next();
         let scheme = if access.has_certificate() { "https" } else { "http" };
@@ -430,7 +430,7 @@ impl Cluster {
             "{table}\n{lead}  redis-cli{for_redis} -p {client_port} set greeting hello\n  \
                {oarlock} get greeting --addr 127.0.0.1:{client_port}{for_tools}\n  \
                {oarlock} status --addr 127.0.0.1:{client_port}{for_tools}\n\
-             {sentinels}{console}Ctrl-C stops the cluster. Its data is kept."
+             {sentinels}{console}Ctrl-C stops the cluster. Its data stays."
         )
     }
 

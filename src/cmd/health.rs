@@ -189,7 +189,7 @@ fn sentences(health: &Health) -> String {
             let nodes = listed("node", &unreached);
             _ = writeln!(
                 text,
-                "advice: The gateway {} cannot reach {nodes}; see its log.",
+                "advice: The gateway {} does not reach {nodes}; see its log.",
                 gateway.name
             );
         }

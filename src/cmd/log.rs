@@ -132,7 +132,7 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
             None => say("no snapshot")?,
         }
         say(format_args!(
-            "{} entries after it, the last is {}, in {} segments",
+            "{} entries behind it, the last is {}, in {} segments",
             found.entry_count, found.last, found.segment_count
         ))?;
     }
@@ -140,7 +140,7 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
     match report.refusal {
         Some(refusal) => {
             if let Ok(salvage) = Salvage::read(dir) {
-                say(format_args!("the log can be salvaged up to entry {}", salvage.last()))?;
+                say(format_args!("what can be saved ends with entry {}", salvage.last()))?;
             }
             // The same error that a node would report when started on this directory.
             bail!(refusal)
@@ -184,14 +184,14 @@ fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
     print_repair(&repaired)?;
     for (group, folder) in group_dirs(&repaired.evidence) {
         say(format_args!(
-            "{group} was left in {}, because that replica belongs to the old id. The cluster \
-             recreates it; keep the folder until `oarlock health` reports no problems",
+            "{group} stays behind in {}, because that replica belongs to the old id. The cluster makes \
+             it anew; keep the folder until `oarlock health` finds nothing",
             folder.display()
         ))?;
     }
     Ok(say(format_args!(
-        "{} now belongs to node {}. It must join the cluster as a new node, in place of the \
-         old one, which must never be started again",
+        "{} is node {}'s now: it must join the cluster as a new node, in place of the old one, which \
+         must never be started again",
         dir.display(),
         repaired.identity.node_id
     ))?)
@@ -262,9 +262,7 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
     print_repair(&repaired)?;
 
     if groups > 1 {
-        say(format_args!(
-            "{groups} groups were merged into one; use `oarlock group add` to add groups again"
-        ))?;
+        say(format_args!("{groups} groups are one now; `oarlock group add` makes more again"))?;
     }
     let is_backup = former_id.0 == backup::NO_NODE;
     if survivors.has_further_directories() {
@@ -278,9 +276,9 @@ fn new_cluster(dir: &Path, first: &Member, survivors: &SurvivorArgs) -> anyhow::
         "{} {}",
         how_to_start(dir, identity, &first.peer_addr, client_addr),
         if is_backup {
-            "The cluster from which the backup was taken can keep running."
+            "The cluster that the backup is of may go on."
         } else {
-            "Never start a node of the old cluster again."
+            "No node of the old cluster must be started again."
         },
     ))?)
 }
@@ -311,7 +309,7 @@ fn refuse_nested_backup(dir: &Path) -> anyhow::Result<()> {
 fn print_repair(repaired: &Repaired) -> std::io::Result<()> {
     let snapshot =
         repaired.snapshot.map_or("no snapshot".to_owned(), |id| format!("snapshot {id}"));
-    let entries = repaired.entries.map_or("no entries after it".to_owned(), |(first, last)| {
+    let entries = repaired.entries.map_or("no entries behind it".to_owned(), |(first, last)| {
         format!("entries {first} to {last}")
     });
     say(format_args!("saved: {snapshot}, {entries}"))?;

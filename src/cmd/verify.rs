@@ -138,7 +138,7 @@ impl GroupVerification {
                 if std::mem::replace(&mut self.bytes, bytes) != bytes {
                     self.advances.note_progress(now);
                 }
-                "its leader is making no progress"
+                "its leader does not advance"
             }
             Some(VerifyState::NotLeader) => "it has no leader",
             None => "its leader or the node that was asked does not answer, or is older than 0.3.0",
@@ -230,9 +230,7 @@ impl Report {
 
         notes.push(String::from(match self.result {
             Conclusion::Sound => "All replicas agree, and no file is damaged.",
-            Conclusion::Damaged => {
-                "Some replicas differ or are damaged. `oarlock health` says what to do."
-            }
+            Conclusion::Damaged => "Not every copy is sound. `oarlock health` says what to do.",
             Conclusion::Incomplete => "No damage was found, but not all replicas were compared.",
         }));
         let table = aligned(["group", "node", "entry", "digest", "data", "files"], &rows);
@@ -266,12 +264,12 @@ impl ReplicaReport {
             _ => ReplicaVerdict::Unverified,
         };
         let why = match &replica.outcome {
-            Outcome::Digest(_) => "too few other replicas have reported their digests",
+            Outcome::Digest(_) => "too few other replicas have given their digests",
             Outcome::Silent => "it does not answer; it is down, cut off, or older than 0.3.0",
             Outcome::Behind | Outcome::Missed => "it is behind the others, or was catching up",
-            Outcome::Damaged => "its data is in a damaged file",
+            Outcome::Damaged => "its data lies in a damaged file",
             Outcome::Failed(why) => why,
-            _ => "it has stopped making progress",
+            _ => "it has stopped advancing",
         };
         let digest =
             if let Outcome::Digest(it) = replica.outcome { Some(it.to_string()) } else { None };

@@ -38,7 +38,7 @@ fn a_backup_is_a_consistent_prefix_with_every_write_acknowledged_before_it() {
             });
             let before = answered.load(Ordering::SeqCst);
             let said = run_ok(&["backup", &place(id), "--addr", &nodes.client_addr(id)]);
-            assert!(said.contains("read back and verified"), "{said}");
+            assert!(said.contains("read again and whole"), "{said}");
             before
         });
         over.store(true, Ordering::SeqCst);

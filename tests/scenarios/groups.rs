@@ -347,7 +347,7 @@ fn new_cluster_merges_the_groups_of_a_backup_or_of_one_node() {
     for new in [backup, survivor] {
         let dir = nodes.dir_of(new).display().to_string();
         let output = run_ok(&["log", "new-cluster", &dir, &nodes.member(new)]);
-        assert!(output.contains("2 groups were merged into one"), "{output}");
+        assert!(output.contains("2 groups are one now"), "{output}");
         assert!(!output.contains("given up"), "{output}");
 
         nodes.start_node(new);

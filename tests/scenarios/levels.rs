@@ -77,7 +77,7 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
     nodes.start_node_through(restored, &holding());
     assert_eq!(run_ok(&["get", "k", "--addr", &nodes.client_addr(restored)]), "v\n");
     let status = run_ok(&["status", "--addr", &nodes.client_addr(restored)]);
-    assert!(status.contains("no effect: the cluster is already at level 4"), "{status}");
+    assert!(status.contains("holds level 1 in vain: the cluster is at level 4"), "{status}");
 }
 
 #[virtual_time::test]

@@ -246,8 +246,7 @@ impl RunSettings {
         if !status.success() {
             return Some(output.why.clone().unwrap_or_else(|| status.to_string()));
         }
-        (!output.passed)
-            .then(|| "the test binary exited successfully without running the test".to_owned())
+        (!output.passed).then(|| "the test binary ended well without running the test".to_owned())
     }
 }
 

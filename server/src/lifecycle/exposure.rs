@@ -98,8 +98,8 @@ pub(super) fn advise_if_open(bound: &[SocketAddr], front: &Arc<FrontEnd>, monito
     monitor.add_source(move |notes| {
         if front.upgrade().is_some_and(|front| front.is_open()) {
             notes.advice.push(
-                "The cluster is open: programs on other machines may do everything without a password. Run `ACL \
-                 SETUSER admin on >PASSWORD ~* &* +@all`, and then `ACL SETUSER default off`.".to_owned(),
+                "The cluster is open: programs on other machines may do everything without a password. Type \
+                 `ACL SETUSER admin on >PASSWORD ~* &* +@all`, and then `ACL SETUSER default off`.".to_owned(),
             );
         }
     });

@@ -84,13 +84,12 @@ fn as_text(cluster_id: u64, Survey { backups, archive_bytes, spans, .. }: &Surve
     );
     if spans.is_empty() {
         let line = match archive_bytes {
-            None => "No archived log continues from a backup in this location.",
+            None => "No archived log goes on from a backup here.",
             Some(_) if backups.is_empty() => {
-                "No backups were found. `oarlock health` shows which nodes or buckets have any."
+                "No backup is here. `oarlock health` shows which nodes or buckets have any."
             }
             Some(_) => {
-                "No archived log with timestamps continues from a backup in this location. An \
-                 entry that `oarlock log dump` shows may still be restored by its index."
+                "No log with times goes on from a backup here. An entry that `oarlock log dump` shows may still be restored by its index."
             }
         };
         lines.push(line.to_owned());

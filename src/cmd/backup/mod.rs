@@ -65,13 +65,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         },
     )?;
 
-    say(format_args!("{}: {description}, read back and verified", dir.display()))?;
+    say(format_args!("{}: {description}, read again and whole", dir.display()))?;
     say_how_to_restore(dir, &args.bucket)
 }
 
 fn say_how_to_restore(backup: &Path, bucket: &BucketArgs) -> anyhow::Result<()> {
     Ok(say(format_args!(
-        "To restore it on any machine: {} --dir NEW_DIRECTORY",
+        "To make a store of it on any machine: {} --dir NEW_DIRECTORY",
         restore_command(backup, bucket)
     ))?)
 }

@@ -94,9 +94,7 @@ impl SurvivorArgs {
         if !may_lack && !lacks.is_empty() {
             bail!(refusal(&lacks.join("; or of ")));
         }
-        first
-            .given_up
-            .extend(lacks.iter().map(|it| format!("{it}: no complete copy of it was found")));
+        first.given_up.extend(lacks.iter().map(|it| format!("{it}: no whole copy of it is here")));
 
         let count = others.len() + 1;
         let merged =
@@ -256,8 +254,5 @@ fn refusal(what: &str) -> String {
 fn incomplete_keys(slots: &Slots) -> String {
     let start = slots.start;
     let last = slots.end - 1;
-    format!(
-        "keys of the slots {start}-{last}, which are incomplete in these directories; another \
-         node may have them"
-    )
+    format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
 }

@@ -63,9 +63,8 @@ impl State {
         let overview = self.overview.as_ref().filter(|overview| overview.is_at_rest)?;
         let wanted = usize::from(overview.replicas?);
         let most = overview.nodes_of.values().map(BTreeSet::len).max()?;
-        (most < wanted).then(|| {
-            format!("{wanted} replicas are configured, but there are only enough nodes for {most}")
-        })
+        (most < wanted)
+            .then(|| format!("{wanted} replicas are wanted, but there are nodes for {most} only"))
     }
 
     /// A row for each group, followed by the operations in progress.
@@ -88,7 +87,7 @@ impl State {
 
         let may_cancel = self.report.moving.is_some()
             && self.overview.as_ref().is_some_and(|it| !it.is_withdrawing);
-        let hint = may_cancel.then(|| "`oarlock group cancel` cancels the change".to_owned());
+        let hint = may_cancel.then(|| "`oarlock group cancel` withdraws the change".to_owned());
         for line in self.progress().into_iter().chain(self.shortage()).chain(hint) {
             text += &line;
             text.push('\n');

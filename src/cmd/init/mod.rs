@@ -186,7 +186,7 @@ fn write_certificate<'a>(
     dir.write(NODE_CERTIFICATE, &certificate)?;
     let names = Vec::from_iter(names).join(", ");
     let end = humantime::format_rfc3339_seconds(end);
-    Ok(say(format_args!("The certificate is valid for {names}, and expires at {end}."))?)
+    Ok(say(format_args!("The certificate names {names}, and ends at {end}."))?)
 }
 
 /// The content of `oarlock.toml`.
@@ -275,8 +275,8 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
         format!("Then, on this machine:\n\n  . {environment}\n  oarlock health\n  oarlock verify");
     if !is_new {
         return format!(
-            "Keys and passwords are unchanged. Copy the folder {folder} to each machine.\n\
-             A running node needs no restart, only this command:\n\n  \
+            "Keys and passwords are as they were. Copy the folder {folder} to each machine.\n\
+             A node that runs needs no restart, and only this:\n\n  \
              {install} node/members node/node.crt /etc/oarlock/\n\nOn a new machine:\n\n{start}\n\n{check}"
         );
     }
@@ -288,11 +288,12 @@ fn next_steps(dir: &Path, machines: &Machines, has_tls: bool, is_new: bool) -> S
         ("redis", String::new())
     };
     format!(
-        "These are the files of a new cluster, so do not run this command on another machine. An existing cluster keeps its users.\nCopy the folder {folder} to each machine, and run there:\n\n{start}\n\n{check}\n\n\
-         Copy the folder {gateway} to each machine of your applications, and run there:\n\n  \
+        "These are the files of a new cluster, so run this on no other machine. A cluster that exists \
+         keeps its users.\nCopy the folder {folder} to each machine, and type there:\n\n{start}\n\n{check}\n\n\
+         Copy the folder {gateway} to each machine of your applications, and type there:\n\n  \
          sudo install -D -g oarlock-gateway -m 640 -t /etc/oarlock-gateway gateway/*\n  \
          sudo systemctl enable --now oarlock-gateway\n\n\
-         Applications then connect to redis://127.0.0.1:6379, and the gateway hides node failures from them.\n\
+         Applications then connect to redis://127.0.0.1:6379, and notice no failure of a node.\n\
          Without a gateway they connect to {scheme}://app:PASSWORD@{addr}, with the password in {password}{trust}.\n\
          Keep {} safe. It has the only copy of the passwords, and the key that renews the certificate.",
         quoted(dir)

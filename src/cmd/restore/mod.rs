@@ -160,7 +160,7 @@ fn report(
     restored.descriptions.iter().try_for_each(say)?;
     say(format_args!("restored: {} keys", restored.keys))?;
     if restored.descriptions.len() > 1 {
-        say("the groups were merged into one; use `oarlock group add` to add groups again")?;
+        say("the groups are one now; `oarlock group add` makes more again")?;
     }
     if let Some(time) = without_log_after {
         remark(format_args!(

@@ -13,12 +13,12 @@ pub(crate) fn how_to_start(
 ) -> String {
     let dir = dir.display();
     format!(
-        "{dir} now belongs to node {node_id}, the only member of cluster {cluster_id}.\n\nA node with --members starts as \
-         usual, for example by `sudo systemctl start oarlock`. Otherwise, start the node like this:\n\n  {} serve --id {node_id} --dir {dir} \
+        "{dir} is node {node_id}'s now, the only one of cluster {cluster_id}.\n\nA node with --members starts as \
+         usual, for example by `sudo systemctl start oarlock`. Start any other so:\n\n  {} serve --id {node_id} --dir {dir} \
          --client-addr {client_addr} --peer-addr {peer_addr} --join {client_addr}\n\nAdd the flags for backups, TLS, the secret and \
          --password-file, if the nodes had them. That password is not in the data: without the flag, clients \
          need none.\n\nDo this on one machine \
-         only, because each run creates a different cluster. Stop the nodes that are to join this one, empty their \
+         only, because each run makes another cluster. Stop the nodes that are to join this one, empty their \
          directories, and then let them join.",
         program()
     )

@@ -43,11 +43,10 @@ pub(crate) fn replace(dir: &Path, file: &mut ClusterFile, address: &str) -> anyh
 }
 
 fn majority_lost(dir: &Path, file: &ClusterFile, lost: &[u64], address: &str) -> String {
-    let problem =
-        "a majority is lost, so no leader can be elected, and no write can be acknowledged.";
+    let problem = "a majority is lost, so no node will lead, and no write can be answered.";
     let Some(kept) = file.ids().into_iter().find(|id| !lost.contains(id)) else {
         return format!(
-            "{problem} No data directory is left: restore a backup, or start with another --dir"
+            "{problem} No directory is there: restore a backup, or begin with another --dir"
         );
     };
     let new = file.ids().into_iter().max().unwrap_or_default() + 1;

@@ -133,8 +133,8 @@ impl Levels {
         for (id, report) in self.reports() {
             if let Some(hold) = report.and_then(|report| report.hold).filter(|hold| *hold < level) {
                 notes.push(format!(
-                    "Node {id} holds level {hold}, which has no effect: the cluster is already at \
-                     level {level}, and cannot go back. Remove its `--hold-level`."
+                    "Node {id} holds level {hold} in vain: the cluster is at level {level}, and \
+                     cannot go back. Remove its `--hold-level`."
                 ));
             }
         }
@@ -203,7 +203,7 @@ mod tests {
         let levels = levels([Some(node(Some(Level::ONE), &[4, 1]))]);
         let notes = levels.notes();
         assert!(notes[0].starts_with("Group 2 is at level 1"), "{notes:?}");
-        assert!(notes[1].starts_with("Node 1 holds level 1, which has no effect"), "{notes:?}");
+        assert!(notes[1].starts_with("Node 1 holds level 1 in vain"), "{notes:?}");
         assert_eq!(levels.cells(1).unwrap()[1], "4,1");
     }
 }

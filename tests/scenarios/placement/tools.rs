@@ -116,7 +116,7 @@ fn merge_survivors(nodes: &Nodes, survivor: usize, holders: [usize; 2]) {
     let error = run_err(&[&command[..], &["--with", &format!("{second}/group-2")]].concat());
     assert!(error.contains("is the folder of one group"), "{error}");
     let said = run_ok(&[&command[..], &["--with", &second, "--with", &third]].concat());
-    assert!(said.contains("3 groups were merged into one") && !said.contains("given up"), "{said}");
+    assert!(said.contains("3 groups are one now") && !said.contains("given up"), "{said}");
 
     let command = ["log", "new-cluster", &third, &nodes.member(survivor), "--allow-missing-groups"];
     let said = run_ok(&command);

@@ -152,7 +152,7 @@ fn a_crash_and_a_test_that_did_not_run_are_failures() {
     let playground = Playground::new();
     let output = playground.run(&["crash", "empty"]);
     check_has(&stderr(&output), &["2 of 2 runs failed"]);
-    check_has(&stdout(&output), &["signal: 6", "exited successfully without running the test"]);
+    check_has(&stdout(&output), &["signal: 6", "ended well without running the test"]);
 }
 
 #[test]

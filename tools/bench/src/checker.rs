@@ -104,7 +104,7 @@ impl Checker {
         let name = key_name.escape_ascii();
         let Some(value) = value else {
             return match settled {
-                Some(_) => Err(format!("{name}: no value, although a write had been acknowledged")),
+                Some(_) => Err(format!("{name}: nothing, though a write had been answered")),
                 None => Ok(()),
             };
         };

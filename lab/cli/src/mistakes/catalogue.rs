@@ -40,13 +40,12 @@ pub(crate) const CATALOGUE: &[Planted] = &[
     },
     Planted {
         name: "LostMemoryCounts",
-        what: "a peer that has lost its data still votes and counts towards majorities",
+        what: "a peer that lost what it had on disk votes and counts as before",
         tests: &[],
     },
     Planted {
         name: "ForgetsWhatLeadersHad",
-        what: "a leader that restarts from an older copy of its directory still votes and counts \
-             towards majorities",
+        what: "a leader that is set back to an older copy of its directory votes and counts as before",
         tests: &[],
     },
     Planted {
@@ -71,13 +70,12 @@ pub(crate) const CATALOGUE: &[Planted] = &[
     },
     Planted {
         name: "ChecksIndexOnly",
-        what: "the consistency check compares the index of the previous entry, but not its term",
+        what: "the consistency check looks at the index before the entries, not at its term",
         tests: &["rejoin_2b"],
     },
     Planted {
         name: "CommitsBeyondMatch",
-        what: "a follower commits up to `leader_commit`, even beyond the entries that are known to \
-             match the leader's",
+        what: "a follower commits up to `leader_commit`, even behind what the leader vouched for",
         tests: &["rejoin_2b"],
     },
     Planted {
@@ -87,7 +85,7 @@ pub(crate) const CATALOGUE: &[Planted] = &[
     },
     Planted {
         name: "BelievesOldReplies",
-        what: "a reply to a request of an older term is accepted in the current term",
+        what: "a reply to a request of an older term counts in this one",
         tests: &["figure_8_unreliable_2c"],
     },
     Planted {
@@ -97,12 +95,12 @@ pub(crate) const CATALOGUE: &[Planted] = &[
     },
     Planted {
         name: "CountsTruncatedAsDurable",
-        what: "a truncated entry still counts as durable",
+        what: "a truncated entry goes on counting as on disk",
         tests: &["rejoin_2b"],
     },
     Planted {
         name: "InstallDropsTail",
-        what: "an installed snapshot also discards the entries after it, even acknowledged ones",
+        what: "an installed snapshot drops the entries behind it too, and what they promised",
         tests: &["snapshot_install_un_crash_2d"],
     },
     Planted {
@@ -122,23 +120,22 @@ pub(crate) const CATALOGUE: &[Planted] = &[
     },
     Planted {
         name: "LooksBeforeReadIndex",
-        what: "a peer serves a forwarded read before it has applied the read index",
+        what: "a peer that was told a read's index looks before it has applied that",
         tests: &[],
     },
     Planted {
         name: "CommitsAnyEntryThere",
-        what: "a peer that receives a read index commits the entry that it has at that index, \
-             whatever its term",
+        what: "of a peer that was told a read's index, whatever stands there in its log is committed",
         tests: &[],
     },
     Planted {
         name: "StaleAppendResetsTimer",
-        what: "an `AppendEntries` of an older term resets the election timer",
+        what: "an `AppendEntries` of an older term puts off the election",
         tests: &["re_election_2a"],
     },
     Planted {
         name: "RefusedVoteResetsTimer",
-        what: "a refused vote resets the election timer",
+        what: "a refused vote puts off the election",
         tests: &["rejoin_2b"],
     },
     Planted {
@@ -153,7 +150,7 @@ pub(crate) const CATALOGUE: &[Planted] = &[
     },
     Planted {
         name: "NeverStepsDown",
-        what: "a leader that cannot reach a majority never steps down",
+        what: "a leader that hears no majority goes on as if it led",
         tests: &["re_election_2a"],
     },
     Planted {

@@ -251,7 +251,7 @@ fn item(planted: &Planted, tried: &Tried<'_>) -> String {
     };
     let tests: Vec<String> = tried.iter().map(test).collect();
     let tried = match tests[..] {
-        [] => "No lab uses the affected feature".to_owned(),
+        [] => "No lab does what it takes".to_owned(),
         _ => format!("Tried: {}", tests.join(", ")),
     };
     format!("- **{}**: {}. {tried}.\n", planted.name, planted.what)

@@ -224,7 +224,7 @@ fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
         let nodes: Vec<u64> = expired.iter().filter_map(|it| it.node).collect();
         format!("Clients cannot connect to {} with TLS.", listed("node", &nodes))
     } else if findings.iter().any(|finding| finding.kind.is_damage()) {
-        "All keys are served, but not every replica is healthy.".to_owned()
+        "All keys are served, but not every copy of them is sound.".to_owned()
     } else if findings.is_empty() && !unsound.is_empty() {
         format!("All keys are served, but the state of {} is unclear.", listed("node", &unsound))
     } else if findings.is_empty() {
@@ -272,13 +272,13 @@ fn verdict(view: &ClusterView, nodes: &[Node], groups: &[Group]) -> Verdict {
         "a group has no leader".to_owned()
     } else if unsound.is_empty() && !cannot_start.is_empty() {
         format!(
-            "{} would fail to restart with the current TLS files",
+            "{} could not serve again with the present files for TLS",
             listed("node", &cannot_start)
         )
     } else if let Some((one, other)) = pairs.find(|&(one, other)| view.is_link_cut(one, other)) {
         format!("nodes {one} and {other} cannot reach each other")
     } else if unsound.is_empty() {
-        "at least three voters are needed to tolerate the loss of one".to_owned()
+        "it takes three voters to do without one".to_owned()
     } else {
         format!("a majority would be lost, since it cannot count on {}", listed("node", &unsound))
     };

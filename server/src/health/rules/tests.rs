@@ -441,7 +441,7 @@ fn a_diverged_replica_is_critical_and_its_node_is_neither_ready_nor_counted_on()
     assert_eq!(ready_nodes(&view), [1, 2]);
 
     let health = assess(&view);
-    assert_eq!(health.summary, "All keys are served, but not every replica is healthy.");
+    assert_eq!(health.summary, "All keys are served, but not every copy of them is sound.");
     assert_eq!(
         (health.findings[0].severity, health.verdict.may_stop),
         (Severity::Critical, vec![3])

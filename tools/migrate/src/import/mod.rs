@@ -252,7 +252,7 @@ fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<
         Some(record) if !report.clock.has_expired(&record) => Ok(demand.add(reader, &record)?),
         _ => Ok(()),
     })?;
-    report.print(format_args!("{} is intact, and has {} keys", source.name(), files.key_count()));
+    report.print(format_args!("{} is whole, and has {} keys", source.name(), files.key_count()));
     Ok(demand)
 }
 

@@ -74,7 +74,7 @@ pub(super) fn takable(
         // Modules save such data even if they were never used.
         Record::ModuleData(name) => {
             report.print(format_args!(
-                "note: the auxiliary data of the module {name} is not imported"
+                "note: what the module {name} keeps beside keys is not imported"
             ));
         }
         _ => {}
@@ -95,7 +95,7 @@ fn restore(
             let needs_level =
                 record.may_have_expiring_fields() && error.contains("is not supported");
             let why = if needs_level {
-                "its fields expire, which needs feature level 3; finish the upgrade"
+                "its fields expire, which needs level 3; finish the upgrade"
             } else {
                 error
             };

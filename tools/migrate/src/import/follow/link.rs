@@ -61,7 +61,7 @@ fn no_replication(error: &str) -> anyhow::Error {
     let fix = if error.starts_with("NOPERM") {
         "Give its user +psync +replconf, or stop the writers and import without --follow"
     } else {
-        "Managed services do not accept replicas; stop the writers, and import without --follow"
+        "Managed services take no replicas; stop the writers, and import without --follow"
     };
     anyhow!("the source refuses PSYNC: {}. {fix}", error.trim())
 }
@@ -76,7 +76,7 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
     );
     ensure!(
         info.get("cluster_enabled") != Some("1"),
-        "--follow does not support Redis Cluster; import it without that flag"
+        "--follow takes no Redis Cluster; import it without that flag"
     );
     if let Some((host, port)) = info.get("master_host").zip(info.get("master_port")) {
         bail!(NotMaster(format!("{addr} is a replica; follow its master {host}:{port}")));
@@ -87,12 +87,11 @@ pub(super) fn check_source(server: &Server<'_>, clock: UnixClock) -> anyhow::Res
     let earliest = clock.millis().saturating_sub(EXPIRY_ERROR_MILLIS);
     let replies = SourceSession(connection).execute(0, &commands)?;
     let theirs = UnixClock::from_reply(&replies[0])
-        .context("the source's reply to TIME is malformed")?
+        .context("the source's reply to TIME is no time")?
         .millis();
     ensure!(
         (earliest..=clock.millis() + EXPIRY_ERROR_MILLIS).contains(&theirs),
-        "the clocks of the source and of the cluster differ by {} ms, so keys would expire at \
-         different times; synchronise the clocks",
+        "the clocks of the source and of the cluster differ by {} ms, so keys would expire at other moments; set them",
         theirs.abs_diff(clock.millis())
     );
     Ok(())
