@@ -9,14 +9,16 @@ use oarlock_kvserver::Capacity;
 use crate::backup::archive::queue::Queue;
 use crate::config::Config;
 
-/// The state may take this many twelfths of the room. The rest is for the reserve above that limit, for dead records,
-/// for the result of one merge, and for the log.
+/// The share of the usable disk space that the store's data may occupy, in twelfths. The rest is needed for the reserve
+/// that lets queue consumers keep working when the store is full, for obsolete records that are not compacted yet, for
+/// the output of one compaction, and for the log.
 const STATE_TWELFTHS: u64 = 7;
 
-/// The segments of a log that are in use or spare, however short it is.
+/// The number of log segment files that a node has even if its log is very short, including the preallocated spare
+/// ones.
 const SEGMENTS_MIN: u64 = 5;
 
-/// What is written between two snapshots, however little is free.
+/// The amount of data that a node writes between two snapshots even if its disk is nearly full.
 const CHANGES_BYTES_MIN: u64 = 2 << 20;
 
 /// Measures one node.
@@ -35,7 +37,8 @@ impl Meter {
     /// A disk that cannot be measured sets no limit.
     pub(crate) fn measure(&self) -> Capacity {
         let state_bytes = self.disk_bytes().map_or(u64::MAX, |disk_bytes| {
-            // On a very small disk a snapshot borrows the room of the spare segments.
+            // Subtract the space for the log, but at most half of the disk. On a very small disk, a snapshot can use
+            // the space of the log's spare segment files.
             let room = disk_bytes
                 - (SEGMENTS_MIN * self.segment_bytes + CHANGES_BYTES_MIN).min(disk_bytes / 2);
             room / 12 * STATE_TWELFTHS
@@ -43,7 +46,8 @@ impl Meter {
         Capacity::new(oarlock_raft::memory::limit().bytes, state_bytes)
     }
 
-    /// The bytes that the node's files take, and could take in addition. An archive on the same disk yields to them.
+    /// Returns the disk space that is available to the node: the size of its files plus the free space. An archive on
+    /// the same disk counts as free space, because it deletes its files when the node needs the space.
     fn disk_bytes(&self) -> Option<u64> {
         let disk = rustix::fs::statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0)?;
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);

@@ -28,11 +28,12 @@ const CONNECTIONS_MAX: usize = 32;
 /// The largest object that S3 accepts in one request.
 const OBJECT_BYTES_MAX: u64 = 5 << 30;
 
-/// A signature is valid from this long before its request until this long after it.
+/// The tolerance for clock skew. A signature is valid from this long before the request is signed until this long
+/// afterwards.
 const SIGNATURE_MARGIN: Duration = Duration::from_secs(300);
 
-/// The server may have closed a pooled connection, so a transient failure is retried once even if the retry period is
-/// zero.
+/// The minimum number of attempts for a request that fails transiently, even if the retry period is zero. One attempt
+/// is not enough, because the server may have closed a pooled connection.
 const ATTEMPTS_MIN: u32 = 2;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);

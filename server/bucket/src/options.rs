@@ -64,8 +64,9 @@ impl Options {
         let named = self.endpoint.clone();
         let named = named.or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
 
-        // Virtual-hosted style is used only with Amazon, and only for a name without dots. Amazon's certificate covers
-        // just one label before its host, and other servers may have no DNS names for their buckets.
+        // Amazon's virtual-hosted style puts the bucket's name into the host name. It is used only with Amazon, because
+        // other servers may have no DNS names for their buckets. It is not used for a bucket name with dots, because
+        // Amazon's wildcard certificate matches only one DNS label.
         let is_host = named.is_none() && !name.contains('.');
         let style = if is_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
         let endpoint = named.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));

@@ -42,7 +42,7 @@ pub(crate) fn checked(
         }
     }
 
-    // No peer address may be used twice, for peers or for clients.
+    // A node's peer address must differ from every other peer address, and from every client address.
     for (nth, (id, address)) in peers.iter().enumerate() {
         if address.port() == 0 {
             continue;

@@ -15,8 +15,8 @@ pub enum BackupError {
     Storage(#[from] StorageError),
 }
 
-/// Formats `error` without its usual advice, which is meant for a node's own files. A failed backup neither stops the
-/// node nor resumes later.
+/// Formats `error` without the advice that its message normally includes. That advice is about a failure of the node's
+/// own files, and does not apply to a backup: a failed backup does not stop the node, and is not resumed later.
 fn cause_of(error: &StorageError) -> String {
     match error {
         StorageError::Io { operation, path, source }

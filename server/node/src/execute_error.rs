@@ -25,7 +25,7 @@ pub enum ExecuteError<C> {
     Forgotten,
 }
 
-/// A command whose result is unknown, with the number under which it was submitted.
+/// A command whose result is unknown, together with the sequence number by which the cluster recognises a retry of it.
 ///
 /// It can be passed to [`repeat`](crate::Node::repeat) any number of times, at any node of the cluster. It can be
 /// serialised, so it can outlive its process.

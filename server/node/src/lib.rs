@@ -55,8 +55,8 @@
 //! | its time-outs and snapshots | [`ReplicatedOptions`] |
 //! | a new cluster from a backup, or after a lost majority | [`restore`], [`recover`] |
 //!
-//! The other names are the arguments and results of these. Names that this documentation hides are for Oarlock's other
-//! crates, or were shown by an earlier release and keep working.
+//! The remaining public items are the argument and result types of the items above. Items that are hidden from this
+//! documentation either serve Oarlock's other crates, or were documented in an earlier release and still work.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

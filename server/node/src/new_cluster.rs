@@ -11,7 +11,7 @@ use oarlock_storage::Identity;
 
 use crate::site::cluster_id_of;
 
-/// The node id of a backup. No running node has it.
+/// The node id that is recorded in a backup's directory. No running node has this id, because ids begin at 1.
 pub const BACKUP_NODE_ID: u64 = 0;
 
 /// Rewrites the `snapshot` and `entries` of an existing directory so that `first`, at `address`, is the only member.

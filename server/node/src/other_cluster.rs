@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use oarlock_raft::{HealthIssue, PeerId, Raft};
 
-/// Returns a health issue if some configured members of `raft` belong to another cluster, or if this node has rejected
-/// connections from such nodes (`dialers`).
+/// Returns a health issue if nodes of another cluster are mixed up with this one. Such a node is either a configured
+/// member of `raft`, or one of the `dialers`: the nodes whose incoming connections this node has rejected because of
+/// their cluster id.
 pub fn other_cluster(raft: &Raft, dialers: BTreeSet<u64>) -> Option<HealthIssue> {
     let mut nodes = raft.foreign_members();
     nodes.extend(dialers.into_iter().map(PeerId));

@@ -127,8 +127,8 @@ pub fn recover(
 
 /// Returns the last readable entry in a backup, or in the directory of a stopped node.
 ///
-/// Given two directories of one cluster, the one with the greater entry has every acknowledged command that the other
-/// has.
+/// Use this to choose among several directories of the same cluster. The directory with the greater last entry contains
+/// every acknowledged command that the other one contains.
 pub fn last_entry(dir: impl AsRef<Path>) -> Result<EntryId, StorageError> {
     Ok(Salvage::read_only(dir.as_ref())?.last())
 }

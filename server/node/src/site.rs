@@ -16,8 +16,8 @@ use oarlock_sync::Mutex;
 
 use crate::addresses;
 
-/// A call to a peer fails after this time. It is longer than a slow disk's sync, and shorter than
-/// the default time-out of a command.
+/// The timeout of an RPC to a peer. It is long enough for the peer to sync a slow disk, and shorter than the default
+/// timeout of a command.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's id, its cluster, its addresses and its directory.
@@ -168,8 +168,8 @@ impl Site {
         Ok(Self { identity, cluster, persister, listener, secret })
     }
 
-    /// Splits the site. A service is opened with the cluster and the persister, and is then given
-    /// to the listener.
+    /// Splits the site into its parts. The caller opens its replicated service with the `Cluster` and the
+    /// `DiskPersister`, and then passes that service to the `SiteListener`, which starts answering calls.
     pub fn split(self) -> (Cluster, DiskPersister, SiteListener) {
         let Self { identity, cluster, persister, listener, secret } = self;
         (cluster, persister, SiteListener { identity, listener, secret })
@@ -179,8 +179,9 @@ impl Site {
 /// The number of past addresses that are remembered for each member.
 const ADDRESSES_MAX: usize = 4;
 
-/// Connects to a member at its address in the configuration. Falls back to the member's earlier
-/// addresses, because it may not have moved yet, and then to its address in this node's options.
+/// Opens connections to the other members. It first tries a member's address in the current configuration. It then
+/// tries the member's earlier addresses, because the member may not have moved yet, and finally the address in this
+/// node's `SiteOptions`.
 struct Dialer {
     identity: Identity,
     secret: Option<Secret>,

@@ -4,8 +4,8 @@
 //! The leader queries the new node before each step of the membership change. So a node that cannot execute the log
 //! never receives it, and a learner that is downgraded to an older version never becomes a voter.
 //!
-//! The reply to a membership change cannot express this refusal, so it reports the node as not responding. The
-//! subcommand then fetches the real reason with a separate call (`ADMIT`).
+//! The message format of the reply to a membership change has no variant for this refusal, so the reply shows the node
+//! as not responding. The `oarlock` subcommand then fetches the real reason with a separate call (`ADMIT`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ use super::reach::Prober;
 /// Takes a [`Change`], and replies with an [`AdmitReply`].
 pub const ADMIT: Method = Method::urgent("Node.Admit");
 
-/// How long a new node may take to answer. A follower that has forwarded the change waits longer.
+/// How long the leader waits for a new node to report its feature level and memory. A follower that has forwarded the
+/// membership change to the leader waits longer than this.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the change's new nodes are refused, or `None` if none is known to lack the feature level or the memory.
@@ -61,8 +62,9 @@ pub(crate) struct Refusal {
 }
 
 impl MemberCheck {
-    /// The check that `change` needs at `server`. Returns `None` if every node has the required level,
-    /// if the change adds no node, or if Raft refuses the change anyway.
+    /// Prepares the check of the nodes that `change` adds. Returns `None` if no check is needed: the cluster requires
+    /// only feature level 1, which every node supports, or the change adds no node, or Raft will reject the change
+    /// anyway.
     pub(crate) fn of(server: &KvServer, change: &Change) -> Option<Self> {
         let required = server.required_level();
         let status = server.replicated().status();

@@ -1,4 +1,5 @@
-//! Decides what a tool or a clerk may call on the client address.
+//! Access control for the RPC calls that arrive on the client address. They come from tools (the `oarlock` subcommands)
+//! and from clerks (Rust clients of the key-value service).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use crate::backup;
 use crate::health::calls::HEALTH;
 use crate::health::gateways::GATEWAYS;
 
-/// The calls that only report the cluster's state, and need no login. A joining node makes them too, and has no ACL
-/// user.
+/// The calls that need no login, because they only report the cluster's state. A node that is joining the cluster also
+/// makes these calls, and it has no ACL user to log in as.
 const OPEN_CALLS: [Method; 9] = [
     CLUSTER,
     CLUSTER_LEVELS,
@@ -98,8 +99,8 @@ struct Guarded {
     /// Whether the caller is on this machine and gave no credentials. As long as the cluster has no ACL users, such a
     /// caller needs no password, even with `--password-file`.
     is_trusted_without_users: bool,
-    /// The arguments of the last change that was logged. A tool repeats its request until the change is done, and the
-    /// repetitions are not logged.
+    /// The arguments of the last administrative change that this connection wrote to the audit log. A tool repeats its
+    /// request until the change is done, and this field keeps the repetitions out of the log.
     last_change: Mutex<Vec<u8>>,
 }
 

@@ -1,4 +1,5 @@
-//! Decides whether a gateway may connect to the client address. It then gets the service for gateways, and no other.
+//! Decides whether a gateway may connect to the client address. An admitted gateway can call only the gateway service,
+//! and none of the methods for tools.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,7 +14,8 @@ use parking_lot::Mutex;
 
 use super::gate::{claim_of, explain};
 
-/// This fraction of the RPC connections is reserved for tools, so that gateways cannot lock out `oarlock status`.
+/// One in this many of the node's RPC connections is reserved for tools, so that gateways cannot use up all connections
+/// and lock out `oarlock status`.
 const TOOLS_DIVISOR: usize = 8;
 
 /// A connection's gateway id, and its service. The service is dropped when the connection closes.
@@ -33,8 +35,8 @@ impl GatewayGate {
 
     /// Decides whether to admit `caller`. `connections_max` is the node's limit for gateways and tools together.
     ///
-    /// A gateway opens its second connection only when it has bulk traffic, and must not be refused at that point. That
-    /// connection therefore does not count against the limit.
+    /// A gateway opens a second connection for bulk traffic, but only when it first has such traffic. An admitted
+    /// gateway must not be refused at that point, so its second connection does not count against the limit.
     pub(crate) fn admit(
         &self,
         caller: &Caller,

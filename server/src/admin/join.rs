@@ -18,11 +18,12 @@ use super::messages::{ClusterStatus, MemberReport};
 use crate::config::Config;
 use crate::error::Error;
 
-/// The time-out for connecting, and for the handshake, in the optional check of an existing
-/// directory.
+/// The timeout for connecting, and for the handshake, in `warn_of_leftover`. That check only produces a warning, so it
+/// should not delay the start.
 const LEFTOVER_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The node that is asked waits two seconds for its peers, so the joining node waits longer.
+/// How long a joining node waits for a member to return the cluster's status. That member itself waits up to two
+/// seconds for its peers, so this timeout must be longer.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How a joining node connects to the client address of a member: with its own password and certificate.
@@ -67,8 +68,9 @@ impl Caller {
         // The other node's password may differ from this node's, so it is sent only after an anonymous attempt was
         // denied.
         ask_status(self.options(addr))?.map_err(|denial| {
-            // A connection that is denied both with and without a password fails because of TLS. The fix is
-            // often `--tls-ca`, but that flag alone would shut out this node's own clients that have no certificate.
+            // If the connection is denied both with and without a password, the cause is TLS. The fix is often
+            // `--tls-ca`. But that flag alone would also make this node reject its own clients that have no
+            // certificate, so the message names a second flag.
             let is_about_tls = denial.is_of_connection() && anonymous_denial.is_of_connection();
             Error::Join(if is_about_tls && !self.has_authorities {
                 format!("{denial}. With --tls-ca, add --tls-auth-clients no too, unless clients have certificates")
@@ -79,9 +81,9 @@ impl Caller {
     }
 }
 
-/// Returns the id of the cluster that node `id` joins, as reported by the member with client
-/// address `addr`. If the node already has a directory, this returns `given_id` (from
-/// `--cluster-id`), and `None` then stands for the id in the directory.
+/// Returns the id of the cluster that node `id` is about to join. For a new node, this asks the member whose client
+/// address is `addr`. If the node's directory already has data, this returns `given_id` (from `--cluster-id`) instead,
+/// where `None` means that the id stored in the directory applies.
 ///
 /// Fails if the directory is empty and `id` is already a voter. That node has lost its data, and
 /// under its old id it would have forgotten votes and entries that other nodes rely on.
@@ -146,9 +148,9 @@ fn ask_status(mut options: EndOptions) -> Result<Result<Option<ClusterStatus>, D
     Ok(messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT))
 }
 
-/// Warns if the directory belongs to a different cluster than the node at `addr`. The node starts
-/// anyway: the directory may be right, and another cluster may have taken over the address. No
-/// answer is needed either, because all nodes may be starting at once.
+/// Logs a warning if the data directory belongs to a different cluster than the node at `addr`. This is not an error,
+/// because the directory may be correct and another cluster may have taken over the address. It is also not an error if
+/// `addr` does not respond, because all nodes may be starting at the same time.
 fn warn_of_leftover(dir: &Path, cluster_id: u64, addr: &str, caller: &Caller) {
     let cluster = Identity { cluster_id, node_id: 0 };
     let mut options = caller.anonymous_options(addr).insist_on(cluster);

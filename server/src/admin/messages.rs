@@ -175,8 +175,9 @@ pub fn ask_overview(end: &dyn End, deadline: Instant) -> Option<Overview> {
     codec::decode(&bytes).ok()
 }
 
-/// Whether a replica is being copied. That counts as progress, because the controller abandons a copy if its node
-/// becomes unreachable or runs out of space.
+/// Whether a replica is being copied to a node. A tool that waits for a change treats this as progress. The copy cannot
+/// hang for ever, because the controller, which places the replicas, abandons it if the node becomes unreachable or
+/// runs out of space.
 pub fn is_copying(overview: &Overview) -> bool {
     overview.nodes_of.iter().any(|(group, nodes)| {
         nodes.iter().any(|node| overview.waits.contains(&Wait::Copy(*group, *node).to_string()))

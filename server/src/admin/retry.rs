@@ -11,7 +11,8 @@ const DEFAULT_PAUSE: Duration = Duration::from_millis(100);
 /// A longer time from the command line could overflow an `Instant`.
 const TIME_MAX: Duration = Duration::from_secs(30 * 365 * 86_400);
 
-/// The time limit for a series of attempts. It expires once no attempt has made progress for `time_max`.
+/// The time limit for a series of attempts. The limit expires when `time_max` has passed since the last attempt that
+/// made progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
     time_max: Duration,

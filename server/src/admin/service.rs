@@ -198,8 +198,8 @@ impl NodeService {
             };
             reply.complete(codec::encode(&ReachReply(first_unreachable)).ok());
         };
-        // The probe waits for other machines, which a connection's thread must not do. If no thread
-        // can be started, the reply slot is dropped, and the command asks again.
+        // Connecting to the members can block, which is not allowed on the thread that serves this RPC connection. If
+        // no thread can be started, `reply` is dropped, and the `oarlock member` command retries.
         let _ = Thread::optional("reach").spawn_detached(probe);
     }
 
@@ -227,7 +227,8 @@ impl NodeService {
         }
         let Some(nodes) = self.groups.overview().nodes_of.remove(&group) else { return };
 
-        // All nodes are asked, because a replica that is being moved away still votes until its group has removed it.
+        // Ask all nodes, and not only those that the group is assigned to. A replica that is being moved off a node
+        // remains a voter until its group has removed it.
         let own = self.replica_status(group);
         let cluster = self.cluster_without_members();
         ask_all(&self.raft().ends(), REPLICA, &AskGroup(group), move |mut statuses| {

@@ -31,11 +31,11 @@ pub(super) fn answer(node: &ShardedNode, request: VerifyRequest, reply: ReplySlo
     reply_or_forward(request, &state, node.leader_of(request.group), first, reply);
 }
 
-/// Returns a non-blocking function that requests a comparison of the replicas of `group`. `member` is this node's
-/// replica.
+/// Returns a non-blocking function that asks the leader of `group` to compare the data of all its replicas. `member` is
+/// this node's replica.
 ///
-/// A replica that has detected damage may be serving wrong data, so it uses this instead of waiting for the next
-/// periodic comparison.
+/// A replica calls that function when it has detected damage. It may be serving wrong data, so it should not wait for
+/// the next periodic comparison.
 pub(crate) fn comparison_of(
     node: &ShardedNode,
     group: GroupId,
@@ -51,8 +51,9 @@ pub(crate) fn comparison_of(
     }
 }
 
-/// Replies with this node's `state` for `request`, or forwards the request to `leader`. Forwarding uses the connections
-/// of `first`, this node's peer in group 1.
+/// Replies with `state`, which is this node's result for `request`. If this node is not the group's leader, it instead
+/// forwards the request to `leader`, at most once. `first` is this node's Raft instance for group 1. Every node is a
+/// member of that group, so its connections reach any leader.
 fn reply_or_forward(
     request: VerifyRequest,
     state: &VerifyState,

@@ -1,5 +1,5 @@
-//! Reports how many writes the clients of each node have made, so that an import can compare that with the number of
-//! its own writes.
+//! Counts the writes that the clients of each node have made. `oarlock import` compares the counts with the number of
+//! writes that it has sent itself, to detect that other clients are writing too.
 //!
 //! A node also closes the connections that an import has abandoned, so that no more writes can arrive on them.
 
@@ -27,8 +27,8 @@ const NODE_WRITES: Method = Method::urgent("Writes.Node");
 
 /// Tells a node to close the connections with some [`ConnectionNames`]. The reply names those that are still open.
 ///
-/// The call needs no permission, because it closes only an import's connections, whose random names the caller must
-/// know.
+/// The call needs no ACL permission. It can close only the connections of an import, and the caller must know their
+/// randomly generated names.
 pub const CLOSE_CONNECTIONS: Method = Method::urgent("Writes.Close");
 
 /// The name of each connection of an import begins with this.
@@ -76,7 +76,8 @@ pub(crate) struct WriteCounter {
     raft: Raft,
     run_id: u64,
     of_clerks: AtomicU64,
-    /// Whether the count has ever been requested. Until then, the requests of clerks are neither decoded nor counted.
+    /// Whether the write count has ever been requested. Until then, the requests of clerks (Rust clients that use RPC
+    /// instead of RESP) are not counted, which saves decoding them.
     is_wanted: AtomicBool,
 }
 

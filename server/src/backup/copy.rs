@@ -1,4 +1,5 @@
-//! Copies all groups of a cluster to a target, and checks a directory that it has made.
+//! Copies all groups of a cluster to a backup target, such as a directory or a bucket. Also verifies a backup that was
+//! written to a directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,7 +37,9 @@ pub fn copy(source: &Source<'_>, incomplete: &Incomplete) -> Result<Copied, Erro
     Ok(Copied { dir, summary })
 }
 
-/// Copies all groups to `target`. The states that nodes pin for this backup are recorded in `pins`.
+/// Copies all groups to `target`. A node pins the state that is being copied from it, which keeps the state's files
+/// from being deleted. These pins are recorded in `pins`, so that a later attempt can release them if this one is
+/// interrupted.
 ///
 /// A slot that migrates during the copy could be captured in mid-migration, or be missing from both groups. In that
 /// case the backup starts over, for as long as its time limit allows.
@@ -103,8 +106,8 @@ fn copy_groups(
     Ok(Some(no_cut))
 }
 
-/// Runs the final steps on an empty backup, so that a file system that cannot lock, read or rename as required fails
-/// now, and not after all data has been copied.
+/// Creates, verifies and renames an empty trial backup. If the file system does not support the locking, reading or
+/// renaming that a backup needs, the backup then fails at once, and not after all data has been copied.
 fn rehearse(incomplete: &Incomplete) -> Result<(), Error> {
     let [trial, named] = ["trial", "trial-named"].map(|name| incomplete.join(name));
     drop(Copy::begin_for(&trial, Identity { cluster_id: 0, node_id: NO_NODE }, 1, 0)?);

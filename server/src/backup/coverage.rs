@@ -27,7 +27,8 @@ impl Obstacle {
     }
 }
 
-/// Whether the node that was asked knows a leader. Without a replica, it relies on the others.
+/// Whether the group has a leader, according to the node that was asked for the status. If that node has no voting
+/// replica of the group, it is enough that any other member knows a leader.
 pub(super) fn has_leader(cluster: &ClusterStatus) -> bool {
     let knows_leader = |it: &MemberReport| it.status.as_ref().is_some_and(|it| it.leader.is_some());
     match cluster.members.iter().find(|member| member.id == cluster.asked) {

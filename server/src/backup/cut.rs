@@ -1,19 +1,22 @@
-//! Pins the state of all groups as of a single point in time, so that a backup is consistent across groups. This is
-//! called a *cut*.
+//! Makes a backup consistent across groups, by pinning the state of every group as of one point in time. Such a set of
+//! states is called a *cut*. To *pin* a state means that a replica keeps its snapshot and log from being deleted until
+//! they have been copied.
 //!
-//! The process that makes the backup asks each group's leader for its commit index. Let T be the time at which all have
-//! replied. It then asks them again, and each confirms with a majority that it is still the leader. Commit indexes
-//! never decrease, so if no index has changed, each group had committed exactly the entries up to its index at T. The
-//! backup therefore contains every write that was acknowledged before T, and no write that began after T.
+//! The process that makes the backup asks each group's leader for its commit index. Let T be the time at which all
+//! leaders have replied. The process then asks the leaders a second time, and each one first confirms with a majority
+//! that it is still the leader. Commit indexes never decrease. So if both rounds return the same indexes, those were
+//! the groups' commit indexes at T. The backup therefore contains every write that was acknowledged before T, and no
+//! write that began after T.
 //!
 //! Under load, the indexes would always change between the two calls. So the first call also makes each leader freeze
-//! its commit index until the second call (the *hold*). Correctness does not depend on the hold: if it ends early, the
-//! leader changes or a clock is wrong, the only cost is another attempt.
+//! its commit index until the second call. This interval is called the *hold*. Correctness does not depend on the hold.
+//! If the hold ends early, a leader changes or a clock is wrong, the attempt merely fails and is repeated.
 //!
 //! The replica from which a group is copied is its *donor*. To keep the hold short, the donors pin their final states
-//! after it, and their logs are copied only up to the recorded indexes. This fails if a donor's snapshot has advanced
-//! beyond the index in the meantime, so the next attempt then pins during the hold. That is affordable, because where
-//! snapshots are so frequent, logs are short and pinning is quick.
+//! only after the hold, and their logs are then copied up to the recorded commit indexes. This fails if a donor has
+//! meanwhile taken a snapshot beyond its group's recorded index. In that case, the next attempt pins the states during
+//! the hold. That does not lengthen the hold much: a group that takes snapshots so often has a short log, which is
+//! quick to pin.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -90,7 +93,8 @@ pub(super) struct Cut<'a> {
     source: &'a Source<'a>,
     /// The id by which the donors know the parts of this backup.
     backup: u64,
-    /// One pin for each donor, which refers to all groups that the donor has pinned for this backup.
+    /// For each donor, one handle that stands for all the groups that the donor has pinned for this backup. Releasing
+    /// that handle releases all of them.
     donors: Vec<Pin>,
     parts: Vec<Part>,
 }
@@ -107,7 +111,8 @@ impl<'a> Cut<'a> {
             return Ok(Err(NoCut::OlderNodes));
         }
 
-        // All attempts use the same backup id, so that a delayed pin request does not block the next attempt.
+        // All attempts use the same backup id. A node serves only one backup at a time, so with a new id, a pin request
+        // that arrives late from one attempt would block the next attempt.
         let backup = fastrand::u64(..);
         let mut pinning = Pinning::AfterHold;
         let mut attempts = 0;
@@ -132,8 +137,8 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// Pins the current state of each group at a donor. Any wait for a donor to become available happens here, before
-    /// the hold.
+    /// Chooses a donor for each group, and pins the group's current state there. This happens before the leaders freeze
+    /// their commit indexes, so that clients are not stalled while the backup waits for a donor.
     fn reserve(
         source: &'a Source<'a>,
         backup: u64,
@@ -160,8 +165,9 @@ impl<'a> Cut<'a> {
 
     /// Returns the donors that may have caused `miss`.
     ///
-    /// A missing leader can be the donor's fault too: a donor that is disconnected from the leader does not lag while
-    /// its group is idle, but it cannot forward a call.
+    /// The donor is also a suspect if no leader replied, because calls reach the leader through the donor. A donor that
+    /// is disconnected from the leader cannot forward them, and yet it does not appear to lag as long as its group is
+    /// idle.
     fn suspects(&self, miss: NoCut) -> Vec<Option<u64>> {
         let (NoCut::Behind(group) | NoCut::NoLeader(group)) = miss else { return Vec::new() };
         let of_group = self.parts.iter().filter(|part| part.group == group);
@@ -174,8 +180,8 @@ impl<'a> Cut<'a> {
 
     /// Makes one attempt to bring all pinned states to the same point in time.
     fn align(&mut self, pinning: Pinning) -> Result<Result<(), NoCut>, Error> {
-        // Check that every group has a leader before any commits are held, so that clients are not stalled by another
-        // group's missing leader.
+        // Check that every group has a leader before any leader freezes its commit index. Otherwise the healthy groups
+        // would stall their clients while the backup waits for the missing leader.
         self.source.report("waiting for the leaders of all groups");
         if let Err(miss) = self.step(CommitsStep::Release, Instant::now() + ANSWER_TIMEOUT)? {
             return Ok(Err(miss));

@@ -13,8 +13,8 @@ const ADVICE_FOR_NODES: [&str; 3] = [
     "; start the node again",
 ];
 
-/// The text of `error` without the advice meant for nodes, and with other advice if a disk is full. `None` if the text
-/// needs no change.
+/// Rewords `error` for a command-line tool. Removes the advice that is meant for a node's operator, and adds suitable
+/// advice if a disk is full. Returns `None` if the text needs no change.
 pub fn for_tool(error: &(dyn Error + 'static)) -> Option<String> {
     let mut links = Vec::new();
     let mut has_advice = false;

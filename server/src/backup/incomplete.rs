@@ -1,7 +1,7 @@
 //! The staging directory `NAME.incomplete`, in which a backup or an export is built before it gets its final name.
 //!
-//! The process that builds it holds a lock on a file inside it. This distinguishes a directory that is in use from one
-//! whose process was killed, which the next backup or export takes over.
+//! The process that builds the backup or export holds a lock on a file in the staging directory. If nobody holds the
+//! lock, that process was killed, and the next backup or export of the same name reuses the directory.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -13,8 +13,9 @@ use super::message::Pin;
 
 pub(super) const SUFFIX: &str = ".incomplete";
 
-/// The lock file. For each pinned state it holds two numbers: the pin's number, and the id of the node if that is a
-/// donor, or 0 otherwise.
+/// The name of the lock file. The file also lists the states that nodes have pinned for this backup, so that they can
+/// be released after a crash. Each record has two numbers: the pin's number, and the id of the node that holds the pin.
+/// The id is 0 for the node that the backup calls directly.
 const LOCK: &str = "oarlock-backup.lock";
 
 /// Dropping this value removes the directory.

@@ -8,7 +8,8 @@ use oarlock_shards::GroupId;
 use oarlock_storage::{Entry, EntryId, Payload};
 use serde::{Deserialize, Serialize};
 
-/// Begins a backup. The node pins its committed state until the backup ends or stops sending requests.
+/// Begins a backup. The node pins its committed state, which means that it keeps the current snapshot and log from
+/// being deleted. It releases the state when the backup ends or stops sending requests.
 pub(crate) const BEGIN: Method = Method::urgent("Node.Backup");
 
 /// Begins the backup of one group, on a node that has several.
@@ -26,7 +27,8 @@ pub(super) const HOLD_MAX: Duration = Duration::from_millis(500);
 /// Fetches one piece of a backup. The same piece may be fetched again.
 pub(crate) const PIECE: Method = Method::bulk("Node.BackupPiece");
 
-/// Passes a call on to another node, which has a group that this node lacks. The reply is that node's.
+/// Asks the node to forward a call to another node, and to return that node's reply. It is used to copy a group of
+/// which the first node has no replica.
 pub(crate) const RELAY: Method = Method::bulk("Node.BackupRelay");
 
 /// A call for the node `donor`.
@@ -56,7 +58,8 @@ impl DonorCall {
         }
     }
 
-    /// Like [`encode`](Self::encode), for the node that relays the call if there is a `donor`.
+    /// Like [`encode`](Self::encode), but if `donor` names another node, wraps the call in a `Relay` request. The node
+    /// that is called directly then forwards it to the donor.
     pub(super) fn encode_for(self, donor: Option<u64>) -> (Method, Vec<u8>) {
         match donor {
             Some(donor) => (RELAY, encode(&Relay { donor, call: self })),
@@ -71,8 +74,8 @@ pub(super) fn encode(question: &impl Wire) -> Vec<u8> {
 
 /// A state that a node has pinned for a backup.
 ///
-/// If `number` is the id of a backup that pins several groups at once, it refers to all of that backup's pins at that
-/// node.
+/// For a backup that pins several groups at once, `number` may also be the id of the whole backup. The value then
+/// stands for all states that the node has pinned for that backup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Pin {
     /// The node that holds the pin. `None` if it is the node that is called directly.
@@ -99,7 +102,8 @@ pub(crate) struct BeginGroup {
     pub(crate) at_least: u64,
 }
 
-/// Pins `group` in addition to the other groups of `backup`. This replaces an earlier pin of the same group.
+/// Asks a node to pin `group` for the backup with the id `backup`, in addition to the groups that it has already pinned
+/// for that backup. An earlier pin of the same group is replaced.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BeginPart {
     /// The random id that the maker has chosen.
@@ -118,7 +122,7 @@ pub(crate) struct CommitsCall {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CommitsStep {
-    /// Commit nothing for [`HOLD_MAX`]. All entries up to the index in the reply are committed.
+    /// Freeze the commit index for at most [`HOLD_MAX`]. All entries up to the index in the reply are committed.
     Hold,
     /// End the hold, if there is one. No entry beyond the index in the reply was committed when the
     /// call was made.

@@ -1,13 +1,15 @@
 //! Online backups, continuous archiving of the log, and point-in-time recovery.
 //!
-//! A backup is driven by a *maker*, which is `oarlock backup` or a node's own schedule. The maker asks one replica of
-//! each group to *pin* its snapshot and its log, so that they are not deleted, and copies them piece by piece into a new
-//! directory or a bucket. To make the backup consistent across groups, it asks all leaders twice for their commit
-//! indexes, and they hold back their commits between the two calls. `cut.rs` explains why equal replies prove
-//! consistency.
+//! A backup is driven by a *maker*, which is either `oarlock backup` or a node's backup scheduler. The maker asks one
+//! replica of each group to *pin* its snapshot and its log, so that they are not deleted. It then copies them piece by
+//! piece into a new directory or a bucket.
 //!
-//! A backup on a disk is a data directory with node id 0, which no member can have. So it cannot be started
-//! by mistake as a member that has forgotten its later writes. `oarlock restore` creates a node from it.
+//! To make the backup consistent across groups, the maker asks all leaders twice for their commit indexes. The leaders
+//! commit nothing between the two calls. `cut.rs` explains why equal replies prove consistency.
+//!
+//! A backup on a disk has the format of a data directory, but with node id 0, which no member can have. This prevents
+//! an operator from starting it by mistake as a member, which would then lack writes that it had acknowledged.
+//! `oarlock restore` creates a new node from the backup.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! Lets a Unix group read a backup, if that group owns and may read the directory that contains the backups.
+//! Makes backups readable for a Unix group. An operator enables this by assigning the backup directory to that group
+//! and giving the group read permission on the directory.
 //!
 //! Files are created with permissions for their owner only. Group permissions are added only once a file is known to
 //! belong to that group, so no other group ever gains access. This module never grants access to all users, never
@@ -52,7 +53,8 @@ impl Readers {
         })
     }
 
-    /// Follows no symbolic link, because other users may be able to write in the directory.
+    /// Grants the group read access to `name` in the directory `parent`, and to everything below it. Symbolic links are
+    /// not followed, because other users may be able to create them in the directory.
     fn admit_at(self, parent: BorrowedFd<'_>, name: impl Arg) -> io::Result<()> {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = match openat(parent, name, flags, Mode::empty()) {
@@ -97,7 +99,8 @@ impl Readers {
         if file.metadata()?.gid() != self.group {
             return Err(ErrorKind::Unsupported.into());
         }
-        // The set-group-ID bit is left out, because systemd's `RestrictSUIDSGID` rejects every mode that has it.
+        // The new mode omits the set-group-ID bit, because systemd's `RestrictSUIDSGID` makes `chmod` fail for any mode
+        // that includes it.
         file.set_permissions(Permissions::from_mode((before.mode() & ALL_USERS) | rights))
     }
 }
@@ -111,14 +114,14 @@ pub fn admit_within_umask(built: &Path, destination: &Path) -> Result<(), String
 
     let dir = destination.parent().filter(|parent| !parent.as_os_str().is_empty());
     let dir = dir.unwrap_or(Path::new("."));
-    // The mode of a new file reveals the umask, or the default ACL that overrides it. The umask itself can be read only
-    // by setting it.
+    // Create a file and inspect its mode, to learn the effect of the umask or of a default ACL that overrides it. The
+    // `umask` system call is no alternative, because it cannot read the mask without changing it.
     let probe = File::create_new(built.with_file_name("umask")).and_then(|file| file.metadata());
     let is_allowed = probe.is_ok_and(|probe| probe.mode() & GROUP_READS_FILE != 0);
     let Some(readers) = Readers::of(dir).filter(|_| is_allowed) else { return Ok(()) };
 
-    // The group of a world-writable directory such as /tmp was not chosen for the backup, so a failure there is not
-    // reported.
+    // Do not report a failure in a world-writable directory such as /tmp. Nobody chose that directory's group in order
+    // to give it access to backups.
     let is_public = fs::metadata(dir).is_ok_and(|dir| dir.mode() & OTHERS_WRITE != 0);
     readers.admit(built).or_else(|warning| if is_public { Ok(()) } else { Err(warning) })
 }

@@ -1,9 +1,9 @@
-//! The node's side of a backup: it pins its committed state and sends it piece by piece, while it
-//! keeps serving clients.
+//! The node's side of a backup. The node *pins* its committed state, which means that it holds on to its current
+//! snapshot and log. It sends them piece by piece, while it keeps serving clients.
 //!
-//! The pinned state does not change, and nothing is copied before it is requested. But its files
-//! and its memory cannot be freed until the backup ends. So a node runs one backup at a time, and
-//! releases a state after a minute without a request. One backup may pin a state of each group.
+//! Pinning copies nothing: the pinned state is immutable, and each piece is read only when it is requested. However,
+//! the state's files and memory cannot be freed until the backup ends. A node therefore serves only one backup at a
+//! time, and releases a state after a minute without a request. One backup may pin a state for each group.
 
 use std::time::Duration;
 
@@ -76,8 +76,9 @@ impl Backups {
         let mut pinned = self.0.lock();
         pinned.retain(|state| !state.sender_thread.is_finished());
         if pinned.iter().any(|state| backup.is_none() || state.backup != backup) {
-            // If this node only supplies other groups to the running backup (it is a *donor*), reply `SeveralGroups`
-            // instead of `Busy`. The client then proceeds, and waits later if it needs this node.
+            // Another backup is running. If that backup has not pinned group 1 here, this node only supplies some other
+            // groups to it. A new backup's first request then gets `SeveralGroups` instead of `Busy`. The new backup
+            // can proceed group by group, and waits only if it later needs a group from this node.
             let is_donor = pinned.iter().all(|state| state.group != FIRST);
             let may_wait = is_donor && group.is_none() && node.has_other_groups();
             return Some(if may_wait { BeginReply::SeveralGroups } else { BeginReply::Busy });
@@ -176,8 +177,8 @@ pub(crate) fn relay(node: &ShardedNode, Relay { donor, call }: &Relay, reply: Re
 
 /// The thread of a pinned state. It sends pieces until the state is released, or the client stops asking.
 ///
-/// For a diverged replica, `committed` is `None` and every piece is refused. The refusal is sent here because the reply
-/// to the first call has no way to give that reason.
+/// If the replica's data has diverged from the other replicas, `committed` is `None`, and every request for a piece is
+/// refused with that reason. The backup cannot be refused earlier, because `BeginReply` has no variant for this reason.
 fn send_pieces(
     committed: Option<&CommittedState>,
     requests: &Receiver<(Position, ReplySlot)>,

@@ -1,5 +1,6 @@
-//! The maker's side of a backup: fetches one group's snapshot and log from a node, and passes
-//! them to a target. If the node lacks the group, it relays the calls to a *donor* that has it.
+//! The client side of a backup, used by `oarlock backup` and by the scheduler. It fetches one group's snapshot and log
+//! from a node, and writes them to a target. If that node has no replica of the group, the node relays the calls to
+//! another node that has one, the *donor*.
 
 use std::cell::{Cell, RefCell};
 
@@ -34,7 +35,8 @@ const LAG_MAX: Duration = Duration::from_secs(20);
 pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a donor may fail to reply before the copy of its group is restarted.
 const DONOR_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How often a keep-alive request is sent for a pinned state that is waiting to be copied.
+/// How often a keep-alive request is sent for a pinned state that is waiting to be copied. Without requests, the node
+/// would release the state after a minute.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// How many times an interrupted copy is restarted.
 pub(super) const BREAKS_MAX: usize = 5;
@@ -122,8 +124,9 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Like [`groups_at_rest`](Self::groups_at_rest), but returns `None` unless the node promptly reports that a
-    /// configuration newer than number `settled` has taken full effect.
+    /// Like [`groups_at_rest`](Self::groups_at_rest), but only if the assignment of slots to groups has changed.
+    /// `settled` is the number of the last assignment that was known to be fully in effect. Returns `None` unless the
+    /// node promptly reports a higher number.
     pub(super) fn groups_after_change(&self, settled: u64) -> Option<Report> {
         let overview =
             ask_overview(&*self.end, self.deadline.min(Instant::now() + STATUS_TIMEOUT))?;
@@ -198,9 +201,9 @@ impl<'a> Source<'a> {
     /// Begins the backup at a node, as soon as that node has committed every acknowledged write. The donors in `failed`
     /// are tried last.
     ///
-    /// If `backup` has an id, this pins one of several groups, and fails with [`Error::Busy`] instead of waiting for
-    /// another backup. Waiting could deadlock, because the other backup may be waiting for a group that this one has
-    /// already pinned.
+    /// If `backup` is `Some`, the group is one of several that this backup pins at the same time. If the node is
+    /// serving another backup, the call then fails with [`Error::Busy`] instead of waiting. Waiting could deadlock,
+    /// because the other backup may be waiting for a group that this one has already pinned.
     pub(super) fn begin(
         &self,
         backup: Option<u64>,
@@ -211,8 +214,9 @@ impl<'a> Source<'a> {
         loop {
             let cluster = self.status(group)?;
             self.report_wait(&cluster, group);
-            // The required index may belong to an uncommitted entry that is discarded later, so
-            // compute it anew from time to time.
+            // `needed` is the index that the copy must reach. It may be the index of an uncommitted entry that is later
+            // discarded, in which case no replica may ever reach it. So wait only briefly for it, and then compute it
+            // again.
             let needed = needed_index(&cluster);
             let recompute_in =
                 retry.end().saturating_duration_since(Instant::now()).min(LAG_MAX / 10);
@@ -235,8 +239,8 @@ impl<'a> Source<'a> {
                         is_busy = true;
                     }
                     Some(BeginReply::Busy) => return Err(Error::Busy),
-                    // Without a leader, the node cannot tell who is permitted to make a backup. So a missing reply is
-                    // an error only if there is a leader.
+                    // A node without a leader may be unable to check the caller's ACL permissions, and then does not
+                    // reply. So a missing reply is an error only if there is a leader.
                     None if donor.is_none() && has_leader(&cluster) => {
                         return Err(Error::Failed("no answer; has the node stopped?".to_owned()));
                     }

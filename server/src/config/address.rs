@@ -1,7 +1,8 @@
 //! Parses and normalises the addresses in a configuration.
 //!
-//! A short form such as `127.1` is accepted with a warning. The program parses its flags before it has a logger, so the
-//! functions that it shares with this crate take a warning callback as an argument.
+//! A short form such as `127.1` is accepted with a warning. The `oarlock` program uses some of these functions to parse
+//! its flags, before it has set up logging. Those functions therefore take a callback for the warning, instead of
+//! logging it.
 
 use std::net::Ipv6Addr;
 

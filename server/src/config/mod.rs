@@ -68,8 +68,9 @@ pub struct Config {
     pub placement: PlacementOptions,
     /// The length of a log segment, within [`SEGMENT_BYTES`](Self::SEGMENT_BYTES). Default: 16 MiB.
     pub segment_bytes: u64,
-    /// A snapshot is due when the log since the last one is longer than this, and longer than four times that
-    /// snapshot (less on a nearly full disk). It is within [`SNAPSHOT_LOG_BYTES`](Self::SNAPSHOT_LOG_BYTES). Default: 8 MiB.
+    /// The minimum log size that triggers a snapshot. A snapshot is due when the log written since the last snapshot
+    /// exceeds both this value and four times the size of that snapshot. The factor is lower on a nearly full disk. The
+    /// value must be within [`SNAPSHOT_LOG_BYTES`](Self::SNAPSHOT_LOG_BYTES). Default: 8 MiB.
     pub snapshot_log_bytes: u64,
     /// The interval between consistency checks, which compare the replicas of a group. Default: 5 minutes.
     ///

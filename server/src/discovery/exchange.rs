@@ -1,7 +1,7 @@
 //! Exchanges reports with other nodes, at their peer addresses.
 //!
-//! An empty node has no identity yet, so the requesting node connects as a client. The handshake still checks the
-//! nodes' shared secret.
+//! A node with an empty data directory has no cluster id or node id yet, so it cannot connect as a Raft peer. The
+//! requesting node therefore always connects as a client. The handshake still checks the nodes' shared secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,8 +79,9 @@ impl ReportService {
         callers.keys().cloned().collect()
     }
 
-    /// Remembers `caller`, so that it is polled in return. An empty node remembers every caller that has a cluster. A
-    /// member remembers only callers of its own cluster.
+    /// Remembers the address of `caller`, so that this node polls it in return. `own` is this node's report. While this
+    /// node has no identity, it remembers every caller that is a member of some cluster. Once it has one, it remembers
+    /// only the callers that belong to its own cluster or want to join it.
     fn note(&self, own: &Report, caller: &Report) {
         let matters = match own.state.identity {
             None => caller.state.identity.is_some(),

@@ -7,19 +7,22 @@
 //!
 //! Every step is an ordinary Raft membership change: a new node catches up as a learner, and the set of voters changes
 //! by joint consensus. No step commits without a majority. A wrong decision can therefore cost a replica, but never an
-//! acknowledged write. The other groups make the same membership changes, so a voter is removed only while each of them
-//! has a leader even though that voter is unreachable.
+//! acknowledged write.
+//!
+//! These decisions apply to group 1, and the other Raft groups then make the same changes. So an unreachable voter is
+//! removed only while every other group has a leader, which shows that those groups have a majority without it.
 //!
 //! # Why a node id is never assigned twice
 //!
-//! The leader first commits a new id as a learner, and only then tells that id to the one directory for which it was
-//! chosen. The mapping from directory to id exists only in that leader's memory, so a later leader tells the id to no
-//! directory. If the node has not adopted the id yet, the later leader adds a second learner for it, with a new id.
-//! These rules never remove a learner without retiring its id, so that id cannot be chosen again.
+//! The leader first commits a learner with the new id, and only then announces that id to the one data directory for
+//! which it was chosen. The mapping from directory to id exists only in that leader's memory, so a later leader never
+//! announces the id to any directory. If the joining node has not adopted the id by then, the later leader adds a
+//! second learner for it, with another id. An unused id cannot be chosen again either, because these rules retire the
+//! id of every learner that they remove.
 //!
-//! The later leader must not retire the first learner immediately. The node may still adopt that id from a report of
-//! the earlier leader, and would then have to restart and join again. Instead, the leader waits until the node has
-//! adopted one of the two ids, which is irreversible, and then retires the other learner.
+//! The later leader must not retire the first learner immediately. The joining node may still adopt the first id from a
+//! delayed report of the earlier leader, and would then have to restart and join again. Instead, the leader waits until
+//! the node has adopted one of the two ids, which is irreversible. It then retires the other learner.
 //!
 //! # Why a leader's crash leaves no change unfinished
 //!
@@ -34,8 +37,9 @@
 //! - Another directory replies at its address.
 //! - Every member that replied has resolved its member list successfully, and none of those lists contains the voter.
 //!
-//! A new node replaces a gone voter. If there is no new node, a gone voter is removed once it has been unreachable for
-//! `remove_after`, but only if the cluster has more voters than the highest `--expect` of the members that replied.
+//! When a new node is promoted, it replaces a voter that is gone. Without a new node, a voter that is gone is removed
+//! once it has been unreachable for `remove_after`. That happens only if the cluster has more voters than expected,
+//! where the expected number is the highest `--expect` among the members that replied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -103,8 +107,8 @@ impl Situation<'_> {
         let is_abandoned = |&(&node, member_state): &(&u64, &MemberState)| {
             let is_overdue = member_state.silence >= self.remove_after;
             let is_found = self.reports_of(node).next().is_some();
-            // Only a directory that already has an id displaces the learner. An empty one at the learner's address may
-            // be about to take the learner's id.
+            // A learner counts as replaced only if the node that now replies at its address already has an id. A node
+            // without an id at that address may be about to adopt this learner's id.
             let is_displaced = self.occupant_of(node).is_some_and(|it| it.state.identity.is_some());
             !member_state.is_voter && !is_found && (is_displaced || is_overdue)
         };
@@ -132,8 +136,8 @@ impl Situation<'_> {
             let is_new = !self.member_states.contains_key(&node) && !self.retired.contains(&node);
             let is_fit = report.state.cluster() == Some(self.cluster) && report.level >= self.level;
             let address = report.address.clone();
-            // A directory that got its id through discovery was a learner. If it is not a member now, an operator
-            // removed it.
+            // Detect a node that an operator has removed. A node that got its id through discovery was a learner at
+            // that time. So if it is not a member now, an operator must have removed it.
             let was_removed = report.state.identity.is_some() && report.state.joining.is_some();
             let stays_out =
                 report.stays_out || (was_removed && !self.is_listed_by_member(directory));
@@ -158,8 +162,8 @@ impl Situation<'_> {
         let former = absent.clone().find(is_former_self);
         let replaces = former.or_else(|| absent.find(|&voter| self.is_gone(voter)));
 
-        // If the voter to be replaced cannot be removed yet but soon will be, wait. Adding a voter in the meantime
-        // would needlessly enlarge the quorum.
+        // If the new node is to replace a voter that cannot be removed yet, but probably can be soon, postpone the
+        // promotion. Promoting the new node on its own would needlessly enlarge the quorum.
         let may_leave = |voter| self.is_silent(voter) && self.have_all_groups_leaders;
         let will_leave =
             |voter| former.is_some() || self.is_displaced(voter) || self.is_silent(voter);
@@ -206,8 +210,8 @@ impl Situation<'_> {
         self.member_states[&node].silence >= SILENT_AFTER && self.reports_of(node).next().is_none()
     }
 
-    /// Whether `node` is not expected to return if it is unreachable: another directory has its address, or no member
-    /// lists it.
+    /// Whether `node`, if it is unreachable, should be considered permanently gone. That is the case if a node with a
+    /// different data directory replies at its address, or if no member has that address in its member list.
     fn is_gone(&self, node: u64) -> bool {
         let is_displaced = self.is_displaced(node) && !NodeMistake::KeepsDisplacedVoter.is_made();
         is_displaced || self.is_unlisted(node)

@@ -113,17 +113,18 @@ pub(super) fn own_among(addresses: &BTreeSet<String>) -> Result<Option<String>, 
 
 /// Whether `address` belongs to this machine.
 ///
-/// A successful `bind` is not proof, because a machine may be configured to allow binding any address. But the kernel
-/// chooses only local addresses as the source of a route, so this connects a UDP socket, which sends nothing, and
-/// checks its source address.
+/// A successful `bind` is not proof, because a machine may be configured to allow binding any address. So this connects
+/// a UDP socket to `address`, which sends no packet, and checks which source address the kernel chooses. The kernel
+/// chooses only local addresses, so `address` is local if it is also the source.
 fn is_own(address: &str) -> bool {
     let is_source = |target: SocketAddr| {
         let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = UdpSocket::bind(any).ok()?;
         socket.connect(target).ok()?;
         let source = socket.local_addr().ok()?.ip();
-        // The route to a secondary address has the interface's primary address as its source. So also accept a
-        // successful `bind`, unless non-local binds are allowed.
+        // The test above misses a secondary address of an interface, because the kernel then chooses the interface's
+        // primary address as the source. So also accept a successful `bind`, unless the system allows binding non-local
+        // addresses.
         let is_near = UdpSocket::bind((target.ip(), 0)).is_ok() && !allows_foreign_binds(target);
         Some(source == target.ip() || is_near)
     };

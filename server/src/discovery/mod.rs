@@ -1,18 +1,22 @@
 //! Automatic bootstrap and membership for `oarlock serve --members`: a node finds its cluster and its
 //! node id from a list of peer addresses.
 //!
-//! A node with an empty data directory asks the listed addresses for their *reports* before it opens
-//! a store. If all of them are empty, they all accept a *proposal* that names their directories, record that
-//! on disk, and then bootstrap Raft. If a cluster exists, its leader commits a new node id
-//! as a learner, tells that id to this one directory, and promotes the node once it has caught up. A
-//! node that has lost its directory joins in the same way, and replaces its former id.
+//! A node with an empty data directory first asks the listed addresses for their *reports*, in which each node
+//! describes its own state. There are two cases.
 //!
-//! Discovery sends its own rounds of requests instead of using the node's heartbeat, because its
-//! rules count only replies to requests that were sent after a given moment.
+//! If all listed nodes are empty, they agree on a *proposal*, which lists the data directories of the initial members.
+//! Each node records the proposal on disk, and they then bootstrap Raft.
 //!
-//! A member that replies is never removed automatically. Nor is one that is still listed, unless another directory
-//! replies at its address. DNS can be wrong, and a machine may be down for a long time. Keeping a member for too long
-//! does less harm than removing it too early.
+//! If a cluster already exists, its leader adds a learner with a new node id, and announces that id to the empty node
+//! alone. The leader promotes the node once it has caught up. A node that has lost its data directory joins in the same
+//! way, and replaces the member that it used to be.
+//!
+//! Discovery sends its own rounds of requests instead of using the node's periodic heartbeat. Its safety depends on
+//! fresh information: a decision may use only replies to requests that were sent after a given moment.
+//!
+//! Automatic removal is conservative. A member that replies is never removed. A member that is still in the member list
+//! is removed only if a node with a different data directory replies at its address. DNS can be wrong, and a machine
+//! may be down for a long time, so keeping a member for too long does less harm than removing it too early.
 //!
 //! | file | job |
 //! |---|---|

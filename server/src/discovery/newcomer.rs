@@ -90,8 +90,8 @@ impl Newcomer<'_> {
         }
     }
 
-    /// The addresses to poll: the listed nodes, the founders in the latest proposal, and the members that recently
-    /// contacted this node.
+    /// The addresses to poll: those in the member list, those of the initial members in the last bootstrap proposal
+    /// that this node accepted, and those of the members that recently contacted this node.
     fn addresses(&self, own: &Report) -> BTreeSet<String> {
         let founders =
             own.state.accepted.last().into_iter().flat_map(|proposal| &proposal.founders);

@@ -3,7 +3,8 @@
 //! On the leader, it performs the membership changes that `leader.rs` decides on. On every node, it finds members whose
 //! address has changed, and detects the node's own removal.
 //!
-//! While the members match the listed nodes and the cluster is healthy, it only resolves the list.
+//! While the cluster is healthy and its members match the member list, the thread contacts no other node. It only
+//! resolves the member list periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,8 +84,9 @@ impl ReconcilerState {
 
     /// Records that this node was removed, and returns whether an operator removed it.
     ///
-    /// The leader automatically removes only a node that it replaces, or has not heard from for `remove_after`. So if
-    /// this node was in contact with a leader more recently than that, it concludes that the removal was manual.
+    /// The node is not told who removed it, so it infers that. The leader automatically removes a node only if it
+    /// replaces that node, or has not heard from it for `remove_after`. So if this node was in contact with a leader
+    /// more recently than that, the removal must have been manual.
     fn note_removal(&mut self, remove_after: Duration) -> bool {
         let was_in_touch = self.led_at.is_some_and(|at| at.elapsed() < remove_after);
         *self.is_removed_by_hand.get_or_insert(was_in_touch)
@@ -112,11 +114,12 @@ impl Reconciler {
         }
     }
 
-    /// Runs one round before the node serves clients, if it is the only voter of a cluster that is expected to have
-    /// more.
+    /// Runs one discovery round before the node serves clients, if the node is the only voter although the member list
+    /// expects more nodes.
     ///
-    /// A restored node is in that situation, and would otherwise accept writes before the background thread could stop
-    /// it.
+    /// A node that was just restored from a backup is in that situation, and the other listed nodes may still belong to
+    /// the old cluster. Being its own majority, the node would accept writes before the background thread could detect
+    /// the conflict and stop it.
     pub(super) fn check_if_alone(&mut self) -> Result<(), ExitReason> {
         if self.raft().configuration().voters().len() != 1 || self.members.expected() == 1 {
             return Ok(());
@@ -238,8 +241,9 @@ impl Reconciler {
         Some(configuration)
     }
 
-    /// Updates the leader's decisions (`LeaderDecisions`) in this node's report. They are left unchanged while a
-    /// membership change is in progress.
+    /// Updates the `LeaderDecisions` in this node's report, from which joining nodes learn their ids and removed nodes
+    /// learn that they may leave. The decisions are left unchanged while a membership change is in progress, and are
+    /// cleared if this node is not the leader.
     fn publish_decisions(&mut self) {
         let Some(configuration) = self.settled_configuration() else {
             if !self.raft().get_state().1 {
@@ -266,11 +270,12 @@ impl Reconciler {
         self.reports.update(|report| report.decisions = Some(decisions));
     }
 
-    /// Whether the other `groups` can do without the retired `node`.
+    /// Whether the other Raft `groups` can keep working without `node`, which group 1 has already removed. `first` is
+    /// the configuration of group 1.
     ///
-    /// Each group must either have removed it from its voters, or have a majority on nodes that are reachable voters of
-    /// the `first` group. Requiring the removal would be too strict, because a group may be unable to remove the node
-    /// until it has joined again.
+    /// A group can do so if `node` is no longer one of its voters. It can also do so if a majority of its voters are on
+    /// nodes that are reachable and are voters of group 1. The second case is needed because a group may be unable to
+    /// remove the node until that machine has joined again under a new id.
     fn is_dispensable(
         &self,
         node: PeerId,
@@ -308,7 +313,8 @@ impl Reconciler {
             (member.0, member_state)
         };
         let member_states = configuration.members().into_iter().map(state_of).collect();
-        // Only a silent voter can leave, so the groups are not asked while all members answer.
+        // Whether all other groups have leaders matters only for removing an unreachable voter. So the groups are not
+        // queried while all members respond.
         let are_led = status.peers.iter().any(|peer| peer.last_contact >= SILENT_AFTER)
             && self.groups.members_of_led_groups().is_some();
         let situation = Situation {

@@ -1,7 +1,8 @@
-//! Stores a directory's discovery state ([`DurableState`]) in a file, and sets a directory's data aside.
+//! Stores a data directory's discovery state ([`DurableState`]) in a file. Also *sets aside* the data of a node that
+//! must rejoin as a new member, so that the directory counts as empty again.
 //!
-//! The directory may be a mount point, so it is never renamed. To set it aside, its files are moved into a
-//! subdirectory.
+//! Setting the data aside moves its files into a subdirectory. The data directory itself is never renamed, because it
+//! may be a mount point.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -21,7 +22,8 @@ pub(super) enum Store {
     /// No store has served under this record.
     #[default]
     Unused,
-    /// The store may have voted. If it is missing, the directory has lost its identity.
+    /// A store has run in this directory, and may have voted in Raft elections. If its files are now missing, the node
+    /// must not reuse the recorded identity.
     Used,
     /// The store is being set aside.
     Leaving,
@@ -138,8 +140,9 @@ impl Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        // A child process that is being started shares the open directory until it calls `exec`, and would
-        // keep the lock that long. If unlocking fails, closing the directory releases the lock.
+        // Unlock explicitly instead of relying on `close`. A child process that is just being spawned shares the
+        // directory's file descriptor until it calls `exec`, and would keep the lock until then. An error is ignored,
+        // because closing the descriptor releases the lock eventually.
         _ = self.handle.unlock();
     }
 }

@@ -1,7 +1,8 @@
 //! Lets Raft connect to a member at the address where discovery found it, before that address is in the configuration.
 //!
-//! Without this, a cluster in which all addresses changed at once could not elect the leader that is needed to record
-//! the new ones. A wrong address is harmless, because the handshake checks the cluster id and the node id.
+//! Without this, a cluster could not recover if all its addresses changed at once. Recording the new addresses needs a
+//! leader, and electing a leader needs the new addresses. A wrong address is harmless, because the handshake checks the
+//! cluster id and the node id.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

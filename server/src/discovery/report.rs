@@ -26,7 +26,8 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    /// The id of the proposed cluster. It is as random as the directories' ids, and below 2^53.
+    /// The id of the proposed cluster: a hash of the ballot number and of the initial members' random directory ids. It
+    /// is below 2^53.
     pub(super) fn cluster(&self) -> u64 {
         const ODD_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -45,8 +46,8 @@ impl Proposal {
     }
 }
 
-/// A directory's durable discovery state: its promises and its identity. It is written to disk before any other node
-/// learns of it.
+/// The discovery state of a data directory: the bootstrap proposals that it has accepted, and its identity. A change is
+/// written to disk before any other node learns of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DurableState {
     pub(super) directory: DirectoryId,
@@ -59,8 +60,8 @@ pub(super) struct DurableState {
     /// `None` while the directory is empty. Once set, it never changes.
     #[serde(rename = "place")]
     pub(super) identity: Option<NodeIdentity>,
-    /// Whether an operator removed the node that last ran here. If so, the node's own member list may be stale, and is
-    /// not sufficient for it to rejoin.
+    /// Whether an operator removed the node that last ran in this directory. If so, the node may rejoin only if a
+    /// current member lists its address. Its own member list is not enough, because that list may be stale.
     #[serde(default)]
     pub(super) was_removed_by_hand: bool,
 }
@@ -108,7 +109,8 @@ pub(super) struct Report {
     pub(super) leader: Option<String>,
     #[serde(rename = "rulings")]
     pub(super) decisions: Option<LeaderDecisions>,
-    /// Whether the node has not found itself listed, so that no leader may add it.
+    /// Whether the node asks not to be added to the cluster, because it has not found its own address in the member
+    /// list.
     #[serde(default)]
     pub(super) stays_out: bool,
     /// Whether the node is still starting, and has not yet determined whether it may serve.

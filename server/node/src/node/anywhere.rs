@@ -1,5 +1,5 @@
-//! Commands and reads at any node. A follower forwards a command to the leader, and asks the leader
-//! for the read index of a read.
+//! Lets any node accept commands and reads. A follower forwards a command to the leader. For a read, the follower asks
+//! the leader for the read index, which is the log index that it must have applied before it serves the read.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,11 +15,11 @@ use super::leading::{AskReadIndex, LeaderError, READ_INDEX, ReadIndex, SUBMIT, S
 /// The pause before the leader is asked again. It ends early if a new leader becomes known.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// While a repeatable call waits for the leader, it checks this often that the leader has not
-/// changed.
+/// How often a node checks for a leader change while it waits for the reply to a request that is safe to retry.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longer commands are sent as bulk calls, so that they do not delay heartbeats.
+/// The size limit for forwarding a command as an urgent call. Larger commands are sent as bulk calls, so that they do
+/// not delay Raft's heartbeats.
 const URGENT_BYTES_MAX: usize = 64 << 10;
 
 /// The current leader, as seen from this node.
@@ -129,7 +129,8 @@ impl<M: StateMachine> Node<M> {
             return Err(ReadError::NotLeader { leader: self.replicated.leader().1 });
         }
 
-        // An attempt that fails has not called `f`, so all attempts can share it.
+        // Each attempt needs its own closure, but `f` can be called only once. The attempts can share `f`, because an
+        // attempt that fails has not called it.
         let f = Arc::new(Mutex::new(Some(f)));
         let answer = self.ask_leader(deadline, |leader, term| {
             let f = Arc::clone(&f);
@@ -171,8 +172,8 @@ impl<M: StateMachine> Node<M> {
         end.is_connected().then_some(Leader::Remote(end))
     }
 
-    /// Waits for `pending`, an answer of the leader of `term`. Returns `None` at the deadline, or
-    /// as soon as another node may lead.
+    /// Waits for `pending`, which is the outstanding reply from the leader of `term`. Returns `None` at the deadline,
+    /// or earlier if this node's term changes or it no longer knows a leader.
     pub(super) fn wait_while_led<W, T>(
         &self,
         term: Term,
@@ -215,8 +216,8 @@ impl<M: StateMachine> Node<M> {
 
             let now = oarlock_sync::now();
             if now >= deadline {
-                // Name only a leader that the caller could turn to: not this node, which has just
-                // refused, and not a leader that cannot be reached.
+                // The error names a leader only if the caller could retry there. That excludes this node, which has
+                // just refused the request, and a leader that is unreachable.
                 let leader = leader.filter(|leader| is_reached && *leader != self.id);
                 return Err(NotAccepted::NoLeader(leader));
             }
@@ -275,8 +276,9 @@ pub(super) fn log_malformed_reply(error: &CodecError) {
     log::warn!(target: "CLNT", "the leader's answer cannot be read: {error}");
 }
 
-/// Starts a call and drops `end`. The waiting thread must not keep the connection open, so that the
-/// call ends when this node stops or the other node leaves the cluster.
+/// Starts a call, and drops the caller's reference to the connection `end`. If the waiting thread kept that reference,
+/// the connection would stay open. Without it, the call ends as soon as this node stops or the other node leaves the
+/// cluster.
 pub(super) fn call(end: Arc<dyn End>, method: Method, args: Vec<u8>) -> Call {
     end.call(method, args)
 }

@@ -51,8 +51,8 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         leader.start(READ_INDEX, read_index_args(), read);
     }
 
-    /// The connection to the leader, if that is another node and is reachable. Otherwise `None`, and the local peer
-    /// serves or refuses the request.
+    /// Returns the connection to the leader, if the leader is another node and is reachable. If this returns `None`,
+    /// the caller passes the request to the local replica, which serves or refuses it.
     fn end_to_leader(&self) -> Option<Arc<dyn End>> {
         match self.reach(self.replicated.leader().1?)? {
             Leader::Remote(end) => Some(end),

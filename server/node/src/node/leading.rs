@@ -1,5 +1,5 @@
-//! The service that a leader offers to the other nodes: it replicates forwarded commands, tells the
-//! read index, and changes the membership.
+//! The RPC service that the leader offers to the other nodes. It replicates the commands that they forward, returns the
+//! read index for their linearizable reads, and executes their membership changes.
 
 use std::time::Duration;
 
@@ -39,8 +39,9 @@ pub(super) enum LeaderError {
     Unknown { id: Option<EntryId> },
 }
 
-/// Asks for the read index. Leaders ignore the fields, which are sent as zeros: a leader of an
-/// earlier version would count a request with its own `term` as a confirmation of its leadership.
+/// The request for the read index. The fields exist only for compatibility, and are always sent as zeros. The current
+/// version ignores them, but a leader that runs an earlier version would count a request that carries its own `term` as
+/// a confirmation of its leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AskReadIndex {
     peer: PeerId,
@@ -58,8 +59,8 @@ pub(super) struct ReadIndex(pub(super) Option<EntryId>);
 pub(super) struct ChangeMembers {
     pub(super) change: Change,
     pub(super) wait_millis: u64,
-    /// The caller will not ask again, so the leader removes new members that have not caught up in
-    /// time.
+    /// Whether this is the caller's last request for this change. If so, the leader abandons a change that does not
+    /// finish within `wait_millis`, and removes the new members that have not caught up.
     pub(super) is_last: bool,
 }
 
@@ -207,8 +208,8 @@ fn add_learner(raft: &Raft, AddLearner { id, address, wait_millis }: AddLearner)
     raft.add_learner(id, &address, Duration::from_millis(wait_millis)).map(ChangeState::Done)
 }
 
-/// Encodes a state machine's output. Only the size limit of a message applies, not that of the
-/// type.
+/// Encodes a reply that contains a state machine's output. The reply may exceed the type's own limit
+/// (`Wire::MAX_BYTES`), as long as it fits into one message (`codec::MAX_BYTES`).
 fn encode_answer<T: Wire>(answer: &T) -> Result<Vec<u8>, CodecError> {
     let encoded = match codec::encode(answer) {
         Err(CodecError::TooLarge { .. }) => codec::of_state(|| codec::encode(answer)),

@@ -44,7 +44,8 @@ impl<M: StateMachine> Node<M> {
             }
         }
 
-        // The members are read last, so that one which was added meanwhile counts as 1.
+        // Read the membership only after the replies have arrived. A member that was added in the meantime has not been
+        // asked, and so counts as level 1.
         let level_of = |member| levels.get(&member).copied().unwrap_or(LEVEL_MIN);
         Ok(raft.configuration().members().into_iter().map(level_of).min().unwrap_or(LEVEL_MIN))
     }

@@ -11,7 +11,8 @@ use super::Node;
 use super::anywhere::{Leader, NotAccepted, call, log_malformed_reply};
 use super::leading::{ADD_LEARNER, AddLearner, CHANGE_MEMBERS, ChangeMembers, Changed};
 
-/// The leader replies after this time at the latest, which is well below the time-out of a call.
+/// The longest time that the leader waits for a membership change before it replies with the change's current state. It
+/// is well below the RPC timeout, so that the reply arrives before the call fails.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// # Members and backups

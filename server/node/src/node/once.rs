@@ -18,7 +18,7 @@ type Executed<M> = Result<<Once<M> as StateMachine>::Output, SubmitError>;
 enum Outcome<T> {
     Output(T),
     NotExecuted(SubmitError),
-    /// No attempt took effect, because the session has expired.
+    /// No attempt took effect, because the deduplication session that the command's number belongs to has expired.
     NoSession {
         renew_at: Index,
     },
@@ -41,8 +41,8 @@ impl<T> Outcome<T> {
 impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
     /// Executes `command` exactly once through the leader, and returns the state machine's output.
     ///
-    /// If a leader fails before it replies, the command is submitted again under the same number, and only its first
-    /// copy is executed.
+    /// Each command gets a sequence number for deduplication. If a leader fails before it replies, the command is
+    /// submitted again with the same number. If it then appears in the log twice, only the first copy is executed.
     ///
     /// Waits at most for the options' time-out (5 s by default). If the result is unknown then, the error holds the
     /// command for [`repeat`](Self::repeat).
@@ -67,8 +67,9 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         command: M::Command,
         deadline: Instant,
     ) -> Result<M::Output, ExecuteError<M::Command>> {
-        // If the command stays in doubt, later commands must use a new session. In the same session, they would
-        // acknowledge its result, which `repeat` still needs.
+        // If the outcome stays unknown, expire the deduplication session, so that later commands use a new one. A later
+        // command in the same session would tell the cluster to discard this command's stored result, which `repeat`
+        // still needs.
         self.number_and_pursue(command, deadline, |number| number.expire(self.last_applied()))
     }
 
@@ -104,8 +105,9 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         self.pursue(&command.0, true, deadline).result(command.0)
     }
 
-    /// Like [`execute`](Self::execute), but an unknown result is [`SubmitError::Unknown`], and cannot be repeated
-    /// safely: another call submits a new command.
+    /// Like [`execute`](Self::execute), but reports an unknown outcome as [`SubmitError::Unknown`]. The caller cannot
+    /// safely retry in that case, because a second call counts as a new command and could take effect in addition to
+    /// the first.
     #[doc(hidden)]
     pub fn submit_once(&self, command: M::Command) -> Result<M::Output, SubmitError> {
         self.submit_once_until(command, oarlock_sync::deadline_in(self.timeout))

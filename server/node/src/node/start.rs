@@ -22,10 +22,10 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
     /// connect to its peers without waiting for them. Commands are accepted once a majority of the
     /// members runs.
     ///
-    /// The output of `apply` is sent from the leader to the node that took the command, so it must
-    /// be [`Wire`]. An output may have up to 64 MiB, regardless of [`Wire::MAX_BYTES`]; for a
-    /// longer one, callers at followers get [`SubmitError::Unknown`](oarlock_raft::SubmitError::Unknown).
-    /// To run a state machine whose output is not [`Wire`], open a [`Replicated`] on a [`Site`].
+    /// The output of `apply` must implement [`Wire`], because the leader sends it to the node at which the command was
+    /// submitted. An output may have up to 64 MiB, regardless of [`Wire::MAX_BYTES`]. If it is larger, a caller at a
+    /// follower gets [`SubmitError::Unknown`](oarlock_raft::SubmitError::Unknown). To run a state machine whose output
+    /// does not implement [`Wire`], open a [`Replicated`] on a [`Site`].
     ///
     /// ```
     #[doc = include_str!("example_setup.txt")]

@@ -1,7 +1,7 @@
 //! The format of an archive file: a header (the *mark*), followed by blocks of entries. Numbers are little-endian.
 //!
-//! The mark is overwritten after each sync, and records the last synced entry. So if a file ends before that entry, it
-//! was truncated later, and not by a crash of its writer.
+//! After each sync, the writer overwrites the mark with the index of the last synced entry. A crash of the writer can
+//! lose only entries after that index. So if a file ends before that index, something has truncated it afterwards.
 //!
 //! ```text
 //! "OAM1"  the format
@@ -148,8 +148,8 @@ pub(in crate::backup) struct Reader {
 impl Reader {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
-        // Read the header before the length. The writer updates them in the opposite order, so the header that is read
-        // here never names an entry beyond the length.
+        // Read the header before the file's length. The writer first appends entries and then updates the header, so in
+        // this order the header never names an entry that lies beyond the length.
         let mut mark = Vec::with_capacity(MARK_BYTES);
         (&file).take(MARK_BYTES as u64).read_to_end(&mut mark)?;
         let len = file.metadata()?.len();

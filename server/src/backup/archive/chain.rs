@@ -1,10 +1,12 @@
 //! Reads one group's log from archives, and switches to another file or object wherever one ends or is damaged.
 //!
-//! An archive may contain two different histories of one group: after an abandoned bootstrap, or if all nodes were
-//! rolled back to earlier copies. Consecutive indexes therefore do not prove that two files belong together. So each
-//! file begins by repeating the last entry of its writer's previous file, and the reader continues in a file that
-//! contains the same entry as the one it last read. A file that merely begins at the next index is used only as a last
-//! resort.
+//! An archive may contain two different histories of one group, with different entries at the same indexes. That
+//! happens after an abandoned bootstrap, or if all nodes were rolled back to earlier copies of their directories.
+//! Consecutive indexes therefore do not prove that two files belong together.
+//!
+//! To link the files, a writer begins each file with a copy of the last entry of its previous file. The reader
+//! continues in a file that contains the entry which it has just read. A file that merely begins at the next index is
+//! used only as a last resort.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -40,7 +42,8 @@ pub(in crate::backup) struct Chain {
     last_data: Option<Payload>,
     /// Why a file that should continue after the last entry could not be used.
     defect: Option<String>,
-    /// The defect of the first object that could not be read, even if another had its entries.
+    /// The error for the first log object in a bucket that could not be read. It is recorded even if another object
+    /// supplied the same entries.
     pub(in crate::backup) bucket_damage: Option<String>,
 }
 
@@ -74,14 +77,16 @@ impl Chain {
         Self::after(folders, EntryId::new(first - 1, 0), None)
     }
 
-    /// After the chain has ended: the index at which the next later file begins.
+    /// Returns the first index after the gap at which the iteration stopped, if a file or object with later entries
+    /// exists. Call this after the iterator has returned `None`.
     pub(in crate::backup) fn resumes_at(&self) -> Option<u64> {
         let in_files = self.files.iter().map(|file| file.first);
         let in_buckets = self.cursors.iter().filter_map(LogCursor::resumes_at);
         in_files.chain(in_buckets).filter(|first| *first > self.last.index + 1).min()
     }
 
-    /// After the chain has ended: lets it continue with the objects that were written since.
+    /// Lets the iteration continue with the objects that were uploaded since the buckets were last listed. Call this
+    /// after the iterator has returned `None`.
     pub(in crate::backup) fn look_again(&mut self) {
         for cursor in &mut self.cursors {
             *cursor = LogCursor::new(cursor.log.clone());
@@ -89,7 +94,8 @@ impl Chain {
         self.defect = None;
     }
 
-    /// After the chain has ended: the reason, or `None` if the archive simply has no later entries.
+    /// Describes the damage or the gap at which the iteration stopped. Returns `None` if the archive simply has no
+    /// later entries. Call this after the iterator has returned `None`.
     pub(in crate::backup) fn obstacle(&self) -> Option<String> {
         let archive =
             self.cursors.first().map_or("the archive".to_owned(), |it| it.log.to_string());
@@ -98,12 +104,13 @@ impl Chain {
         self.defect.clone().or_else(|| self.resumes_at().map(lacking))
     }
 
-    /// After the chain has ended: whether a file or a folder could not be read.
+    /// Whether the iteration stopped because a file or a folder could not be read.
     pub(in crate::backup) fn is_defective(&self) -> bool {
         self.defect.is_some()
     }
 
-    /// After the chain has ended: an open file that ends within the write of the next entries.
+    /// Returns a file that was never closed and that has a torn write after the last entry read: an incomplete or
+    /// damaged block. Call this after the iterator has returned `None`.
     pub(in crate::backup) fn torn_file(&self) -> Option<PathBuf> {
         let is_torn = |file: &&ArchiveFile| {
             let is_next_damaged = || {
@@ -152,8 +159,8 @@ impl Chain {
         None
     }
 
-    /// Tries one more object of the `nth` bucket. `foreign_marks` contains the fingerprints of the entries that other
-    /// histories have at the next index.
+    /// Tries to continue the log in the next candidate object of the `nth` bucket. `foreign_marks` collects the
+    /// checksums (`mark_of`) of entries that have the next index but belong to a different history of the group.
     fn try_object(&mut self, nth: usize, foreign_marks: &mut Vec<u32>) -> Result<Tried, Error> {
         let next = self.last.index + 1;
         let Some(object) = self.cursors[nth].take(next)? else {
@@ -226,7 +233,8 @@ impl Chain {
         self.go_on_in(Reader::open(&file.path())?, file.first, file.last)
     }
 
-    /// The same for a file or an object whose name has the indexes `first` and `last`.
+    /// Returns the next entry and the `reader`, if the reader's file or object contains that entry and belongs to the
+    /// same history as the entries read so far. `first` and `last` are the indexes in the name of the file or object.
     fn go_on_in(
         &self,
         mut reader: Reader,
@@ -245,7 +253,8 @@ impl Chain {
             (entry, _) => entry,
         };
 
-        // No entry has the term 0, which stands for an unknown one.
+        // Check that the file has the same entry as the one read last. This is skipped if the term of that entry is
+        // unknown, which is represented as term 0.
         if first <= self.last.index && self.last.term != 0 {
             let is_same = |entry: Entry| {
                 entry.id == self.last
@@ -270,7 +279,8 @@ impl Iterator for Chain {
     type Item = Entry;
 
     fn next(&mut self) -> Option<Entry> {
-        // After an error the same file is tried again among the others, and its defect is noted then.
+        // A read error is ignored here. `change_file` tries the same file again along with the others, and records the
+        // error then.
         let in_same_file =
             self.reader.as_mut().and_then(|reader| reader.entry_at(self.last.index + 1).ok()?);
         let entry = in_same_file.or_else(|| self.change_file()).or_else(|| self.change_object())?;

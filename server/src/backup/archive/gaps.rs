@@ -1,9 +1,11 @@
 //! Finds the entries since the newest backup that no node has archived.
 //!
-//! A node archives a group in *runs* of consecutive entries. A new run begins when the node starts, installs a snapshot
-//! from the leader, or has dropped entries. This leaves a *gap*, unless the directory already has the entries before
-//! the run, or another node reports a run that covers them. A gap stops mattering once there is a backup that began
-//! after it.
+//! A node archives a group's log in *runs* of consecutive entries. A new run begins when the node starts, when it
+//! installs a snapshot from the leader, or after it has dropped entries. The entries just before a new run may then be
+//! missing from the archive, which is called a *gap*. There is no gap if the archive directory already has those
+//! entries, or if another node reports a run that contains them.
+//!
+//! A gap stops mattering once a backup has begun after it, because a restore can start from that backup.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -20,10 +22,12 @@ use super::names::{ArchiveFile, folder_of, groups_in, unix_time};
 use crate::backup::bucket::log_objects::Sent;
 use crate::backup::schedule::holding::Holding;
 
-/// The other nodes have this long to archive the entries before a run, and to report that.
+/// How long a node waits after a new run has begun before it checks for a gap. During this time, the other nodes can
+/// archive the preceding entries and report that they have done so.
 pub(in crate::backup) const GRACE: Duration = Duration::from_secs(5);
 
-/// The assumed maximum number of entries that a node has applied, and then loses from its own log in a crash.
+/// How many applied entries a node is assumed to lose at most from its own Raft log in a crash. The archive may be
+/// ahead of the log by this many entries without that being taken for a rollback.
 const UNSYNCED_ENTRIES_MAX: u64 = 16;
 
 /// The maximum number of possible gaps that are tracked. Additional runs are not checked.
@@ -62,8 +66,8 @@ struct Suspect {
     since: Instant,
     /// Whether this process has archived earlier entries of the group.
     has_predecessor: bool,
-    /// Whether this node deleted the earlier entries. If so, the other nodes' runs prove nothing, because the deleted
-    /// files may have been theirs.
+    /// Whether this node deleted the earlier entries from the archive. If so, it does not help that another node
+    /// reports having archived them: the directory may be shared, and the deleted files may have been that node's.
     is_cut: bool,
     verdict: Option<Verdict>,
     /// The time of the newest backup at the last review, and how often that time has changed since the first review.
@@ -89,12 +93,13 @@ pub(crate) struct Runs {
     pub(in crate::backup) oldest_backup: Option<u64>,
     /// For each group, entries that the bucket has.
     pub(in crate::backup) sent: BTreeMap<u64, Sent>,
-    /// The first and last time at which this node uploaded entries that may follow a gap in the bucket. Kept until the
-    /// node has checked the bucket.
+    /// When this node first and last uploaded entries whose predecessors may be missing from the bucket. The times are
+    /// kept until the node has checked the bucket for such a gap.
     pub(in crate::backup) suspected_at: Option<(Instant, Instant)>,
-    /// Since when this node has held an entry that the bucket may lack, even if it is only a tick.
+    /// Since when this node has been holding an entry that may not be in the bucket yet. This includes ticks, the
+    /// heartbeat entries of an idle group.
     pub(in crate::backup) held_since: Option<Instant>,
-    /// Whether such ticks are to be sent now.
+    /// Whether the uploader should upload the ticks that it is holding now, instead of waiting until they are due.
     pub(in crate::backup) wants_ticks_sent: bool,
 }
 
@@ -195,7 +200,9 @@ pub(in crate::backup) fn review(
     }
 }
 
-/// Finds the runs that `node` began after missing entries before its `start`, so that [`review`] checks those too.
+/// Rediscovers the possible gaps from before this process started at the Unix time `start`. It looks for files of
+/// `node` whose preceding entries are missing from `archive`, and records them in `runs` so that [`review`] checks
+/// them.
 pub(in crate::backup) fn recall(runs: &Mutex<Runs>, archive: &Path, node: u64, start: Duration) {
     for group in groups_in(archive).unwrap_or_default() {
         let mut present = None;
@@ -246,11 +253,12 @@ fn first_time_of(file: &ArchiveFile) -> Duration {
     micros.map_or(file.time, |micros| Duration::from_micros(micros.unsigned_abs()))
 }
 
-/// Requests a backup if `node` has archived far more entries of group 1 than the `last_index` that its log had at
-/// `start`.
+/// Detects at startup that the cluster was rolled back, and requests a new backup if so. `last_index` is the end of
+/// this node's log of group 1 at the time `start`. The sign of a rollback is that `node` had earlier archived entries
+/// far beyond that index.
 ///
-/// This means that all nodes were rolled back to earlier copies, so the newest backup may belong to the abandoned
-/// history.
+/// The archive can be that far ahead only if all nodes were reset to earlier copies of their directories. The newest
+/// backup may then contain writes that the cluster no longer has.
 pub(in crate::backup) fn look_for_fork(
     runs: &Mutex<Runs>,
     archive: &Path,
@@ -270,7 +278,8 @@ fn last_of(file: &ArchiveFile) -> Option<u64> {
 }
 
 impl Suspect {
-    /// Whether no backup has begun since this run began. `newest` is the time at which the newest backup began.
+    /// Whether this possible gap still matters, which it does until a backup begins after the run. `newest` is the Unix
+    /// time at which the newest backup began.
     ///
     /// Comparing times is not enough, because this node's clock may be ahead. So this also counts completed backups: if
     /// two have completed since the run began, the second one also began after it.
@@ -285,8 +294,9 @@ impl Suspect {
         let needed = self.run.first - 1;
         let files = ArchiveFile::list(&[folder_of(archive, self.group)]).unwrap_or_default();
 
-        // A file that begins with the needed entry does not count, because it may only repeat the last entry of a file
-        // that was lost.
+        // Find the last archived index before the run. Ignore files that begin at `needed` or later: a file begins with
+        // a copy of the previous file's last entry, so its first entry does not prove that the previous file still
+        // exists.
         let present =
             files.iter().filter(|file| file.first < needed.max(2)).filter_map(last_of).max();
 

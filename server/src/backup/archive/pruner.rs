@@ -11,7 +11,8 @@ use super::chain::Chain;
 use super::names::{ArchiveFile, folder_of, groups_in, paths_in};
 use crate::backup::incomplete::{SUFFIX, bytes_in};
 
-/// In addition to its reserve, the archive leaves this fraction of its disk free, up to [`MARGIN_BYTES_MAX`].
+/// The archive keeps a safety margin free on its disk, in addition to the space reserved for the next backup and for
+/// the node's data. The margin is the disk's size divided by this number, and at most [`MARGIN_BYTES_MAX`].
 const MARGIN_FRACTION: u64 = 20;
 const MARGIN_BYTES_MAX: u64 = 1 << 30;
 
@@ -39,7 +40,8 @@ impl Room {
             return Self::Enough;
         }
 
-        // The reserve is for the next backup, so the space that a backup in progress already uses is deducted from it.
+        // The reserved space is meant for the next backup. If that backup is already being written, deduct the bytes
+        // that it occupies so far, so that they are not counted twice.
         let beside =
             archive.parent().and_then(|backups| paths_in(backups).ok()).unwrap_or_default();
         let taken_bytes = beside
@@ -69,8 +71,8 @@ pub(in crate::backup) struct Retention {
 pub(in crate::backup) struct Pruner {
     archive: PathBuf,
     node: u64,
-    /// This node's files that other nodes' files cover according to their names, but not according to their content.
-    /// They are not compared again.
+    /// This node's files that looked like duplicates but are not: other nodes' files cover the same index range, but a
+    /// comparison of the entries failed. They are remembered so that they are not compared again.
     unmatched: BTreeSet<ArchiveFile>,
 }
 

@@ -13,8 +13,8 @@ use parking_lot::{Condvar, Mutex};
 
 use super::gaps::Runs;
 
-/// The queue may use this fraction of the process's memory, up to [`BYTES_MAX`]. As long as the writer keeps up, the
-/// Raft logs hold the same bytes anyway.
+/// The queue's size limit is the process's memory limit divided by this number, and at most [`BYTES_MAX`]. As long as
+/// the writer keeps up, the queued entries use little extra memory, because the Raft logs hold the same bytes anyway.
 const MEMORY_FRACTION: u64 = 16;
 const BYTES_MAX: u64 = 256 << 20;
 
@@ -24,7 +24,8 @@ const WAKING_BYTES: u64 = 4 << 20;
 /// About how much memory an entry takes besides its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
 
-/// Memory-mapped data uses no heap memory, but keeps its file in use. Its size is divided by this number.
+/// A memory-mapped entry counts towards the queue's size limit with its length divided by this number. It uses no heap
+/// memory, but it is not free either, because it keeps the mapped file in use.
 const MAPPED_FRACTION: u64 = 16;
 
 /// The entries of each group.
@@ -52,15 +53,15 @@ pub(crate) struct Status {
     pub(crate) shortened_at: Option<Instant>,
     /// The archive's folder, if it is on the disk of the node's data.
     pub(super) beside_data: Option<PathBuf>,
-    /// The size of the node's data. The same amount of space is kept free for its compactions and growth, even if that
-    /// causes a gap in the archive.
+    /// The size of the node's data files. If the archive is on the same disk, it keeps this many bytes free for
+    /// compactions and growth of the data, even if it must delete files and so cause a gap.
     pub(super) store_bytes: u64,
 }
 
 impl Status {
     /// The archive grows only while this many bytes of its disk are free.
     pub(super) fn bytes_left_free(&self) -> u64 {
-        // The reserve may be seconds old.
+        // `reserve_bytes` may be several seconds out of date, so also take the current size of the data into account.
         self.reserve_bytes.max(self.beside_data.as_ref().map_or(0, |_| 2 * self.store_bytes))
     }
 }
@@ -108,8 +109,9 @@ impl LogTap for Queue {
 }
 
 impl Queue {
-    /// Records the size of the node's files. Returns the archive's folder if it is on the same disk, and so must give
-    /// up space for them.
+    /// Records the size of the node's data files, so that the archive leaves enough disk space for them. Returns the
+    /// archive's folder if it is on the same disk as the data, in which case the archive deletes files when the data
+    /// needs the space.
     pub(crate) fn yield_to_store_of(&self, store_bytes: u64) -> Option<PathBuf> {
         let mut status = self.status.lock();
         status.store_bytes = store_bytes;
@@ -151,8 +153,9 @@ impl Queue {
         self.hold(bytes, since, is_last);
     }
 
-    /// Records that the writer still holds `bytes` of entries. `since` is when the oldest of them began to wait. For a
-    /// bucket, ticks do not count towards that time.
+    /// Records that the writer has taken `bytes` of entries from the queue and has not archived them yet. `since` is
+    /// when the oldest of them began to wait. The bucket uploader leaves ticks (the heartbeat entries of an idle group)
+    /// out of `since`, because it delays them on purpose.
     pub(in crate::backup) fn hold(&self, bytes: u64, since: Option<Instant>, is_last: bool) {
         let mut state = self.state.lock();
         state.taken_bytes = bytes;

@@ -29,7 +29,8 @@ pub(in crate::backup) struct Writer {
     queue: Arc<Queue>,
     archive: PathBuf,
     node: u64,
-    /// A file is closed at this age, so that it can be deleted together with the backup of its period.
+    /// The age at which a file is closed. It is at most one backup interval, so that a file can be deleted at about the
+    /// same time as the backup that needs it.
     file_age: Duration,
     open: BTreeMap<u64, OpenFile>,
     /// The last entry of each group's most recently closed file, kept until it has been repeated at the start of the
@@ -75,8 +76,8 @@ impl Writer {
         }
     }
 
-    /// Removes old archive files if the store's `data` is on the same disk and needs the space. The store's disk limit
-    /// relies on this.
+    /// Deletes old archive files if the node's data directory, `data`, is on the same disk and needs the space. The
+    /// store's disk limit assumes that the archive frees its space in this way.
     fn give_way_to(&mut self, data: &Path) {
         let device_of = |path: &Path| Some(path.metadata().ok()?.dev());
         let is_beside = device_of(&self.archive).is_some_and(|own| Some(own) == device_of(data));
@@ -167,8 +168,8 @@ impl Writer {
         open.bytes +=
             blocks::write(&mut open.file, link.as_slice())? + blocks::write(&mut open.file, run)?;
         open.file.sync_data()?;
-        // An error is ignored because the older header remains true. So the archive also works on an append-only file
-        // system.
+        // Record the last synced index in the file's header. An error is ignored, because the old header names an
+        // earlier index, which is synced too. The archive therefore also works on an append-only file system.
         _ = open.file.write_all_at(&blocks::mark(run[run.len() - 1].id.index), 0);
         if open.last.is_none() {
             open.name.folder.ancestors().take(3).try_for_each(|dir| File::open(dir)?.sync_all())?;
@@ -207,9 +208,10 @@ impl Writer {
     /// Creates a private file or folder at `path` with `create`, and then grants read access to the Unix group that may
     /// read the backups.
     ///
-    /// A user who is not in that group can give a file that group only by creating it in a folder with the set-group-ID
-    /// bit. The archive's own folders lose that bit when their mode changes (chmod(2)). So if the backup directory has
-    /// the bit, the file is created there and then moved. If it cannot be moved, for example to another disk, it is
+    /// If the node's user is not a member of that Unix group, it cannot assign the group to a file. The file can only
+    /// inherit the group from a folder that has the set-group-ID bit. The archive's own folders lose that bit when
+    /// their mode is changed (see chmod(2)). So if the backup directory has the bit, the file is created there and then
+    /// moved into the archive. If the move fails, for example because the archive is on another disk, the file is
     /// created in place.
     fn make<T>(&self, path: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
         let Some(readers) = self.archive.parent().and_then(Readers::of) else {

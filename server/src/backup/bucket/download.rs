@@ -1,4 +1,5 @@
-//! Reads one backup from a bucket. Each chunk is checked against its name.
+//! Downloads one backup from a bucket. A backup is stored as chunks, each named after the SHA-256 of its content, and
+//! every downloaded chunk is verified against that hash.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -116,7 +117,8 @@ impl StoredBackup {
             }
             Ok(())
         };
-        // A local disk error is `Unavailable`, because falling back to an older backup would not help.
+        // Report a local disk error as `Unavailable`, and not as damage. Damage would make the restore fall back to an
+        // older backup, which would fail in the same way.
         let of_disk = |error| Error::Unavailable(format!("cannot write a temporary file: {error}"));
         scratch.write(write).map_err(|error| error.downcast().unwrap_or_else(of_disk))
     }

@@ -1,10 +1,9 @@
-//! The *head* of a group's log, or of the backups: an object that contains the name of the most recently uploaded
-//! object.
+//! Maintains the *heads* in a bucket. A head is a small object that contains the name of the most recently uploaded
+//! object. Each group's log has one head, and the backups have another.
 //!
-//! A bucket that has lost its newest objects would otherwise look like the bucket of a cluster that simply stopped
-//! earlier. The head distinguishes the two cases, and the loss of the head itself is detectable because its name is
-//! fixed. It is written after the object that it names, so it may lag behind, but never names an object that has not
-//! been uploaded.
+//! Heads reveal that a bucket has lost its newest objects. Without them, such a bucket would look as if the cluster had
+//! simply stopped earlier. The loss of a head is detectable too, because a head has a fixed name. A head is updated
+//! only after the object that it names has been uploaded, so it may lag behind but is never ahead.
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
@@ -22,8 +21,8 @@ use crate::backup::names::{time_in, time_of};
 /// The content of a head while there is no object to name yet.
 const EMPTY: &str = "empty";
 
-/// How long the reading of a head is retried. It is short, because the data is already restored by then, and the
-/// operator should not have to wait long for a failing bucket.
+/// How long a failed read of a head is retried. The time is short, because a restore reads the heads only after it has
+/// restored the data, and the operator should not then have to wait long for a failing bucket.
 const CHECK_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A group, the object that its head should name, and the result of writing that head.
@@ -73,7 +72,8 @@ impl Writer {
         let due = self.due.clone();
         let is_late = self.error.is_some();
         let write_newest = move |group, newest: &LogObject| {
-            // Other nodes may have uploaded later objects while this one could not reach the bucket.
+            // This is a retry after a failure. While this node could not reach the bucket, other nodes may have
+            // uploaded later objects, and the head must not be set back to an older one.
             if is_late && goes_up_to(&cluster.log_of(group), newest.last + 1)? {
                 return Ok(());
             }
@@ -104,8 +104,9 @@ impl Writer {
 /// Creates the head for a new log of `group`. This must happen before its first object is written, and before a backup
 /// relies on it.
 ///
-/// A log that has objects but no head gets none here, because it may have lost its newest objects too. It gets a head
-/// with its next object, which then reveals any gap.
+/// If the log already has objects but no head, this does not create one. Whatever deleted the head may have deleted the
+/// newest objects too, and a new head would hide that. The head is written again with the next uploaded object, and any
+/// lost entries then show as a gap before that object.
 pub(super) fn create(cluster: &ClusterFolder, group: u64) -> Result<(), Error> {
     match cluster.heads().get(&name_of(group)) {
         Err(oarlock_bucket::Error::Missing(_)) if goes_up_to(&cluster.log_of(group), 0)? => Ok(()),
@@ -140,8 +141,9 @@ fn write(cluster: &ClusterFolder, head: &str, newest: &str) -> Result<(), Error>
 
 /// Reads the object name in `head`, if there is one, and parses it with `parse`.
 ///
-/// A head is written before its first object. So determine `is_required` before reading the head: in the opposite
-/// order, a head and an object that are created in between would look like a lost head.
+/// If `is_required` is set, a missing head is an error. A head is created before the first object, so it is required
+/// once an object exists. The caller must look for objects before it calls this. If it looked afterwards, a head and an
+/// object that were created in between would be mistaken for a lost head.
 fn read<T>(
     cluster: &ClusterFolder,
     head: &str,
@@ -168,7 +170,8 @@ pub(in crate::backup) fn check_backups(cluster: &ClusterFolder) -> Result<(), Er
     let newest = read(cluster, BACKUPS, is_required, |name| time_in(&name).and(Some(name)))?;
     let Some(newest) = newest else { return Ok(()) };
 
-    // The schedule removes a backup of its own once it has made later ones.
+    // It is not a loss if the named backup was a scheduled one and a later scheduled backup exists, because the
+    // schedule deletes its old backups.
     let replaces = |name: &str| time_of(&newest).is_some_and(|time| time_of(name) > Some(time));
     if backups.objects()?.iter().any(|it| it.name == newest || replaces(&it.name)) {
         return Ok(());
@@ -179,7 +182,8 @@ pub(in crate::backup) fn check_backups(cluster: &ClusterFolder) -> Result<(), Er
     )))
 }
 
-/// Like [`check_backups`], but with a single request if the head names a manifest that `was_listed`.
+/// Like [`check_backups`], but uses a listing that the caller already has. `was_listed` tells whether a manifest was in
+/// that listing. If the manifest that the head names was, a single request suffices.
 pub(super) fn check_listed_backups(
     cluster: &ClusterFolder,
     was_listed: impl FnOnce(&str) -> bool,
@@ -188,8 +192,9 @@ pub(super) fn check_listed_backups(
     if newest.as_deref().is_some_and(was_listed) { Ok(()) } else { check_backups(cluster) }
 }
 
-/// Fails if the log of `group` has lost entries at its end beyond the index `reached`, or if the head cannot rule that
-/// out.
+/// Checks that the bucket has not lost the end of the log of `group`. `reached` is the last index that the caller has
+/// read. Fails if the head names later entries that are not in the bucket, or if the head itself is missing or
+/// unreadable.
 ///
 /// A log must have a head if it has objects, or if it is known to have been started (`is_known`).
 pub(in crate::backup) fn check_log(
@@ -203,7 +208,8 @@ pub(in crate::backup) fn check_log(
     let newest = read(cluster, &name_of(group), is_required, |name| LogObject::named(name, 0))?;
     let Some(newest) = newest else { return Ok(()) };
 
-    // A running cluster sends further objects while its log is read.
+    // The head may be beyond `reached` without any loss, because a running cluster keeps uploading while the log is
+    // read. So check whether the bucket has those later entries.
     if newest.last <= reached || goes_up_to(&log, newest.last)? {
         return Ok(());
     }

@@ -15,7 +15,8 @@ use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 use crate::backup::names::{Origin, time_in};
 
-/// The log of a group that is in no backup is kept from this long before the oldest backup, to allow for clock skew.
+/// A tolerance for clock skew. If no backup contains a group, its log objects are deleted by their time instead of
+/// their index. An object is then deleted only if it is at least this much older than the oldest backup.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 /// What the listings have shown.
@@ -44,7 +45,8 @@ struct Content {
     chunks: Vec<(u64, u64)>,
 }
 
-/// The first bytes of a chunk's `name`. At worst, a collision keeps an unused chunk from being deleted.
+/// Returns the first 64 bits of the SHA-256 that is a chunk's `name`, as a compact key for the chunk. At worst, a
+/// collision keeps an unused chunk from being deleted.
 fn digest(name: &str) -> u64 {
     name.get(..16).and_then(|begin| u64::from_str_radix(begin, 16).ok()).unwrap_or(0)
 }
@@ -114,8 +116,11 @@ impl Inventory {
         Ok(stock)
     }
 
-    /// After [`take_stock`](Self::take_stock): whether a restore would find the newest backup or its head lost.
-    /// A head that cannot be fetched must not hold up the backup that would replace it, so that is no error.
+    /// Whether a restore would find that the newest backup, or the head object that names it, is missing. Call
+    /// [`take_stock`](Self::take_stock) first.
+    ///
+    /// Returns `false` if the head cannot be fetched at the moment. That failure must not delay the next backup, which
+    /// overwrites the head anyway.
     pub(in crate::backup) fn has_lost_newest(&self) -> bool {
         let was_listed = |name: &str| self.outlines.iter().any(|it| it.object.name == name);
         head::check_listed_backups(&self.cluster, was_listed)
@@ -163,8 +168,9 @@ impl Inventory {
         Ok(())
     }
 
-    /// Removes the scheduled backups that [are not kept](kept), and what only they have needed.
-    /// A backup is made `every` so often, and takes `time_max` at most.
+    /// Deletes the scheduled backups that [are not kept](kept), along with the chunks and log objects that no remaining
+    /// backup needs. `every` is the interval between backups, and `time_max` is the longest time that a backup can
+    /// take.
     pub(in crate::backup) fn remove_old(
         &mut self,
         (every, keep): (Duration, u32),
@@ -198,8 +204,9 @@ impl Inventory {
 
     /// Deletes the chunks that no manifest refers to, if the previous call found them unused too.
     ///
-    /// One check is not enough, because a backup in progress has no manifest yet. It may use a new chunk, for up to
-    /// `time_max`, or reuse a chunk of a backup that was just `removed`.
+    /// One check is not enough, because a backup that is in progress has no manifest yet, so its chunks look unused.
+    /// Such a backup may have uploaded a new chunk up to `time_max` ago. It may also be reusing a chunk of one of the
+    /// backups that were just `removed`.
     fn remove_unused_chunks(
         &mut self,
         removed: &[ManifestSummary],
@@ -270,8 +277,8 @@ impl Inventory {
     }
 }
 
-/// Selects the backups to keep, from the ascending `times`: the first and the last of each of the newest `keep`
-/// periods.
+/// Selects the backups to keep, given their ascending Unix `times`. Time is divided into periods of `every` seconds. Of
+/// the newest `keep` periods that have a backup, the first and the last backup of each period are kept.
 ///
 /// Counting periods instead of backups ensures that extra backups, which are made after a gap in the log, do not
 /// displace older ones.
@@ -280,7 +287,8 @@ fn kept(times: &[u64], every: u64, keep: usize) -> BTreeSet<u64> {
     periods.flat_map(|times| [times[0], times[times.len() - 1]]).collect()
 }
 
-/// Adds `new` to the ascending `ranges`, none of which ends later, and joins those that touch.
+/// Appends `new` to the sorted `ranges`, and merges it with the ranges that it overlaps or adjoins. No range in
+/// `ranges` may end later than `new`.
 pub(super) fn add_range(ranges: &mut Vec<RangeInclusive<u64>>, mut new: RangeInclusive<u64>) {
     while let Some(touching) = ranges.pop_if(|last| last.end() + 1 >= *new.start()) {
         new = *touching.start().min(new.start())..=*new.end();

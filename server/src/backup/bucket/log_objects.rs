@@ -1,6 +1,9 @@
-//! The objects of one group's log: `LAST-FIRST-TIME-NODE-MARK`. Each has blocks, as the file of an archive has.
+//! Names, writes and reads the objects in which a bucket stores one group's log. An object is named
+//! `LAST-FIRST-TIME-NODE-MARK`: its last and first log index, the time of the upload, the uploading node, and a
+//! checksum of its last entry. It contains blocks of entries, in the same format as an archive file.
 //!
-//! A name begins with the last index, so a listing that starts at an index has all objects with later entries.
+//! The name begins with the last index because S3 lists objects in name order. A listing that starts at a given index
+//! therefore returns exactly the objects that contain that entry or later ones.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -113,8 +116,8 @@ pub(in crate::backup) fn bytes_in(log: &Bucket) -> u64 {
 /// Finds and fetches the objects for a reader that goes forward through a log.
 pub(in crate::backup) struct LogCursor {
     pub(in crate::backup) log: Bucket,
-    /// `None` until the first entry is requested. The log is listed only once, so a reader does not keep following a
-    /// running cluster.
+    /// The listing of the log's objects, or `None` until the first entry is requested. The log is listed only once.
+    /// Otherwise a reader could never finish while a running cluster keeps uploading.
     pages: Option<Pages>,
     /// The listed objects that have not been read or skipped yet.
     listed: VecDeque<LogObject>,
@@ -164,7 +167,8 @@ impl LogCursor {
         self.log.address_of(&object.name)
     }
 
-    /// After [`take`](Self::take) has found nothing: the index at which the next later object begins.
+    /// Returns the first index after the gap, if the log has objects with later entries. Call this after
+    /// [`take`](Self::take) has returned `None`.
     pub(in crate::backup) fn resumes_at(&self) -> Option<u64> {
         self.listed.iter().map(|object| object.first).min()
     }

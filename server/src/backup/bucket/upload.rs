@@ -30,8 +30,8 @@ const CHUNK_BYTES_MIN: usize = 512 << 10;
 const CHUNK_BYTES_USUAL: usize = 2 << 20;
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 
-/// Makes a manual backup of the cluster `cluster_id` at `place`, which the schedule never deletes. Returns its address
-/// and a summary.
+/// Makes a manual backup of the cluster `cluster_id` in the bucket folder `place`. Unlike a scheduled backup, a manual
+/// one is never deleted automatically. Returns the backup's address and a summary.
 pub fn back_up_by_hand(
     source: &Source<'_>,
     place: &Bucket,

@@ -32,14 +32,15 @@ use crate::reports::rounds::Rounds;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A follower waits this much longer than its leader before it uploads an entry itself. This allows for the leader's
-/// upload round, its request to the bucket, and a round of reports.
+/// How much longer than the leader a follower waits before it uploads an entry itself. The delay gives the leader time
+/// to start its next upload, to complete the request, and to report the upload to the other nodes.
 const STAND_IN_AFTER: Duration = Duration::from_secs(3);
 
 /// How long ticks are held before they are uploaded, in a cluster with one group.
 const IDLE_WAIT: Duration = Duration::from_secs(300);
-/// The same for a cluster with several groups. It is shorter, because a restore must distinguish an idle group from one
-/// whose archived log ends early.
+/// How long ticks are held before they are uploaded, in a cluster with several groups. This is shorter than
+/// `IDLE_WAIT`, because a restore needs each group's ticks to tell an idle group from one whose archived log ends
+/// early.
 const IDLE_WAIT_OF_SEVERAL: Duration = Duration::from_secs(4);
 
 /// An object ends with the entry that brings it to this size.
@@ -76,8 +77,8 @@ struct Backlog {
     link: Option<Entry>,
     /// The consecutive entries that this node has last sent, or has found in the bucket.
     sent: Option<Sent>,
-    /// The last object uploaded in this round, which becomes the new head. `None` if the bucket is known to have a
-    /// later one.
+    /// The last object uploaded in this round. Its name is then written to the log's head, the object that records
+    /// where the log ends. `None` if the bucket is known to have a later object.
     new_head: Option<LogObject>,
     /// Whether the last object that this node uploaded contains writes.
     ends_with_write: bool,
@@ -137,7 +138,8 @@ impl Uploader {
 
         let wants_all = std::mem::take(&mut self.queue.runs.lock().wants_ticks_sent) || is_last;
         let due = backlogs.iter_mut().filter_map(|(&group, backlog)| {
-            // The last ticks of a group that was removed must not hold back the restorable time.
+            // Only group 1, when it is the sole group, holds its ticks for long. A removed group must upload its last
+            // ticks soon, because a restore can reach only a time that the logs of all groups cover.
             let is_alone = !has_several && group == FIRST.0;
             let idle_wait = if is_alone { IDLE_WAIT } else { IDLE_WAIT_OF_SEVERAL };
             let leads = self.last_index_as_leader(group).is_some();
@@ -237,8 +239,8 @@ impl Backlog {
         self.sent.is_some_and(|sent| Some(sent.last + 1) == next)
     }
 
-    /// The fingerprint (*mark*) of the held entry at `index`. If the bucket has a different mark for that index, it
-    /// contains a different history of the group.
+    /// Returns the checksum (`mark_of`) of the held entry at `index`. If an object in the bucket ends at that index
+    /// with a different checksum, the object belongs to a different history of the group.
     fn mark_at(&self, index: u64) -> Option<u32> {
         let at = self.held.binary_search_by_key(&index, |it| it.entry.id.index).ok()?;
         Some(mark_of(&self.held[at].entry))
@@ -320,8 +322,9 @@ impl Backlog {
 /// at which the replicas compare their data.
 fn is_tick(entry: &Entry) -> bool {
     if entry.tag == EntryKind::NoOp.tag() {
-        // An empty no-op begins a term. It counts as a write, so that the new leader soon checks whether the bucket
-        // contains a different history.
+        // A no-op without data is the entry with which a new leader begins its term. It is treated as a write and not
+        // as a tick, so that it is uploaded soon. That upload makes the new leader check whether the bucket contains a
+        // different history.
         return !entry.data.is_empty();
     }
     entry.data.len() <= TICK_BYTES_MAX

@@ -56,7 +56,8 @@ fn contents(last_index: u64, is_snapshot: bool) -> Contents {
     Contents { number: last_index, cluster_id: 7, current_term: 1, snapshot, last_index }
 }
 
-/// The indexes at which the parts end after one attempt, and how often the first group was held.
+/// Makes one attempt at a cut. Returns the last index of each group's pinned state, and how often the first group was
+/// told to freeze its commit index.
 fn attempt(second: BusyGroup, pinning: Pinning) -> (Result<Vec<u64>, NoCut>, usize) {
     let groups = Arc::new(Groups(Mutex::new([BusyGroup::default(), second])));
     let source = Source::new(Arc::clone(&groups) as _, Duration::from_secs(60), &|_| {});

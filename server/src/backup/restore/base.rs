@@ -1,4 +1,5 @@
-//! A snapshot and a log for each group, from which a restore can begin: a backup, or the directory of a node.
+//! The *base* from which a restore starts before it replays the archive. A base is a backup or a node's data directory,
+//! and provides a snapshot and a log for each group.
 
 use std::cmp::{Ordering, Reverse};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! An archive that goes on at level 4 restores to the state that release 0.4.0 makes of it. Its files have the format that
-//! `level_three` pins.
+//! A compatibility test: restoring an archive that reaches feature level 4 gives the same state as in release 0.4.0.
+//! The format of the archive's files is tested in `level_three`.
 
 use oarlock_kvserver::{Level, Request};
 use oarlock_raft::{Digest, StateMachine as _};

@@ -1,4 +1,5 @@
-//! A node at level 3 writes the archive that release 0.3.0 wrote, and a restore makes the same states of it.
+//! Compatibility tests for feature level 3: a node writes the same archive files as release 0.3.0, and a restore
+//! produces the same states from them as that release did.
 //!
 //! The seeded log begins at level 1 and is raised twice, so the restore must replay each entry at its own level.
 
@@ -33,7 +34,8 @@ const NODE: u64 = 2;
 const BEGINNING: Duration = Duration::from_secs(1_700_000_000);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(37);
 
-/// `#` stands for a number, `%` for a long value, and `_` for a blank within a word. Only level 3 has the last ones.
+/// Templates for the commands in the test log. `#` stands for a number, `%` for a long value, and `_` for a space
+/// within an argument. The last commands exist only at feature level 3.
 const COMMANDS: &str = "SET text# % PX 9#00; INCR count; RPUSH list % #; BLPOP list 0; HSET hash # %; SADD set #; \
     SPOP set; ZADD zset # #; XADD stream * job #; EVAL return_redis.call('set','lot',math.random(1e9)) 0; \
     ACL SETUSER user# on nopass; HPEXPIRE hash 9#0 FIELDS 1 #; GEOADD places 13.# 38 #; FCALL add 1 sum #; \
@@ -123,7 +125,8 @@ impl Log {
         }
     }
 
-    /// Writes each kind of maintenance. The request in pieces is longer than a block of the archive.
+    /// Appends one entry of each kind of `Maintenance`. These include a large request that is logged in pieces, and
+    /// that is longer than one block of an archive file.
     pub(super) fn keep_up(&mut self) {
         let request = self.request(vec!["SET".into(), "long".into(), vec![b'x'; 600_000].into()]);
         let bytes = codec::encode(&request).unwrap();
@@ -153,7 +156,7 @@ impl Log {
     }
 }
 
-/// Archives `log` in `dir`, in two lives of one node.
+/// Archives `log` in `dir`. Two successive writers write half of it each, as if the node had restarted in between.
 pub(super) fn write_archive(dir: &Path, Log { entries, .. }: &Log) {
     for entries in entries.chunks(entries.len().div_ceil(2)) {
         let queue = Arc::<Queue>::default();
@@ -163,7 +166,8 @@ pub(super) fn write_archive(dir: &Path, Log { entries, .. }: &Log) {
     }
 }
 
-/// The files have CRCs of their own parts, so a CRC of a whole file would not see a change.
+/// Hashes the content of a file. A CRC would not do: each block of the file carries its own CRC, which cancels out in a
+/// CRC of the whole file, so a change would go unnoticed.
 pub(super) fn digest_of(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |digest, byte| mix(digest ^ u64::from(*byte)).wrapping_add(1))
 }
@@ -185,7 +189,8 @@ pub(super) fn restore(dir: &Path, until: Until) -> KvMachine {
     let scratch = Arc::new(Scratch::beside(&dir.join("node"), u64::MAX));
     let restored = replay(&sources, until, &scratch, &Silent).unwrap();
 
-    // The extension has the floor of the fencing numbers, which comes from this machine's clock.
+    // Clear the state machine's extension data, which is not reproducible. It holds the lower bound for fencing tokens,
+    // which a restore takes from this machine's clock.
     let mut machine = KvMachine::default();
     machine.replace_by_snapshot(&restored.snapshot).unwrap();
     machine.set_extension(Vec::new());

@@ -3,9 +3,9 @@
 //!
 //! The sources are backups, archives and the directories of stopped nodes, and they are never modified.
 //!
-//! `oarlock restore` scans the log of each group for the last entry before that time, and replays the log from the
-//! newest snapshot that is not beyond that entry. It then merges all groups into one (`shards/src/node/merge.rs`), and
-//! gives the result the identity of a new cluster (`server/node/src/new_cluster.rs`).
+//! For each group, `oarlock restore` scans the log for the last entry before the target time. It loads the newest
+//! snapshot that is not beyond that entry, and replays the log from there. It then merges all groups into one
+//! (`shards/src/node/merge.rs`), and gives the result the identity of a new cluster (`server/node/src/new_cluster.rs`).
 //!
 //! A *standby* is a restore that keeps following the archive, and writes the node's directory when it is told to.
 //!

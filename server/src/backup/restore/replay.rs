@@ -1,5 +1,5 @@
-//! Replays all groups up to the recovery target, and merges them. Fails unless the result contains every slot as it was
-//! at that time.
+//! Replays all groups up to the recovery target, and merges them into one group. Fails unless every hash slot is
+//! restored completely, with the data that it had at the target.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use super::until::{Moment, Until};
 use crate::backup::archive::names::unix_time;
 use crate::backup::error::Error;
 
-/// The archives of running groups end within this many seconds of each other.
+/// A tolerance for the end times of the groups' archived logs. While all groups are running and being archived, their
+/// logs end within this many seconds of each other. A log that ends earlier is taken to be incomplete.
 pub(super) const UNEVEN_SECONDS_MAX: i64 = 10;
 
 const ADVICE: &str = "If other machines have backups or an archive, pass copies of them with --with DIR. `oarlock \
@@ -28,7 +29,8 @@ pub struct Restored {
     pub keys: u64,
     /// For each group, where it is from and where it ends.
     pub descriptions: Vec<String>,
-    /// Whether a group ends where the log or the archive of a node does, which may have lagged.
+    /// Whether the last writes may be missing, because some group was restored to the end of a single node's log or
+    /// archive. That node may have lagged behind the cluster.
     pub may_lack_writes: bool,
     /// The defect of a damaged object in a bucket, whose entries were read from other objects instead.
     pub bucket_damage: Option<String>,
@@ -73,7 +75,8 @@ pub fn replay(
 
     let bucket_damage = groups.iter().find_map(|it| it.route.bucket_damage.clone());
 
-    // Keep the routes alive: they prevent a node from using the files that the states still read.
+    // Keep the routes alive until the merge is done. The states still read from the source files, and the routes
+    // prevent a node from starting to use those files.
     let (_routes, states): (Vec<_>, Vec<_>) = Groups(groups).into_parts().unzip();
     let (snapshot, keys) = merged(states, scratch, observer)?;
     Ok(Restored { snapshot, keys, descriptions, may_lack_writes, bucket_damage, lost_end })
@@ -177,8 +180,9 @@ impl<'a> Groups<'a> {
 
     /// Fails if the log of a group that may have keys ends too early.
     ///
-    /// The groups are read one after another, so the log of a running group may only appear to end earlier than the
-    /// others.
+    /// A log counts as too short if it ends well before the logs of the other groups. But the groups are read one after
+    /// another, so in a running cluster a log that was read early merely looks short. Such a log is accepted if it has
+    /// grown since.
     fn check_ends(
         &self,
         sources: &Sources,
@@ -220,12 +224,13 @@ impl<'a> Groups<'a> {
         sources.check_heads(at_their_ends.map(|route| (route.group, route.scan.end.last.index)))
     }
 
-    /// Ends a group's replay earlier if it has deleted migrated slots that no other restored group has.
+    /// Handles a slot migration that was in progress at the recovery target. If a group has deleted migrated slots that
+    /// no other restored group has, this replays that group again and stops before the deletion.
     ///
-    /// The leaders' clocks differ slightly, so the logs do not end at exactly the same real time. The source group of a
-    /// migration may then have begun to delete slots that the restored destination group has not taken over. In real
-    /// time, that deletion came after the end of the destination's restored log, so the source is replayed again up to
-    /// just before it.
+    /// The situation arises because the leaders' clocks differ slightly, so the restored logs do not end at exactly the
+    /// same real time. The source group of the migration may already have begun to delete slots that the restored
+    /// destination group has not taken over yet. In real time, that deletion happened after the end of the
+    /// destination's restored log, so it is correct to leave it out.
     fn undo_early_deletions(
         &mut self,
         scratch: &Arc<Scratch>,
@@ -360,11 +365,13 @@ fn too_short(route: &Route<'_>) -> Error {
     ))
 }
 
-/// Returns a number above all fencing tokens that any cluster has issued so far: the microseconds since the Unix epoch.
+/// Returns the lower bound for the fencing tokens of the restored cluster: the current time in microseconds since the
+/// Unix epoch. It is above every token that any cluster has issued so far.
 ///
-/// The old cluster may have continued beyond the restored point, and the sources need not show how far. But its tokens
-/// started at 0 or at an earlier result of this function, and a group commits fewer than a million entries per second,
-/// so they cannot have overtaken the clock.
+/// The highest token in the restored data would not be enough, because the old cluster may have issued more tokens
+/// after the restored point, and the sources need not show how many. The clock is a safe bound. The old cluster's
+/// tokens started at 0 or at an earlier result of this function, and a group commits fewer than a million entries per
+/// second, so the tokens cannot have overtaken the clock.
 pub fn fencing_floor() -> u64 {
     unix_time().as_micros() as u64
 }

@@ -52,7 +52,8 @@ impl Log {
     }
 }
 
-/// A way to restore one group: a base and the log after it, up to the recovery target or as close to it as possible.
+/// A plan for restoring one group: the backup or node directory to start from (the base), and the log to replay after
+/// it. The log extends to the recovery target, or as close to it as possible.
 pub(super) struct Route<'a> {
     pub(super) group: GroupId,
     /// `None` if the archive has the log from its first entry on.
@@ -81,8 +82,9 @@ impl<'a> Route<'a> {
         let mut bucket_damage = None;
         let mut of_nodes = Vec::new();
         for base in &sources.bases {
-            // Skip a dated backup that started after the target. Also skip one if a route has already been found: an
-            // older backup would stop at the same gap in the archive.
+            // Skip a backup that is known to have started after the target time. Also skip backups with a known start
+            // time once a route has been found. They are tried newest first, and an older backup would stop at the same
+            // gap in the archive.
             let is_in_vain = base
                 .began()
                 .is_some_and(|began| best.is_some() || goal.moment().is_some_and(|it| began > it));

@@ -1,8 +1,8 @@
 //! Finds where a restore ends in the log of one group, without executing any entry.
 //!
-//! A leader timestamps a request after the request has begun, and before it or any later entry is acknowledged. So the
-//! entries before the first timestamp that exceeds the target time contain every write that was acknowledged by that
-//! time, and no write that began later.
+//! A leader timestamps a request after the client has sent it, and before that request or any later entry is
+//! acknowledged. The scan stops at the first timestamp that is later than the target time. The entries before that
+//! point contain every write that was acknowledged by the target time, and no write that began after it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use oarlock_storage::{Entry, EntryId};
 
 use super::until::Moment;
 
-/// A flush is assumed to reach all groups within this many seconds.
+/// A flush (`FLUSHALL` or `FLUSHDB`) is logged separately in each group. All groups are assumed to log the same flush
+/// within this many seconds.
 const FLUSH_SECONDS_MAX: i64 = 30;
 
 /// The assumed maximum clock skew between the leaders of two groups.
@@ -26,7 +27,8 @@ pub(super) enum Goal {
     End,
     Index(u64),
     Time(Moment),
-    /// Just before the flush that another group logged at this time. This group may have logged the same flush earlier.
+    /// Stop just before a flush (`FLUSHALL` or `FLUSHDB`) that another group logged at this time. A plain time target
+    /// would not do, because this group may have logged the same flush slightly earlier.
     Flush(Moment),
 }
 
@@ -55,7 +57,7 @@ pub(super) struct Scan {
     pub(super) first_time: Option<Moment>,
     /// The first timestamp after the last write that has none.
     pub(super) dated_from: Option<Moment>,
-    /// The goal that brings other groups to the same moment.
+    /// If this scan's goal was a log index: the goal that restores the other groups to the same point in time.
     pub(super) of_others: Option<Goal>,
     /// For each slot migration, the position just before its first deletion.
     pub(super) deletions: Vec<(Move, LogPosition)>,
@@ -95,8 +97,9 @@ pub(super) fn scan(
             (Goal::Flush(moment), Some(time)) if time <= moment.plus_seconds(FLUSH_SECONDS_MAX) => {
             }
             (_, Some(time)) if end.is_some() => {
-                // A large request is timestamped before its first piece is logged, so it may be completed after
-                // requests with later timestamps.
+                // Derive the other groups' target time from this next request, but never go back before the last
+                // timestamp seen. Timestamps are not always ascending: a large request is timestamped before its first
+                // piece is logged, and may be completed after requests with later timestamps.
                 let before = time.just_before().max(position.time.unwrap_or(Moment(0)));
                 let is_flush = matches!(link, Some(GroupDependency::Flush));
                 found.of_others =

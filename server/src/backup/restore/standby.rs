@@ -1,8 +1,9 @@
 //! A warm standby: a restore that keeps applying each group's log as it arrives in the archive.
 //!
-//! The groups' logs arrive independently. Only one step depends on another group: in a slot migration, the standby's
-//! copy of the source group must not delete the slots before its copy of the destination group has taken them over. So
-//! some group always has the complete data of each slot, and the groups can be merged at any time.
+//! The groups' logs arrive independently, and are mostly applied independently. The one exception is a slot migration.
+//! The standby's copy of the source group must not delete the migrated slots before its copy of the destination group
+//! has taken them over. With this rule, some group always has the complete data of each slot, so the groups can be
+//! merged at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -195,10 +196,12 @@ impl Standby {
         }
     }
 
-    /// The time after which a new backup shows that the standby has been overtaken.
+    /// Returns a threshold for detecting that the standby has fallen behind for good. If a backup exists that began
+    /// after this time, the standby should start over from that backup.
     ///
-    /// The log has not led the standby to such a backup, either because of a gap or because the backup belongs to a
-    /// different history. `idle_max` allows for the log of an idle group being up to that old.
+    /// Such a backup shows that the cluster has progressed further than the standby could follow in the log. Either the
+    /// archive has a gap, or the backup belongs to a different history. The threshold includes the margin `idle_max`,
+    /// because the archived log of an idle group may normally be that far behind.
     pub fn overtaken_after(&self, idle_max: Duration) -> Option<Moment> {
         let Progress { complete_until, obstacle, .. } = self.progress();
         let margin = if obstacle.is_some() { 0 } else { idle_max.as_secs().cast_signed() };
@@ -234,8 +237,8 @@ impl Standby {
 
 impl Log {
     fn after(sources: &Sources, group: GroupId, last: EntryId) -> Self {
-        // Do not retry here: the next poll repeats a failed request anyway, and an operator who ends the standby must
-        // not have to wait for an unreachable bucket.
+        // Disable the bucket client's retry period. The standby's next poll repeats a failed request anyway, and an
+        // operator who ends the standby must not have to wait for an unreachable bucket.
         let mut folders = sources.folders(group);
         for bucket in &mut folders.in_buckets {
             *bucket = bucket.with_patience(Duration::ZERO);

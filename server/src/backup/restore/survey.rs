@@ -19,8 +19,9 @@ use super::sources::Sources;
 use super::until::{Moment, Until};
 use crate::backup::archive::chain::Chain;
 
-/// The survey restarts with newer backups at most this many times, because nodes may replace backups faster than they
-/// can be read.
+/// How many times `survey` may start over with a fresh list of backups. It starts over when running nodes have deleted
+/// a backup while it was being read. The limit is needed because nodes may replace backups faster than they can be
+/// read.
 const RENEWALS_MAX: usize = 3;
 
 /// One backup, or the directory of a node.
@@ -119,7 +120,8 @@ fn read(base: &Base, scratch: &Arc<Scratch>, observer: &dyn Observer) -> Backup 
     }
 }
 
-/// The time window, in whole seconds, for which the logs of all groups continue from `base`.
+/// Returns the range of times, in whole seconds, to which the cluster can be restored by starting from `base`. The logs
+/// of all groups must cover that range without a gap.
 fn span_from(
     sources: &Sources,
     base: &Base,
@@ -168,10 +170,11 @@ fn span_from(
         .filter(|span| !span.is_empty())
 }
 
-/// The groups that no longer exist at the end of the `first` group's log, each with the time at which its removal
-/// started.
+/// Returns the groups that were removed, each with the time at which its removal began. `first` is the route of group
+/// 1, whose log records the removals.
 ///
-/// The log also contains removals that were refused or cancelled, so it is replayed to filter those out.
+/// That log also contains removals that were refused or cancelled. To filter them out, the log is replayed, and only
+/// the groups that no longer exist at its end are returned.
 fn completed_removals(
     first: &Route<'_>,
     scratch: &Arc<Scratch>,

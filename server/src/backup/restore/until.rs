@@ -83,7 +83,8 @@ pub enum Until {
     /// Each group as far as the sources have it without a gap.
     End,
     Time(Moment),
-    /// This log entry of one group. The other groups are restored up to the time of that group's next request.
+    /// Restore the given group up to this log index. The other groups are restored up to the time of the request that
+    /// follows that index in the given group's log.
     Entry(GroupId, u64),
 }
 

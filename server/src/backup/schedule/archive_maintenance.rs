@@ -20,21 +20,22 @@ use crate::backup::archive::queue::Queue;
 /// The time between two passes of the pruner, unless the periods are shorter.
 const PRUNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Archive files are kept this much longer than their backups, or one period if that is shorter, because the nodes'
-/// clocks may differ.
+/// A tolerance for clock skew between the nodes. The archive also keeps the entries from this long before the oldest
+/// backup that needs them. If the backup interval is shorter, that interval is used instead.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 pub(super) struct ArchiveMaintenance {
     queue: Arc<Queue>,
     archive: PathBuf,
     node: u64,
-    /// The Unix time at which the node started, and its last log index at that time. `None` once the archive has been
-    /// checked against them.
+    /// The Unix time at which the node started, and its last log index at that time. The first check compares them with
+    /// the archive, to detect a rollback and older gaps, and then sets this field to `None`.
     start: Option<(Duration, u64)>,
     oldest_elsewhere: Option<u64>,
     pruner: Pruner,
     pruned_at: Option<Instant>,
-    /// The span of each group in the archive, as of the last pass of the pruner.
+    /// For each group, the range of Unix times that the archived log covers without a gap. This is a cache, which each
+    /// pruning pass clears.
     spans: BTreeMap<u64, Option<RangeInclusive<u64>>>,
 }
 
@@ -107,9 +108,10 @@ impl ArchiveMaintenance {
         let reserve_bytes = reserve_bytes();
         self.queue.status.lock().reserve_bytes = reserve_bytes;
 
-        // The backups may be on another machine, so the schedule determines how much log to keep. A node that once made
-        // a backup in place of another node keeps that backup indefinitely. Such backups extend the retention up to the
-        // present only while this directory still receives backups.
+        // Decide how much of the log to keep. The backups may be on another machine, so start from the schedule, which
+        // retains `keep` intervals. Older backups in this directory extend that time, but only if the directory still
+        // receives backups. Otherwise a node that once made a backup in place of another node, and so never deletes it,
+        // would keep the whole log from then on.
         let by_schedule = newest.saturating_sub(every.as_secs() * u64::from(keep));
         let here = directory.possible_times();
         let (first, last) = here.first().copied().zip(here.last().copied()).unwrap_or_default();

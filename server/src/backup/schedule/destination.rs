@@ -11,7 +11,8 @@ use crate::backup::copy::Summary;
 use crate::backup::error::Error;
 use crate::backup::source::{Source, TIME_LIMIT};
 
-/// A report may be this many seconds old, so only a larger difference between reported times indicates clock skew.
+/// The maximum age, in seconds, of another node's report. If the time in a report differs from this node's clock by
+/// less, that does not indicate clock skew.
 const REPORT_AGE_MAX: u64 = 10;
 
 /// How often backups are made, and how many are retained.

@@ -15,8 +15,9 @@ use crate::backup::names::{Origin, name_of, time_of};
 use crate::backup::readers::Readers;
 use crate::backup::target::NO_NODE;
 
-/// An empty marker file. It shows that the cluster has backups on other machines, in a directory where no archive shows
-/// that.
+/// The name of an empty marker file in the backup directory. It records that the cluster has backups on other machines,
+/// which keeps an empty node from bootstrapping a new cluster. The marker is needed only if archiving is off, because
+/// an archive folder serves the same purpose.
 const TRACE: &str = ".backups-elsewhere";
 
 pub(super) struct BackupDirectory {
@@ -83,10 +84,11 @@ impl BackupDirectory {
         }
     }
 
-    /// Removes incomplete backups of killed nodes, and checks that a backup cannot fill the disk of the node's
-    /// directory `data`.
+    /// Prepares for a new backup. Removes the incomplete backups that killed nodes have left behind. Fails if the
+    /// backup could fill the disk that holds the node's data directory, `data`.
     ///
-    /// All groups together are about `times_larger` times the size of the groups in that directory.
+    /// A backup contains all groups, but this node may host only some of them. `times_larger` estimates the ratio
+    /// between the size of all groups and the size of `data`.
     pub(super) fn prepare(&self, data: &Path, times_larger: u64) -> Result<(), Error> {
         let dir = self.dir.display();
         // The directory is not created here, because that could hide the fact that its disk is not mounted.
@@ -148,8 +150,8 @@ impl BackupDirectory {
     }
 }
 
-/// Finds an archive or a [`TRACE`] file in `dir`. Every node leaves one of them, even if the backups are on another
-/// machine.
+/// Looks in `dir` for evidence that a cluster has made backups: an archive folder or a [`TRACE`] file. Every node
+/// leaves one of the two, even if the backups themselves are on another machine.
 pub(super) fn trace_in(dir: &Path) -> Option<PathBuf> {
     names_in(dir)
         .map(|name| dir.join(name))

@@ -63,7 +63,8 @@ impl Holding {
     }
 }
 
-/// Returns the most recent listing of the bucket of `own`, from among `own` and `holdings`.
+/// Returns the most recent inventory of the bucket that `own` describes. The candidates are `own` and those of the
+/// other nodes' `holdings` that describe the same bucket.
 pub(super) fn freshest<'a>(
     own: &'a Holding,
     holdings: impl Iterator<Item = &'a Holding>,
@@ -125,8 +126,8 @@ pub(super) fn restorable(
     }
 }
 
-/// The time span that ends last, merged with the spans that overlap or touch it. Several are needed if a replica has
-/// moved from one node to another.
+/// Returns the time span that ends last, extended backwards by the spans that overlap or touch it. A group's log is
+/// spread over several nodes' archives, and so over several spans, if a replica has moved from one node to another.
 fn last_span(mut spans: Vec<RangeInclusive<u64>>) -> Option<RangeInclusive<u64>> {
     spans.sort_by_key(|span| *span.end());
     let last = spans.pop()?;

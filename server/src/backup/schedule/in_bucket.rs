@@ -20,18 +20,22 @@ use crate::backup::error::Error;
 use crate::backup::names::{Origin, name_of};
 use crate::backup::source::Source;
 
-/// The time between two listings, unless the periods are shorter. Each page of the log adds [`PAUSE_PER_PAGE`].
+/// The time between two listings of the bucket. It grows by [`PAUSE_PER_PAGE`] for each page that the last listing of
+/// the log had, and is at most one backup interval.
 const LISTING_INTERVAL: Duration = Duration::from_secs(600);
 const PAUSE_PER_PAGE: Duration = Duration::from_secs(10);
 
-/// A failed listing is retried after this time. A listing older than this is refreshed before it may trigger a backup.
+/// How long a listing of the bucket counts as current. If an older listing suggests that a backup is needed, the bucket
+/// is listed again first. A failed listing is also retried after this time.
 const LISTING_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// The minimum time between two extra backups that compensate for lost objects, unless the periods are shorter.
+/// The minimum time between two unscheduled backups, which are made when the bucket has lost a backup or part of the
+/// log. If the backup interval is shorter, that interval is used instead.
 const EXTRA_BACKUP_PAUSE: Duration = Duration::from_secs(60);
 
-/// How long a backup's requests to the bucket are retried. This must be well under a minute, after which the nodes
-/// release an idle backup's pinned states.
+/// How long a backup retries a request to the bucket. This must be well under a minute. The backup fetches nothing from
+/// the nodes while it retries, and after a minute without a request they release the snapshots and logs that they have
+/// pinned for it.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct InBucket {
@@ -44,13 +48,15 @@ pub(super) struct InBucket {
     /// Whether this node has made a backup since.
     is_outdated: bool,
     failure: Option<(Instant, String)>,
-    /// Set until the removal of old objects has succeeded after an attempt at a backup.
+    /// The pending deletion of old objects. It is set after each attempt at a backup, and cleared once the deletion has
+    /// succeeded.
     removal: Option<Removal>,
     extra_backup_at: Option<Instant>,
-    /// The time of the newest backup when this node first learned that the log has two histories.
+    /// The time of the newest backup at the moment when this node detected a fork: the bucket's log contains entries
+    /// from a different history, as after a rollback of all nodes.
     newest_at_fork: Option<u64>,
-    /// Whether the other nodes have outvoted this node's clock. Backups are named and pruned by their time, so a node
-    /// with a wrong clock must leave a shared bucket to the others.
+    /// Whether this node's clock disagrees with a larger set of nodes that agree with each other. Such a node must not
+    /// make or delete backups in a shared bucket, because backups are named and pruned by their time.
     has_wrong_clock: bool,
 }
 
@@ -187,8 +193,9 @@ impl InBucket {
         }
     }
 
-    /// Clears a detected fork of the log once a newer backup exists. It does not compare the time of the fork with that
-    /// of the backup, because the clocks may differ.
+    /// Stops reporting a fork (entries of two different histories in the bucket's log) once a backup has been made
+    /// after its detection. The test is whether the newest backup has changed since then. Comparing the time of the
+    /// fork with the time of the backup would be unreliable, because they may come from different nodes' clocks.
     fn forget_repaired_fork(&mut self, context: &CheckContext<'_>) {
         let newest = self.newest_in(freshest(&self.holding(), context.holdings()), context);
         let Some((queue, newest)) = self.queue.as_ref().zip(newest) else { return };
@@ -211,8 +218,9 @@ impl Destination for InBucket {
         self.inventory.latest = context.now + self.policy.every.as_secs();
         self.remove_if_due();
         if let Some(queue) = self.queue.as_ref().filter(|_| self.is_outdated) {
-            // Upload the held ticks now. Without them, an idle cluster cannot be restored to a time after the new
-            // backup.
+            // Tell the uploader to upload the ticks (heartbeat entries) that it is holding back. Without them, the
+            // archived log of an idle cluster ends before the new backup, and the cluster cannot be restored to a later
+            // time.
             queue.runs.lock().wants_ticks_sent = true;
         }
         if self.must_list(context) {
@@ -274,7 +282,8 @@ impl Destination for InBucket {
         {
             self.extra_backup_at = Some(Instant::now());
         }
-        // The other nodes must hear of the backup before the next listing has ended.
+        // Add the new backup to this node's inventory now. The other nodes must learn of it from this node's reports
+        // without waiting for the next listing of the bucket.
         self.holding.backups.push(context.now);
         self.holding.backup_count += 1;
         self.holding.has_lost_newest = false;

@@ -1,10 +1,11 @@
 //! Starts the threads for scheduled backups and for continuous archiving.
 //!
-//! The schedule's thread copies the cluster through its own node. It uses the same calls as `oarlock backup`, but
-//! passes them to that node directly instead of connecting to it. Only this thread and the archive's writer access the
-//! backup destination, and a node that is shutting down waits only briefly for them. So a
-//! destination that is full, missing or unresponsive does not block the node. A node that has been stopped does not
-//! complete its backup.
+//! The scheduler thread makes a backup with the same calls as `oarlock backup`, but passes them directly to its own
+//! node instead of using a connection.
+//!
+//! A backup destination that is full, missing or unresponsive cannot block the node. Only the scheduler thread and the
+//! archive's writer access the destination, and a node that is shutting down waits only briefly for them. A backup that
+//! is in progress when the node stops is abandoned.
 //!
 //! | file | job |
 //! |---|---|
@@ -160,8 +161,9 @@ impl Drop for Archiving {
 
 /// Returns the reason why an empty node must not bootstrap, if scheduled backups exist.
 ///
-/// Backups show that a cluster has existed, and its disks may merely be unmounted. A new cluster would have no data and
-/// no users, and its backups would become the newest ones.
+/// Backups show that a cluster has existed. The data directories may look empty only because their disks are not
+/// mounted. A newly bootstrapped cluster would have no data and no users, and its empty backups would then become the
+/// newest ones.
 pub(crate) fn objection_to_bootstrap(config: &Config) -> Option<String> {
     let backups = config.backups.as_ref()?;
     let dir = &backups.dir;

@@ -28,7 +28,8 @@ fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
     points.map(|point| resolved(&point))
 }
 
-/// Resolves only the parent, because accessing a network share that hangs would block too.
+/// Resolves symbolic links in the parent of the mount point `point`. The mount point itself is not accessed, because
+/// that would block if it is a network share that hangs.
 fn resolved(point: &Path) -> PathBuf {
     let parent = point.parent().and_then(|parent| parent.canonicalize().ok());
     parent

@@ -1,7 +1,8 @@
 //! Scheduled backups to a directory.
 //!
-//! Each period's backup should be present in the directories of two nodes, so that no machine holds the only copy. If
-//! the nodes share one directory, a single backup satisfies this.
+//! Time is divided into periods of one backup interval. For each period, two nodes should have a backup in their backup
+//! directories, so that no machine holds the only copy. If the nodes share one directory, both see the same backup, so
+//! a single one is enough.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -34,8 +35,9 @@ pub(super) struct OnDisk {
     admitted: Option<Readers>,
     /// Whether any node's archive cannot continue from the newest backup, for example because of a gap or a rollback.
     has_gap: bool,
-    /// The Unix time of the last extra backup that this node made because of a gap in the archive. There is at most one
-    /// per period, because each displaces an older backup.
+    /// The Unix time of the last unscheduled backup that this node made because of a gap in the archive. It makes at
+    /// most one per backup interval, because every backup counts towards the retention limit and so causes an older one
+    /// to be deleted.
     extra_backup: Option<u64>,
 }
 
@@ -72,8 +74,9 @@ impl OnDisk {
         !is_due(newest.copied(), context.now, self.policy.every.as_secs())
     }
 
-    /// Whether another node's backups can substitute for this node's. They cannot if they go to a bucket, or if that
-    /// node's clock differs, since they then belong to other periods.
+    /// Whether the backups of the `other` node count towards the copies that this node wants to exist. They do not
+    /// count if they go to a bucket. Nor do they count if that node's clock differs too much from this node's, because
+    /// the two nodes then disagree about which period is the current one.
     fn can_serve(&self, other: &ScheduleState, context: &CheckContext<'_>) -> bool {
         let tolerance = self.policy.clock_tolerance();
         let looked_at = other.archive.holding.as_ref().and_then(|it| it.looked_at);
@@ -154,8 +157,8 @@ impl Destination for OnDisk {
         let has_copy = |it: &ScheduleState| {
             it.archive.holding.as_ref().is_some_and(|it| self.is_recent(it, context))
         };
-        // A node of an earlier version never makes a second copy, so it is not a candidate once it knows of a recent
-        // backup.
+        // A node that runs an earlier version never makes a second copy. Once it knows of a backup for the current
+        // period, this node must not expect it to make another.
         let is_content = |it: &ScheduleState| {
             it.archive.holding.is_none()
                 && !is_due(it.newest, context.now, self.policy.every.as_secs())
@@ -223,7 +226,8 @@ fn verify_apart(program: &Path, dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// About how many times larger all groups are than those of this `node`.
+/// Estimates the ratio between the size of the whole data set and the size of this `node`'s share of it, from the
+/// number of groups that the node hosts.
 fn times_larger(node: &ShardedNode) -> u64 {
     let groups = node.slot_counts();
     let with_slots = groups.iter().filter(|(_, slots)| **slots > 0);

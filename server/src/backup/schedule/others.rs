@@ -1,4 +1,5 @@
-//! What the schedule knows of the other nodes, from the rounds of reports.
+//! Tracks the backup state of the other nodes for the scheduler. The information comes from the rounds in which this
+//! node periodically asks all other nodes for their reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use oarlock_raft::PeerId;
 use super::turn::ScheduleState;
 use crate::reports::rounds::{RoundNumber, Rounds};
 
-/// How long a check waits for a round of reports. The current round and the next one each take less than a second.
+/// How long the scheduler waits for a new round of reports from the other nodes. It may have to wait for the current
+/// round and the next one, and each takes less than a second.
 const ROUND_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// A node is considered down after more than this many checks without a reply.

@@ -41,8 +41,9 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Runs the schedule. If the node `awaits_users`, it makes no backup until the users exist, because such a backup
-    /// would restore to a cluster without authentication.
+    /// Runs the scheduler until the node stops. `awaits_users` is set if the node is configured to create initial ACL
+    /// users. It then makes no backup until those users exist, because an earlier backup would restore to a cluster
+    /// without authentication.
     pub(super) fn run(mut self, mut awaits_users: bool) {
         let raft = self.groups.first().replicated().raft().clone();
         let me = raft.status().id;
@@ -79,12 +80,13 @@ impl Scheduler {
     }
 
     fn take_turn(&mut self, me: u64) {
-        // Announce first, and then poll the others. If two nodes do this concurrently, at least one of them sees the
-        // other's announcement.
+        // Announce that this node is starting a backup, and only then poll the other nodes again. If two nodes do this
+        // concurrently, at least one of them sees the other's announcement and backs off.
         self.schedule.announce(Activity::Working, self.policy.time_max());
         self.others.skip_begun_rounds();
         if self.check(me, true) {
-            // If an operator is copying this node, the backup stays due until the next check.
+            // `Busy` is not a failure. It means that an operator is making a backup from this node, so the scheduled
+            // backup stays due and is tried again at the next check.
             let is_failure = |error: &Error| !matches!(error, Error::Busy | Error::Stopped);
             let error = self.make(me).err().filter(is_failure);
             let error = error.map(|error| for_tool(&error).unwrap_or_else(|| error.to_string()));
@@ -142,8 +144,9 @@ impl Scheduler {
 
         let mut state = self.schedule.state.lock();
         state.reported.newest = newest;
-        // Expire an old error. A node that substituted for another only once makes no later attempt that would clear
-        // it. An error of a bucket is also over once any node has written a backup there again.
+        // Clear this node's last backup error once the current period has a backup and the error is two periods old.
+        // Otherwise the error might be reported for ever, because a node that only stood in for another makes no
+        // further attempt. With a bucket, the error is cleared as soon as any node has written a later backup there.
         let is_served = !is_due(newest, context.now, every);
         let is_over = |at: &mut Instant| {
             let failed = context.now.saturating_sub(at.elapsed().as_secs());

@@ -17,9 +17,10 @@ use crate::health::restorable::Restorable;
 /// How long the background threads retry a request to a bucket. After that, their next round tries again.
 pub(super) const BUCKET_PATIENCE: Duration = Duration::from_secs(2);
 
-/// If a check takes this long, the disk is assumed to hang.
+/// If the scheduler thread is overdue by this much, the disk for backups is assumed to hang, and the node reports that
+/// as an error.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long a stopping node waits for the thread to remove the backup that it has begun.
+/// How long a stopping node waits for the scheduler thread to abandon the backup in progress and delete its files.
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The state that the schedule's thread shares with the node, which uses it for its reports and metrics.

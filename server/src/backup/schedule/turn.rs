@@ -1,8 +1,9 @@
 //! Decides from the nodes' reports whether this node should make a backup now.
 //!
-//! Time is divided into periods, counted from the Unix epoch, and each period needs a backup. The reachable node with
-//! the lowest id that is ready makes it. The schedule has no replicated state: each node inspects its own backup
-//! destination, and learns from the other nodes' reports what theirs contain.
+//! Time is divided into periods of one backup interval, counted from the Unix epoch, and each period needs a backup.
+//! Among the nodes that are reachable and ready, the one with the lowest id makes it. The schedule has no replicated
+//! state. Each node inspects its own backup destination, and learns about the other nodes' destinations from their
+//! reports.
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,8 @@ pub(crate) struct ScheduleState {
     /// Why this node's last attempt has failed, if that still matters.
     pub(crate) error: Option<String>,
     pub(crate) activity: Activity,
-    /// Sent as a separate section of the report, because earlier versions decode the other fields by position.
+    /// The state of the node's archive. It travels in a separate section of the node's report, because earlier versions
+    /// decode this struct's fields by position and do not expect an additional one.
     #[serde(skip)]
     pub(crate) archive: ArchiveReport,
 }
@@ -59,8 +61,8 @@ pub(super) fn falls_to(me: u64, others: impl IntoIterator<Item = (u64, Activity)
     })
 }
 
-/// Whether a larger set of nodes agrees on a time other than `own`. Two times agree if they differ by at most
-/// `tolerance`.
+/// Whether this node's clock, which reads `own`, is in the minority: more nodes agree with some different reading in
+/// `others` than agree with `own`. Two readings agree if they differ by at most `tolerance`.
 ///
 /// The largest set of nodes that agree is never outvoted, so some node always remains to make the backups.
 pub(super) fn is_clock_outvoted(own: u64, others: &[u64], tolerance: u64) -> bool {
