@@ -20,7 +20,8 @@ const ADDRESS_BYTES_MAX: usize = 300;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId(pub u64);
 
-/// The group that every cluster of nodes starts with. It holds the controller, and cannot be removed.
+/// Group 1, the Raft group that every cluster of nodes starts with. It cannot be removed, because it holds the
+/// controller, which records the owner of each slot.
 pub const FIRST: GroupId = GroupId(1);
 
 impl fmt::Display for GroupId {
@@ -170,8 +171,8 @@ impl Config {
         Self { num, ..self.clone() }
     }
 
-    /// A copy in which the shards selected by `stays` go back to their owners in `former`. It has all groups of
-    /// `former`, and those of `self` that still own a shard.
+    /// Returns a copy of this configuration in which each shard that `stays` selects has its owner from `former` again.
+    /// The copy contains all groups of `former`, and those groups of `self` that still own a shard.
     pub(crate) fn partly_undone(&self, former: &Self, stays: impl Fn(u16) -> bool) -> Self {
         let owner = |shard| if stays(shard) { former.owner(shard) } else { self.owner(shard) };
         let runs = runs_of((0..self.shards).map(owner).collect());
@@ -251,8 +252,8 @@ fn validate_servers(group: GroupId, servers: &[String]) -> Result<(), String> {
 
 /// Replaces the addresses of `group` in each of `configs` that contains the group.
 ///
-/// This is not a [`Change`], because a change waits until earlier moves are done, and those moves
-/// cannot finish without the right addresses.
+/// This is not a [`Change`], because a change takes effect only after all earlier shard migrations have finished. A
+/// migration that involves `group` cannot finish while the group's addresses are wrong.
 pub(crate) fn set_servers<'a>(
     configs: impl Iterator<Item = &'a mut Config>,
     group: GroupId,

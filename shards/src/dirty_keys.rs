@@ -1,7 +1,8 @@
 //! Dirty keys: a set of keys, ordered by the time of their last change.
 //!
-//! During a move, the old group looks up here which records have changed since the last page that it
-//! exported. The session table tracks its changed clients in the same way.
+//! While slots migrate, their old group sends its records to the new group in batches (*pages*), and keeps accepting
+//! writes. It uses this set to find the records that have changed since the last page. The session table uses the same
+//! type to track the client sessions that have changed.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};

@@ -12,7 +12,7 @@
 //! - [`node`] places the groups on the nodes of a cluster, behind the Redis front end. The program
 //!   `oarlock` does that.
 //!
-//! Both run the same state machine of a group, the same rules for configurations and the same migrator.
+//! Both variants use the same group state machine, the same logic for changing configurations, and the same migrator.
 //!
 //! ```
 //! use std::sync::Arc;

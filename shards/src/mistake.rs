@@ -48,8 +48,8 @@ macro_rules! mistakes {
                 bugs.contains(&(self as usize))
             }
 
-            /// Whether the bug is in code that only the labs' [`Group`](crate::Group) runs. No
-            /// simulation finds such a bug; a unit test beside this list does.
+            /// Whether the bug is in code that only the labs' [`Group`](crate::Group) runs. The simulations do not find
+            /// such a bug, so a unit test in this file checks for it.
             pub fn is_of_labs(self) -> bool {
                 self == Self::ForgetsChangedKeys
             }
@@ -83,15 +83,17 @@ mistakes! {
     ForgetsChangedKeys,
 
     // The next bugs need collections.
-    /// The old group does not send a chunk again that has changed during the copy.
+    /// If a chunk of a collection changes after the old group has sent it, the old group does not send it again.
     MissesChangedChunks,
-    /// The old group deletes the keys of slots that have left, and not their chunks.
+    /// After slots have moved away, the old group deletes their keys, but not the chunks that hold the elements of
+    /// their collections.
     LeavesChunks,
     /// The new group ignores the deliveries that come with a page.
     LeavesDeliveries,
     /// The new group reuses numbers that the old group has already assigned to collections and leases.
     ReusesNumbers,
-    /// A group expires collections and returns deliveries in slots of which it has only a part.
+    /// A group expires collections, and requeues popped elements whose leases have ended, in slots of which it has only
+    /// some records.
     ChangesForeignSlots,
 
     // The bugs from here on are in the placing of replicas, and in withdrawals.
@@ -107,11 +109,12 @@ mistakes! {
     KeepsLostReplicas,
     /// A node deletes a dropped replica before the group has committed its removal.
     DeletesBeforeRemoval,
-    /// The old group answers a withdrawal by keeping slots that it has released.
+    /// When a move is cancelled, the old group reports that it keeps the slots, although it has already stopped serving
+    /// them.
     KeepsReleasedSlots,
-    /// The controller accepts the report of a migrator that does not know of the withdrawal.
+    /// The controller accepts a migrator's report that all moves are done, although the change is being rolled back.
     SettlesWithdrawnChange,
-    /// A leader removes each voter that its own copy of the desired placement does not want.
+    /// A leader removes every voter that is missing from its own, possibly stale, copy of the desired placement.
     LaggingRosterRemoves,
     /// A new replica gets the id that a dropped one had on its node.
     WantsDroppedIdAgain,

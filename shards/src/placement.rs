@@ -14,8 +14,9 @@ use crate::error::Error;
 use crate::mistake::mistake;
 use crate::slots::{SlotSet, Slots};
 
-/// Adjacent shards with the same old and new owner share one move, up to this many. Larger moves
-/// would need fewer log entries, but the old group would track more dirty keys during the copy.
+/// The maximum number of shards in one `Move`. Adjacent shards with the same old and new owner are combined into one
+/// move. Larger moves would need fewer log entries, but the old group would have to track more changed keys during the
+/// copy.
 const SHARDS_PER_MOVE_MAX: u16 = 256;
 
 /// Where the shards are: each is either at its owner in `settled`, or at its owner in `next`.
@@ -75,8 +76,8 @@ impl Placement {
         moves
     }
 
-    /// For each group, the number of slots that it owns in either configuration. Empty while no migration is in
-    /// progress.
+    /// For each group, the number of slots that it owns in `settled`, in `next`, or in both. The map is empty while no
+    /// migration is in progress.
     pub(crate) fn slots_in_motion(&self) -> BTreeMap<u64, u16> {
         let mut counts = BTreeMap::new();
         let Some(next) = &self.next else { return counts };
@@ -106,7 +107,8 @@ impl Placement {
         }
     }
 
-    /// Where the shards are once the moves `kept` are withdrawn, and all others are done.
+    /// The configuration that results if the moves in `kept` are cancelled, so that their shards stay with the old
+    /// owners, and all other moves finish.
     pub(crate) fn halted(&self, kept: &[Move]) -> Config {
         let Some(next) = &self.next else { return self.settled.clone() };
         let mut slots = SlotSet::default();
@@ -116,10 +118,11 @@ impl Placement {
         next.partly_undone(&self.settled, |shard| slots.contains(next.slots_of(shard).start))
     }
 
-    /// The withdrawn moves in `kept` whose new groups must discard the records that they have received.
+    /// Selects those of the cancelled moves in `kept` whose destination groups must delete the records that they have
+    /// received.
     ///
-    /// A newly added group that ends up without slots is deleted instead, so it need not be reachable. Group 1 is never
-    /// deleted.
+    /// A move is left out if its destination is a newly added group that ends up without slots. That whole group is
+    /// deleted instead, so it need not be reachable. Group 1 is never deleted, so moves to it are always included.
     #[doc(hidden)]
     pub fn to_discard(&self, kept: &[Move]) -> Vec<Move> {
         let halted = self.halted(kept);

@@ -38,7 +38,7 @@ pub(crate) fn now_micros() -> u64 {
 pub(crate) struct Retries {
     began: Instant,
     deadline: Option<Instant>,
-    /// Carries no messages. The request is given up when the sender is dropped.
+    /// The stop signal. No message is ever sent on this channel: the request is given up when the sender is dropped.
     stop: Receiver<()>,
     attempt_timeout: Duration,
     /// Whether the request is a write, and one of its attempts got no reply.

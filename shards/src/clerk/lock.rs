@@ -67,8 +67,8 @@ impl Lock {
         }
     }
 
-    /// Reads the holder's name and the key's version. If the result of the last put `is_in_doubt`,
-    /// a failed read leaves it so, and the error is [`Error::UnknownResult`].
+    /// Reads the holder's name and the key's version. `is_in_doubt` says that the result of the last put is unknown. If
+    /// the read then fails, that result is still unknown, so the error is [`Error::UnknownResult`].
     fn read(
         &self,
         clerk: &mut Clerk,

@@ -13,7 +13,7 @@ use crate::placement::Placement;
 pub(super) struct Routes {
     /// The placement that the controller reported last.
     placement: Option<Placement>,
-    /// The moving shards that the clerk presumes to have reached their new owners.
+    /// The shards that are being migrated, and for which the clerk tries the new owner instead of the old one.
     arrived: BTreeSet<u16>,
 }
 

@@ -28,14 +28,14 @@ impl ControllerClerk {
 
     /// Applies `change` exactly once, and returns the number of the new configuration.
     ///
-    /// The shards move in the background. They have arrived when
-    /// [`placement`](Directory::placement) shows that configuration, or a later one, as settled.
+    /// The shards migrate in the background. The migration is complete when [`placement`](Directory::placement) reports
+    /// the new configuration, or a later one, in its field `settled`.
     pub fn change(&mut self, change: Change, deadline: Instant) -> Result<u64, Error> {
         self.write(|id| ControllerCommand::Change(id, change.clone()), deadline)
     }
 
-    /// Corrects the addresses of `group`, after it has joined with wrong ones or has changed its
-    /// members. This takes effect at once, in the settled configuration and in all later ones.
+    /// Corrects the addresses of `group`, after it has joined with wrong ones or has changed its members. This takes
+    /// effect at once, in the last configuration whose migrations are complete and in all later ones.
     pub fn set_servers(
         &mut self,
         group: GroupId,

@@ -1,7 +1,11 @@
-//! The controller of a cluster of nodes. It is part of the first group's replicated state.
+//! The controller of a cluster of nodes, which records the Raft group that owns each slot. It is part of the replicated
+//! state of group 1, the group that has a replica on every node.
 //!
-//! It keeps only the current placement, and accepts one change at a time. Each slot is a shard of its own. From level 2
-//! on it also keeps the [`DesiredPlacement`], and a change can be *withdrawn* (rolled back): its moves stop, and an
+//! This controller keeps no history of configurations, and accepts one change at a time. Each slot is a shard of its
+//! own. From feature level 2 on, the controller also stores the [`DesiredPlacement`], which says which nodes should
+//! host each group's replicas.
+//!
+//! From that level on, a change can also be *withdrawn* (rolled back). Its slot migrations (*moves*) then stop, and an
 //! additional configuration returns the slots that have already moved.
 
 use oarlock_rpc::codec::Wire;
@@ -16,7 +20,7 @@ use crate::replicas::desired::{
 };
 use crate::slots::{SLOTS, Slots};
 
-/// The number of groups is limited, because each replica costs its node a dozen threads and a log.
+/// The maximum number of Raft groups. There is a limit because each replica costs its node a dozen threads and a log.
 const GROUPS_MAX: usize = 64;
 /// The number of a new cluster's configuration, in which group 1 has joined and owns all slots.
 const INITIAL_CONFIG_NUM: u64 = 1;
@@ -49,8 +53,8 @@ pub struct ClusterController {
     pub placement: Placement,
     /// The highest number that any group has had. Numbers are never reused.
     pub last_group: u64,
-    /// See [`state`](Self::state). A snapshot stores this separately, because the format of level 1 has no field for
-    /// it.
+    /// See [`state`](Self::state). A snapshot stores this field separately from the others, because the snapshot format
+    /// of feature level 1 has no place for it.
     #[serde(skip)]
     pub oversight: ControllerState,
 }
@@ -79,7 +83,8 @@ pub enum Direction {
     Withdrawing,
     /// The moves return the slots of a withdrawn change to their former owners.
     Returning,
-    /// The returning moves are being cancelled too, and the slots stay where they are.
+    /// The rollback was itself cancelled while slots were returning to their former owners. Every slot stays with the
+    /// group that has it now.
     Halting,
 }
 
@@ -121,14 +126,14 @@ impl ClusterController {
         self.oversight.course
     }
 
-    /// All groups, in ascending order. The first is among them even if no configuration has it.
+    /// All groups, in ascending order. Group 1 is always included, even if it owns no slots and is in no configuration.
     pub fn groups(&self) -> Vec<GroupId> {
         let others = self.placement.groups().into_iter().filter(|group| *group != FIRST);
         [FIRST].into_iter().chain(others).collect()
     }
 
-    /// Whether `group` has been removed permanently. A stale state never reports that wrongly, because group numbers
-    /// are not reused.
+    /// Whether `group` has been removed permanently. Group numbers are never reused, so a stale copy of this state may
+    /// miss a removal, but never reports a group as removed that still exists.
     pub fn has_left(&self, group: GroupId) -> bool {
         group.0 <= self.last_group && !self.groups().contains(&group)
     }
@@ -141,7 +146,8 @@ impl ClusterController {
         }
     }
 
-    /// Whether a migrator has work that it may begin. A withdrawal waits for no bootstrap.
+    /// Whether there are slot migrations that may be performed or rolled back now. Performing them must wait until
+    /// every new group has finished its bootstrap. Rolling them back need not wait.
     pub fn may_migrate(&self) -> bool {
         let are_all_open = || self.groups().into_iter().all(|group| self.is_open(group));
         self.placement.next.is_some() && (self.direction().withdraws() || are_all_open())
@@ -154,11 +160,11 @@ impl ClusterController {
             && self.oversight == ControllerState::default()
     }
 
-    /// Starts `change`, provided that configuration `settled` is the latest. New groups get `members` as their
-    /// addresses.
+    /// Starts `change`. Fails unless `settled` is the number of the current configuration and no other change is in
+    /// progress. Groups that the change adds get `members` as their addresses.
     ///
-    /// `other_database` is a database other than 0 in which group 1 has keys. If there is one, every change except
-    /// `Cancel` is refused.
+    /// `other_database` is set if group 1 has keys in a Redis database other than 0, and is that database's number.
+    /// Every change except `Cancel` is then refused, because a sharded cluster has only database 0.
     pub(crate) fn begin_change(
         &mut self,
         settled: u64,
@@ -189,7 +195,8 @@ impl ClusterController {
         Ok(())
     }
 
-    /// The configuration that an operator's `change` leads to, if it concerns the slots.
+    /// Computes the configuration that results from an operator's `change`. Returns `None` if the change does not
+    /// affect which group owns which slots.
     fn next_config(
         &self,
         change: &GroupChange,
@@ -259,8 +266,8 @@ impl ClusterController {
             Direction::Forward => {
                 state.course = Direction::Withdrawing;
                 state.withdrawn = Some((num, reason));
-                // Group 1 keeps its slots, and has a replica on every node. So all groups return to that replication
-                // factor.
+                // After the rollback, group 1 still owns slots. That group always has a replica on every node, so reset
+                // the replication factor of all groups to "every node".
                 if self.placement.settled.groups().contains_key(&FIRST) {
                     state.roster.set_replicas(None);
                 }
@@ -271,8 +278,8 @@ impl ClusterController {
         Ok(())
     }
 
-    /// Applies a `step` that was planned from this `version` of the desired placement. Rejects it if the placement has
-    /// changed since.
+    /// Applies `step` to the desired placement of the replicas. `version` is the version of the desired placement from
+    /// which the step was planned. The step is rejected if that version is no longer current, or if its group is gone.
     pub(crate) fn reconcile(&mut self, version: u64, step: PlacementStep) -> Result<(), Error> {
         let is_of_former_group = step.group().is_some_and(|it| !self.groups().contains(&it));
         if version != self.desired().version || is_of_former_group {
@@ -284,8 +291,8 @@ impl ClusterController {
 
     /// Records that all moves of configuration `num` are done.
     ///
-    /// The report is ignored during a withdrawal, because a migrator that does not know of it may mistake a withdrawn
-    /// move for a finished one.
+    /// The call is ignored while the change is being rolled back. A migrator that has not learned of the rollback may
+    /// mistake a cancelled move for a finished one, and report success wrongly.
     pub(crate) fn settle(&mut self, num: u64) {
         if !self.direction().withdraws() || mistake!(SettlesWithdrawnChange) {
             self.placement.settle(num);
@@ -293,7 +300,8 @@ impl ClusterController {
         }
     }
 
-    /// Records that the moves `kept` of configuration `num` are withdrawn, and that the others are done.
+    /// Records the outcome of rolling back configuration `num`. The moves in `kept` were cancelled, so their slots stay
+    /// with the old owners. All other moves of that configuration have finished.
     pub(crate) fn settle_withdrawn(&mut self, num: u64, kept: &[Move]) {
         let is_next = self.placement.next.as_ref().is_some_and(|next| next.num() == num);
         if !is_next || !self.direction().withdraws() {
@@ -309,7 +317,8 @@ impl ClusterController {
         self.tidy_up();
     }
 
-    /// Forgets the direction of moves that are over, and the groups that have left.
+    /// Resets the direction to `Forward` if no moves are pending, and removes the groups that have left from the
+    /// desired placement.
     fn tidy_up(&mut self) {
         if self.placement.next.is_none() {
             self.oversight.course = Direction::Forward;

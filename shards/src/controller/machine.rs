@@ -1,4 +1,5 @@
-//! The controller's state machine: the list of all configurations, and which of them is settled.
+//! The controller's state machine. It holds the list of all configurations, and the number of the *settled* one: the
+//! latest configuration whose shard migrations are all complete.
 
 use oarlock_raft::{EntryId, RestoreError, StateMachine};
 use oarlock_rpc::codec::{self, Wire};
@@ -10,7 +11,8 @@ use crate::placement::Placement;
 use crate::service::Served;
 use crate::sessions::{Refusal, RequestId, SESSIONS_MAX, Sessions};
 
-/// The slot that the controller's sessions are filed under. They never move, so any slot will do.
+/// The slot under which the controller stores its client sessions. The session table needs a slot so that sessions can
+/// migrate with their keys. The controller's sessions never migrate, so any slot will do.
 const SESSION_SLOT: u16 = 0;
 
 /// A call to the controller. The commands that change its state are also the entries of its log.

@@ -1,7 +1,7 @@
 //! The controller stores the configurations, and runs the migrator when they change.
 //!
-//! Its rules are those of [`Config`](crate::Config) and [`Placement`](crate::Placement). There are three
-//! implementations, which differ in where they keep their state:
+//! The controller changes configurations by the logic in [`Config`](crate::Config) and [`Placement`](crate::Placement).
+//! There are three implementations of the controller, which differ in where they keep their state:
 //!
 //! - in the first group of a cluster of nodes (`cluster`), as the program does;
 //! - in a replicated service of its own (`machine`, `server`, `clerk`), as the labs did until 2024;

@@ -1,4 +1,5 @@
-//! One member of the replicated controller. While the member leads, it runs the migrator.
+//! One member of the replicated controller. While the member is the Raft leader, it runs the migrator, which moves
+//! shards between groups.
 
 use std::sync::Arc;
 
@@ -71,8 +72,8 @@ impl ControllerServer {
     }
 }
 
-/// Each time this member becomes the leader, sends a stop signal to `on_elected`: a channel that is
-/// closed when the member stops leading.
+/// Watches this member's leadership. Each time the member becomes the leader, this sends a new channel receiver to
+/// `on_elected`. That channel is closed when the member stops leading, so it serves as a stop signal.
 fn watch_leadership(
     leadership: impl IntoIterator<Item = Option<Term>>,
     on_elected: &Sender<Receiver<()>>,
@@ -88,8 +89,8 @@ fn watch_leadership(
     }
 }
 
-/// Carries out one configuration after the other, until `stop` is closed. With nothing to move, the
-/// thread sleeps until `applied` signals a new command.
+/// Migrates the shards for each pending configuration in order, until `stop` is closed. When there is nothing to
+/// migrate, the thread sleeps until `applied` signals that the controller has applied a new command.
 fn migrate_while_leading(
     replicated: &Replicated<Controller>,
     connect: &Connect,

@@ -1,10 +1,11 @@
 //! The controller as a library, which keeps the placement as one versioned value in a store.
 //!
-//! To make a change, a controller saves the next configuration in that value, runs the migrator,
-//! and then saves the configuration as settled.
+//! To make a change, a controller first saves the next configuration in that value. It then migrates the shards to
+//! their new owners. Finally it saves the configuration as *settled*, which means that its migrations are complete.
 //!
-//! Any number of controllers may run at once, and each may die at any moment. The versioned put
-//! lets only one of them choose the next configuration, and all of them then carry out that one.
+//! Any number of controllers may run at once, and each may crash at any moment. The value is written with a
+//! compare-and-set on its version, so only one controller's proposal becomes the next configuration. All controllers
+//! then migrate the shards for that configuration.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,7 +24,7 @@ const KEY: &[u8] = b"placement";
 
 /// A controller without servers of its own. Every call retries until its deadline.
 pub struct StoredController {
-    /// The ends to the store, from which the migrator's threads make clerks of their own.
+    /// The connections to the servers of the store. Each migrator thread uses them to create its own `Clerk`.
     ends: Vec<Arc<dyn End>>,
     store: Clerk,
     connect: Connect,
@@ -90,7 +91,8 @@ impl StoredController {
             stored = self.load(deadline).map_err(|_| Error::timed_out(may_have_won))?;
         }
 
-        // Help to finish the change that has won, and then see whether it equals `next`.
+        // Another proposal may have been saved instead of this one. Help to finish whichever change was saved, and then
+        // check whether it equals `next`.
         self.finish_change(&stored, deadline)?;
         match stored.placement.configs().find(|config| config.num() == next.num()) {
             Some(winner) if winner.has_same_assignment(next) => Ok(()),

@@ -1,8 +1,9 @@
 //! The encodings of a slot migration's steps, of their results, and of a group's migration phases.
 //!
-//! Feature level 1 has only strings, and its formats cannot represent any other record. Every value that fits into
-//! those formats is written in them, and any other value is written as a variant that level 2 has added. So a group at
-//! level 1 writes only what its release can read, and a migration can continue while the level is raised.
+//! At feature level 1 the store has only strings, and the encodings of that level cannot represent any other record. A
+//! step, result or phase is written in the level 1 encoding whenever it fits. Otherwise it is written as an enum
+//! variant that level 2 has added. So a group at level 1 writes only bytes that a release with only level 1 can read,
+//! and a migration can continue while the level is raised.
 //!
 //! These encodings are stored in logs and snapshots, so the order of variants and fields must not change.
 

@@ -1,8 +1,8 @@
-//! A group in the form of the labs: a [`GroupState`] and its store, behind the messages of a
-//! [`Clerk`](crate::Clerk).
+//! A Raft group with the interface of the MIT labs. It wraps a [`GroupState`] and a key-value store, and handles the
+//! requests that a [`Clerk`](crate::Clerk) sends.
 //!
-//! The group's state is saved as an extension of the store's snapshot. So a group's snapshots
-//! work like the store's: they are written in the background and in parts, and are read in place.
+//! The group's own state is saved as extra bytes (an *extension*) in the store's snapshot. So a group's snapshots work
+//! like the store's: they are written incrementally in the background, and data is read from them on demand.
 
 use oarlock_kvserver::sharding::Key;
 use oarlock_kvserver::{KvMachine, Op};
@@ -22,8 +22,8 @@ use crate::slots::SLOTS;
 
 /// The state of a group.
 ///
-/// The group's id, and whether it is standalone, are recorded in its first log entry. From then on
-/// the log decides, whichever constructor a member is restarted with.
+/// The group's id, and whether it is standalone, are recorded in its first log entry. From then on the logged values
+/// apply, even if a member is restarted with a different constructor or id.
 #[derive(Debug)]
 pub struct Group {
     store: KvMachine,
@@ -83,8 +83,9 @@ impl Group {
             Err(rejection) => return rejection,
         };
 
-        // The stamps of dirty keys are in the cursors of another group, so a log must always replay to
-        // the same ones: each key of a request counts as changed.
+        // Mark every key of the request as changed, whether or not the request modifies it. During a migration each
+        // mark gets a sequence number, and the receiving group stores those numbers in its cursor. So replaying a log
+        // must always produce the same numbers.
         for key in request.keys().unwrap_or_default() {
             self.extension.state.note(&Key::new(0, key, None));
         }

@@ -161,7 +161,8 @@ pub enum Release {
     No,
     /// The old group releases the slots if this page holds everything that the new group lacks.
     IfComplete,
-    /// The old group releases the slots, however many pages remain, once it has swept its expired keys.
+    /// The old group stops serving the slots even if more pages remain to be sent. It only waits until it has deleted
+    /// all of its expired keys.
     Now,
 }
 
@@ -178,14 +179,16 @@ pub enum MoveProgress {
     Done,
     /// The step does not fit the group's state, for the given reason. It has no effect.
     Refused(String),
-    /// The move is withdrawn, and the old group keeps the slots. The new group may have keys to discard.
+    /// The move was cancelled, and the old group keeps the slots. The new group may still have to delete the keys that
+    /// it has received.
     Kept,
 }
 
 /// A position in the data of a move. Every page that is not empty advances it.
 ///
-/// A move first sends the *initial copy* of the records, in the store's order. Then it sends the
-/// dirty ones, in the order of their last change. Changed sessions travel with any page.
+/// A move first sends the *initial copy* of the records, in the store's order. Then it sends the *dirty* records, which
+/// clients have changed since the move began, in the order of their last change. Each change has a sequence number, its
+/// *stamp*. Client sessions that have changed may be included in any page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// The last record of the initial copy that has been sent.
@@ -196,7 +199,7 @@ pub struct Cursor {
     pub(crate) keys_stamp: u64,
     /// The stamp of the last session that has been sent.
     pub(crate) sessions_stamp: u64,
-    /// The last record that has been sent, if more of its pieces remain.
+    /// Set if the last record was too long for one page, and only its first pieces have been sent.
     pub(crate) unfinished: Option<Unfinished>,
 }
 
@@ -212,8 +215,9 @@ impl Cursor {
 pub(crate) struct Unfinished {
     pub(crate) key: Key,
     pub(crate) sent_bytes: u64,
-    /// The record's stamp in the set of dirty keys when those pieces were sent. A different stamp means that the record
-    /// has changed, and must be sent again from its start.
+    /// The sequence number of the record's last change at the time when those pieces were sent, or `None` if it had not
+    /// changed during the move. If the number differs later, the record has changed again, and must be resent from its
+    /// start.
     pub(crate) stamp: Option<u64>,
 }
 
@@ -224,18 +228,22 @@ pub struct Page {
     pub(crate) to: Cursor,
     pub(crate) records: Vec<MovingRecord>,
     pub(crate) sessions: SessionPage,
-    /// The number of dirty keys that did not fit into the page; 0 during the initial copy.
+    /// The number of keys that clients have changed during the move, and that remain to be sent after this page. It is
+    /// 0 during the initial copy.
     pub(crate) backlog: u64,
     /// Whether the old group has released the slots, and has nothing more to send.
     pub(crate) is_last: bool,
-    /// An upper bound of the fencing numbers that the old group has given to holders of locks.
+    /// An upper bound of the fencing tokens that the old group has issued to lock holders. The new group's tokens must
+    /// continue above it.
     pub(crate) fencing_number: u64,
-    /// The highest number that the old group has assigned to a collection or to the lease of a popped element.
+    /// The highest id that the old group has assigned to a collection, or to the lease on a popped element. The new
+    /// group must not assign these ids again.
     pub(crate) last_collection_number: u64,
 }
 
 impl Page {
-    /// Whether a group at level 1 can install this page, and its formats can hold it.
+    /// Whether the page contains only what feature level 1 supports. If so, it can be written in the encoding of level
+    /// 1, and a group at that level can install it.
     pub(crate) fn fits_level_one(&self) -> bool {
         let is_string = |MovingRecord { key, value, .. }: &MovingRecord| {
             key.is_of_client() && value.as_ref().is_none_or(|value| value.kind == Kind::String)

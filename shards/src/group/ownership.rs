@@ -10,17 +10,20 @@
 //! | `Withdraw`, before the release | `Kept` | | the old group |
 //! | `Discard` | | `Deleting`, in the end `Left` | the old group |
 //!
-//! **A slot never has two owners.** The old group marks a page as the last only after it has released the slots, and
-//! the new group takes ownership only when it installs the last page.
+//! **A slot never has two owners.** The old group sends the records in batches (*pages*). It marks a page as the last
+//! only after it has *released* the slots, which means that it has stopped serving them. The new group takes ownership
+//! only when it installs that last page.
 //!
-//! **No record is lost.** The new group accepts only the page that begins at its cursor, so it cannot miss a page. A
-//! migrator sends `Delete` only after it has learned that the slots have arrived.
+//! **No record is lost.** The new group remembers where the previous page ended (its *cursor*), and accepts only the
+//! page that begins there, so it cannot miss a page. The migrator, which drives the move, sends `Delete` only after it
+//! has learned that the new group owns the slots.
 //!
-//! **A key expires in only one group.** The old group releases the slots only after it has swept all expired keys. From
-//! then on it does not change their records, and expiry is the new group's job.
+//! **A key expires in only one group.** The old group releases the slots only after it has deleted all keys that have
+//! expired. From then on it does not change the records of those slots, and only the new group expires them.
 //!
-//! **The old group decides whether a move is withdrawn.** It either keeps the slots or releases them, never both. A
-//! migrator sends `Discard` only after it has learned that the slots were kept.
+//! **The old group decides whether a move is cancelled (*withdrawn*).** It either keeps the slots or releases them,
+//! never both. A migrator tells the new group to `Discard` its copy only after it has learned that the old group keeps
+//! the slots.
 //!
 //! **Delayed and duplicate steps are harmless.** A move never returns to an earlier phase, and steps of earlier
 //! configurations are ignored. All progress is recorded in the logs of the two groups. So a migrator needs no state of
@@ -64,7 +67,8 @@ struct MoveState {
     phase: Phase,
 }
 
-/// Ranks the complete copies of a slot in different groups. The group with the greater claim has the more recent copy.
+/// How recent a group's complete copy of a slot is. If several groups have a complete copy of the same slot, the group
+/// with the greatest `Claim` has the most recent one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Claim {
     /// The latest configuration in whose moves the group took part.
@@ -95,14 +99,16 @@ impl Ownership {
         self.moves.values().filter(|state| !state.is_finished()).map(|state| &state.slots)
     }
 
-    /// The slots of which the group has only some records, because they are being installed or deleted.
+    /// The slots that the group does not serve, and of which it has only some records. The records are either still
+    /// arriving from another group, or are being deleted.
     pub(crate) fn foreign(&self) -> impl Iterator<Item = &Slots> {
         let is_foreign =
             |state: &&MoveState| matches!(state.phase, Phase::Arriving(_) | Phase::Deleting { .. });
         self.moves.values().filter(is_foreign).map(|state| &state.slots)
     }
 
-    /// The slots that the group has released, and has not begun to delete.
+    /// The slots that the group has stopped serving because they move to another group, and whose records it has not
+    /// begun to delete.
     pub(crate) fn released(&self) -> impl Iterator<Item = &Slots> {
         let is_released =
             |state: &&MoveState| matches!(state.phase, Phase::Leaving { is_released: true, .. });
@@ -115,7 +121,7 @@ impl Ownership {
         self.owned.ranges().chain(foreign).map(|slots| slots.end - slots.start).sum()
     }
 
-    /// The group's claim to `slot`; `None` if the group does not have all keys of the slot.
+    /// How recent the group's copy of `slot` is; `None` if the group does not have all keys of the slot.
     pub(crate) fn claim_to(&self, slot: u16) -> Option<Claim> {
         let state = self.moves.values().find(|state| state.slots.contains(&slot));
         let phase = state.map(|state| &state.phase);
@@ -128,14 +134,16 @@ impl Ownership {
         })
     }
 
-    /// Whether this group, the destination of `slot_move`, has taken over its slots. A later configuration implies
-    /// that, because it begins only after the move.
+    /// Whether this group, the destination of `slot_move`, has become the owner of the move's slots. That is also true
+    /// if the group has reached a later configuration, because a configuration begins only after all earlier moves are
+    /// done.
     pub(crate) fn has_taken_over(&self, slot_move: &Move) -> bool {
         slot_move.num < self.config_num
             || (self.has_begun(slot_move) && self.owned.contains_all(&slot_move.slots))
     }
 
-    /// If `slot` is leaving this group, the set in which writes to its keys must be marked.
+    /// If `slot` is migrating away from this group, returns the set of keys that have changed during that migration.
+    /// The caller must add every key of the slot that it writes to this set.
     pub(crate) fn dirty_keys_of(&mut self, slot: u16) -> Option<&mut DirtyKeys<Key>> {
         let (_, state) = self.moves.range_mut(..=slot).next_back()?;
         match &mut state.phase {
@@ -165,7 +173,8 @@ impl Ownership {
             return MoveProgress::Done;
         }
 
-        // The groups raise their feature levels independently, so this one may lag. The migrator will retry.
+        // The page has records that need feature level 2. Each group raises its level independently, so this group may
+        // still be at level 1. Refuse the page; the migrator will retry.
         if let Step::Install(page) = &step
             && data.store.level() == Level::ONE
             && !page.fits_level_one()
@@ -262,7 +271,8 @@ impl MoveState {
         matches!(self.phase, Phase::Left | Phase::Arrived | Phase::Kept)
     }
 
-    /// At the old group: exports a page, and removes the slots from `owned` if `release` says so.
+    /// Runs at the old group, and exports the page that begins at `from`. Depending on `release`, the group also stops
+    /// serving the slots, by removing them from `owned`.
     fn export(
         &mut self,
         from: Cursor,
@@ -297,8 +307,8 @@ impl MoveState {
         MoveProgress::Exported(Box::new(page))
     }
 
-    /// At the new group: installs `page` if it is the next one. The last page adds the slots to
-    /// `owned`.
+    /// Runs at the new group, and installs `page` if it begins where the previous page ended. Installing the last page
+    /// adds the slots to `owned`.
     fn install(
         &mut self,
         page: Page,
@@ -329,7 +339,8 @@ impl MoveState {
         }
     }
 
-    /// At the old group: deletes the next page of records, provided that the slots are released.
+    /// Runs at the old group, and deletes the next page of records. The step is refused while the group still serves
+    /// the slots.
     fn delete(&mut self, page_bytes: u32, data: &mut GroupData<'_>) -> MoveProgress {
         let after = match &self.phase {
             Phase::Leaving { is_released: true, .. } => None,
@@ -339,8 +350,8 @@ impl MoveState {
         self.delete_page(after, page_bytes, data).unwrap_or(MoveProgress::Arrived)
     }
 
-    /// At the old group: cancels the move and keeps the slots. If they are already released, the move continues
-    /// instead.
+    /// Runs at the old group, and cancels the move, so that the group keeps the slots. If the group has already stopped
+    /// serving the slots, it is too late to cancel, and the move continues.
     fn withdraw(&mut self) -> MoveProgress {
         match self.phase {
             Phase::Leaving { is_released: true, .. } if !mistake!(KeepsReleasedSlots) => {
@@ -355,7 +366,7 @@ impl MoveState {
         }
     }
 
-    /// At the new group: deletes the next page of the records that a withdrawn move has installed.
+    /// Runs at the new group after a move was cancelled, and deletes the next page of the records that it had received.
     fn discard(&mut self, page_bytes: u32, data: &mut GroupData<'_>) -> MoveProgress {
         let after = match &self.phase {
             Phase::Arriving(_) => None,
@@ -365,7 +376,8 @@ impl MoveState {
         self.delete_page(after, page_bytes, data).unwrap_or(MoveProgress::Kept)
     }
 
-    /// Deletes the page of records that begins `after` a key. Returns `Done` if it was the last.
+    /// Deletes one page of records, starting behind the key `after`, or at the first record if that is `None`. Returns
+    /// `Done` if no records remain.
     fn delete_page(
         &mut self,
         after: Option<Key>,

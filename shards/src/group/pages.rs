@@ -12,13 +12,15 @@ use crate::mistake::mistake;
 use crate::sessions::Sessions;
 use crate::slots::Slots;
 
-/// The largest page size that a step can ask for. A page may exceed its size by the longest piece,
-/// the longest answer and all sessions, and must still fit into a log entry.
+/// The largest page size that a migration step can ask for. An actual page may be larger, by one piece of a value
+/// (`PIECE_BYTES_MAX`), the longest cached reply, and the entries of all client sessions. Even then it must fit into
+/// one log entry.
 pub(crate) const PAGE_BYTES_MAX: u32 = 1 << 20;
-/// A longer value is sent in pieces of this size, because the largest element would not fit into a log entry. Below
-/// level 3, every string fits into one piece.
+/// The maximum number of bytes of one value that a page carries. A longer value is split into pieces of this size,
+/// because the largest values would not fit into a log entry. Below feature level 3, every string fits into one piece.
 pub(crate) const PIECE_BYTES_MAX: usize = VALUE_BYTES_MAX;
-/// Added to the size of each record, because even an empty record takes time to apply.
+/// The number of bytes that each record counts against the page size, in addition to its key and value. Without it a
+/// page could hold very many tiny records, and even an empty record takes time to apply.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// The space left in a page. The last record may overshoot it, so a record of any size can move.
@@ -51,8 +53,8 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Adds the next piece of the record with which the last page ended. If that record has changed
-    /// since, it is among the dirty keys, and will be sent again from its beginning.
+    /// If the previous page ended in the middle of a long record, adds the next piece of that record. Nothing is added
+    /// if the record has changed since. It is then in `dirty_keys`, and will be sent again from its beginning.
     fn add_unfinished(&mut self) {
         if let Some(Unfinished { key, sent_bytes, stamp }) = self.to.unfinished.take()
             && self.dirty_keys.stamp_of(&key) == stamp
@@ -103,8 +105,8 @@ impl Export<'_> {
         }
     }
 
-    /// Adds the piece of `value` that begins at `offset`. A full piece is larger than any budget,
-    /// so an unfinished record is the last of its page.
+    /// Adds up to `PIECE_BYTES_MAX` bytes of `value`, starting at `offset`. A piece of that size uses up the budget of
+    /// any page. So if bytes of the value remain, this record is the last one in the page.
     fn add(&mut self, key: Key, value: MovingValue<&[u8]>, offset: usize) {
         let MovingValue { kind, bytes, millis_left } = value;
         let rest = bytes.get(offset..).unwrap_or_default();
@@ -146,9 +148,10 @@ impl GroupData<'_> {
     /// Builds the page that begins at `from`. Also returns whether the page is *complete*: whether
     /// it holds everything after `from`.
     ///
-    /// The initial copy sends the records that are not dirty. That set only shrinks, so the copy
-    /// ends. Then the dirty records follow, each with its current value. A record that changes
-    /// again after it was sent gets a later stamp, and is sent again.
+    /// A record is *dirty* if a client has changed it since the move began. The move first sends the records that are
+    /// not dirty (the *initial copy*). Their number can only shrink, so this phase ends. Then the dirty records follow
+    /// in the order of their last change, each with its current value. A record that changes again after it was sent
+    /// moves to the end of that order, and is sent again.
     pub(crate) fn export(
         &self,
         slots: &Slots,
@@ -174,8 +177,9 @@ impl GroupData<'_> {
         let Export { records, to, .. } = export;
         stop_at_damage(self.store.keyspace().verify_spilled());
 
-        // A key that has expired here may still be alive in the new group's copy. It becomes dirty only when the store
-        // sweeps it, so no page counts as complete until the sweep has finished.
+        // A key that has expired here may still be alive in the new group's copy. Its deletion is sent only after this
+        // store has actually removed the key, which marks it as dirty. So no page counts as complete while expired keys
+        // remain in the store.
         let keyspace = self.store.keyspace();
         let has_all_records = to.is_copied && backlog == 0 && to.unfinished.is_none();
         let is_complete = has_all_records && has_all_sessions && !keyspace.has_unswept_keys();
@@ -193,8 +197,8 @@ impl GroupData<'_> {
         (page, is_complete)
     }
 
-    /// Whether the release must wait for expired keys to be swept. Only this group can report their expiry, and only
-    /// while it owns their slots.
+    /// Whether the group must delete its expired keys before it stops serving the moving slots. Only this group can
+    /// emit the expiry events for those keys, and it can do so only while it owns their slots.
     pub(crate) fn must_sweep_before_release(&self) -> bool {
         self.store.level().rules().expires_only_at_owner && self.store.keyspace().has_unswept_keys()
     }

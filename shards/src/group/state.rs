@@ -22,8 +22,9 @@ use crate::slots::{SLOTS, SlotSet};
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct GroupState {
     pub(crate) ownership: Ownership,
-    /// The sessions of clerks. A node's router needs no session here: it retries at the same group
-    /// until it has an answer, and a session of that group's store deduplicates the retries.
+    /// The session table that deduplicates the writes of clerks. The requests of a node's router do not use this table.
+    /// The router retries a request at the same group until it has a reply, so the session table of that group's store
+    /// is enough to deduplicate them.
     sessions: Sessions,
 }
 
@@ -33,8 +34,9 @@ impl GroupState {
         Self { ownership: Ownership::new(group), sessions: Sessions::new(sessions_max) }
     }
 
-    /// Executes `ops`, each given with its slot, for the entry at `index`. With an `id` they share one
-    /// slot, and a duplicate gets the answers of the first execution.
+    /// Executes `ops`, each given with its slot, as part of the log entry at `index`. If the request has an `id`, all
+    /// operations must be in one slot, and the request is deduplicated: a repeated request gets the results of its
+    /// first execution.
     pub(crate) fn write<B: AsRef<[u8]>>(
         &mut self,
         (store, index, entry): (&mut KvMachine, Index, LogEntry<'_>),
@@ -50,8 +52,8 @@ impl GroupState {
         let is_postponed =
             |answers: &Answers| batch.is_some_and(|batch| batch.is_postponed_trial(answers));
 
-        // Only the owner of the slot records a clerk's request in its session. Elsewhere the
-        // request is not executed, and will be sent again with the same id.
+        // Record a clerk's request in the session table only if this group owns its slot. Otherwise the request is not
+        // executed here, and the clerk will send it again with the same id.
         match (id, first_slot) {
             (Some(id), Some(slot)) if owned.contains(slot) => {
                 self.sessions.try_once(id, slot, execute, is_postponed)
@@ -122,9 +124,9 @@ fn execute_owned<B>(
     Answers(slots.into_iter().map(answer_for).collect())
 }
 
-/// Limits a page of `SCAN` to the owned range that contains `slot`, where the page began. If the
-/// page reached the end of that range, its cursor points to the next slot, whose owner continues
-/// the scan.
+/// Trims one reply of `SCAN`, which began in `slot`, to the contiguous range of owned slots that contains `slot`. If
+/// the scan has reached the end of that range, the returned cursor points to the first slot after the range. The group
+/// that owns that slot then continues the scan.
 fn clip_scan_page(owned: &SlotSet, slot: u16, cursor: u64, mut keys: Vec<Bytes>) -> Answer {
     let end = owned.ranges().find(|slots| slots.contains(&slot)).map_or(SLOTS, |slots| slots.end);
     keys.retain(|key| key_slot(key) < end);

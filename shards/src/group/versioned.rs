@@ -1,7 +1,7 @@
 //! Versioned values, as the labs have had them since 2025.
 //!
-//! The store holds `version:value`, with the version in decimal digits. So snapshots and moves
-//! carry versions without knowing about them.
+//! The version is stored as part of the value, in the form `version:value` with a decimal version. So snapshots and
+//! slot migrations preserve versions without any special handling.
 
 use crate::error::Error;
 

@@ -6,9 +6,11 @@ use crate::config::GroupId;
 use crate::group::messages::{Command, Cursor, MoveProgress, Release, Step};
 use crate::placement::{Move, Placement};
 
-/// After this many stalls in a row, the migrator concludes that clients write faster than it
-/// copies, and tells the old group to release the slots anyway. Clients then wait for the whole
-/// backlog, but the move ends.
+/// The number of consecutive stalls after which the migrator stops trying to catch up. A *stall* is a page after which
+/// the number of changed keys that remain to be sent has not reached a new low.
+///
+/// The migrator then concludes that clients write faster than it copies, and tells the old group to stop serving the
+/// slots anyway. Clients must wait until all remaining keys are copied, but the move ends.
 const STALLS_MAX: u32 = 8;
 
 /// What a migration does with each of its moves.
@@ -17,8 +19,8 @@ const STALLS_MAX: u32 = 8;
 pub enum Goal {
     /// Carries the move out.
     Finish,
-    /// Cancels the move, so that the old group keeps the slots. If they are already released, finishes the move
-    /// instead.
+    /// Cancels the move, so that the old group keeps the slots. If the old group has already stopped serving them,
+    /// finishes the move instead.
     Withdraw,
     /// Deletes the records that a withdrawn move has copied to the new group.
     Discard,
@@ -41,10 +43,10 @@ pub struct Migration {
     catch_up: CatchUp,
 }
 
-/// Tracks whether the current move is gaining on the clients that write to its slots.
+/// Tracks whether the current move copies changed keys faster than clients change them.
 ///
-/// The *backlog* is the number of dirty keys that the old group has yet to export. A *stall* is a
-/// page after which the backlog is no lower than it has been before.
+/// The *backlog* is the number of changed keys that the old group has yet to export. A *stall* is a page after which
+/// the backlog is not below its lowest value so far.
 #[derive(Debug)]
 struct CatchUp {
     lowest_backlog: u64,
@@ -114,7 +116,8 @@ impl Migration {
                 (current.to, Step::Discard { page_bytes: self.page_bytes })
             }
             (Some(from), None) if self.goal == Goal::Withdraw => (from, Step::Withdraw),
-            // The first export never releases the slots. The new group may be down, and no group would then serve them.
+            // The first export never tells the old group to stop serving the slots. The new group has not replied yet
+            // and may be down, in which case no group would serve them.
             (Some(from), None) => (from, self.export(Cursor::default(), Release::No)),
             (Some(_), Some(step @ Step::Install(_))) => (current.to, step.clone()),
             (Some(from), Some(step)) => (from, step.clone()),

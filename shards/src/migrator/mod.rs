@@ -40,9 +40,9 @@ use crate::migrator::migration::{Goal, Migration};
 use crate::placement::{Move, Placement};
 use crate::remote::{Remote, Retries};
 
-/// The size of a page. Clients wait while any page is applied, and while the last page travels.
-/// With pages of 256 KiB a move takes a quarter of the time, but clients wait three times as long
-/// (`cargo bench --bench clusters -- groups`).
+/// The initial size of a page, the batch of records that one migration step copies. Clients wait while any page is
+/// applied, and while the last page is on its way to the new group. With pages of 256 KiB a move takes a quarter of the
+/// time, but clients wait three times as long (`cargo bench --bench clusters -- groups`).
 const PAGE_BYTES: u32 = 24 << 10;
 
 /// A step that keeps failing is logged after this time, and again whenever the time has doubled.
@@ -58,8 +58,9 @@ pub(crate) struct Migrator<'a> {
     pub(crate) remote_of: &'a (dyn Fn(GroupId) -> Remote + Sync),
     /// The deadline or stop signal at which the migrator gives up.
     pub(crate) retries: Retries,
-    /// Tells whether the controller has a newer placement. The migrator asks whenever a step
-    /// fails: the group may have new addresses, or may have left after another migrator finished.
+    /// Tells whether the controller has a newer placement than `placement`. The migrator calls this whenever a step
+    /// fails, because retrying may be pointless. The step's group may have new addresses, or another migrator may have
+    /// finished the move, after which the group has left.
     pub(crate) is_outdated: &'a (dyn Fn() -> bool + Sync),
     /// Tells whether the change has been withdrawn since the migrator began. It is asked after each
     /// step, so it must be quick.
@@ -108,8 +109,8 @@ impl Migrator<'_> {
             let remote = remotes.entry(group).or_insert_with(|| (self.remote_of)(group));
             self.send_step(&mut migration, group, remote, &command)?;
 
-            // A change can be withdrawn at any step. This migrator then exits, so that another can perform the
-            // withdrawal.
+            // An operator can cancel the change at any time. This migrator then exits, so that a new one can start and
+            // roll the moves back.
             if (self.is_withdrawn)() {
                 return Err(Error::Superseded);
             }

@@ -1,7 +1,7 @@
 //! Finds out whether writes must wait for key eviction in a group that another node leads.
 //!
-//! The regular heartbeats are too infrequent for this. So the node polls the group's leader, but only while its clients
-//! write under an eviction policy.
+//! The regular heartbeats between nodes are too infrequent to carry this state. So this node polls the group's leader,
+//! but only while this node's clients are writing and an eviction policy is set.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

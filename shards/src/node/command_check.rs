@@ -1,9 +1,11 @@
 //! Checks that all members of a group can decode a [`ShardCommand`].
 //!
-//! A leader does not append a command that it, or another release with the same feature level, could not decode. If the
-//! log contains such a command anyway, a replica skips it at levels 1 and 2, whose leaders could append any bytes that
-//! a clerk sent. At a higher level the command must come from a later release, so the replica stops instead of
-//! diverging (`check_skipped` in `kvserver/src/machine/sharded.rs`).
+//! A leader appends a command only if every release that supports the group's feature level can decode it.
+//!
+//! If a replica still finds a command in the log that it cannot decode, its reaction depends on the feature level. At
+//! levels 1 and 2 it skips the command, because leaders of those levels could append any bytes that a client sent. At a
+//! higher level the command must come from a later release, so the replica stops instead of diverging (`check_skipped`
+//! in `kvserver/src/machine/sharded.rs`).
 
 use std::fmt;
 
@@ -29,15 +31,15 @@ pub(super) fn check_command(bytes: &[u8], level: Level) -> Result<(), CodecError
     Ok(())
 }
 
-/// The feature level that a group needs to decode `op`. Request metadata such as `Op::Callers` appears among the
-/// operations only if a clerk put it there.
+/// The feature level that a group needs to decode `op`. `Op::Callers` is request metadata, and is normally not in the
+/// list of operations. It is checked here because a Rust client can put it there.
 fn level_to_read<B>(op: &Op<B>) -> Level {
     let is_late = matches!(op, Op::Callers(_)) || op.is_settlement_above(Level::TWO);
     if is_late { Level::THREE } else { Level::ONE }
 }
 
-/// The level that a list of operations needs. They are decoded and dropped one by one, so that the list
-/// needs no memory.
+/// The highest feature level that any operation in an encoded list needs. Deserializing this type decodes and drops the
+/// operations one by one, so the list is never held in memory.
 struct NeededLevel(Level);
 
 impl<'de> Deserialize<'de> for NeededLevel {

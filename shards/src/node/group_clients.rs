@@ -1,4 +1,5 @@
-//! The client for each group, at a node or a gateway. A client needs no replica in this process.
+//! The clients through which a node or a gateway calls the Raft groups, one client for each group. A client works even
+//! if this process has no replica of its group.
 //!
 //! A client finds its group's leader and retries calls there. Its session deduplicates the retries, so a call takes
 //! effect at most once.
@@ -29,17 +30,18 @@ const CLIENT_LINGER: Duration = Duration::from_secs(5);
 
 pub(super) struct GroupClients {
     pub(super) view: Arc<SharedView>,
-    /// The first group never leaves, so a request reaches its client without a lock.
+    /// The client of group 1. That group is never removed, so its client is kept outside `others` and needs no lock.
     pub(super) first: Arc<GroupClient>,
-    /// Only one thread changes these: the surveyor, or the heartbeat of a gateway.
+    /// The clients of all groups except group 1. Only one thread changes this map: the surveyor thread on a node, or
+    /// the heartbeat thread on a gateway.
     pub(super) others: RwLock<BTreeMap<GroupId, Client>>,
     /// The clients of removed groups, with the time of removal. The thread that changes `others` moves a client here
     /// while it holds the lock of `others`.
     pub(super) departed: Mutex<Vec<(Instant, Client)>>,
     /// Whether this is a gateway that runs as a restricted user.
     ///
-    /// That user's changes of settings are not deduplicated: the node uses a new session for each attempt, because the
-    /// result stored in a session contains the password hashes.
+    /// A restricted user's changes of the settings are not deduplicated. The result that a session caches for such a
+    /// change contains the password hashes, so the node uses a new session for each attempt.
     pub(super) is_restricted: AtomicBool,
 }
 
@@ -48,7 +50,9 @@ pub(super) struct GroupClients {
 pub(super) struct Client {
     pub(super) group: GroupId,
     pub(super) calls: Arc<GroupClient>,
-    /// Identifies the bootstrap of the group that this client belongs to. It knows only replicas of that bootstrap.
+    /// Identifies the attempt to bootstrap the group that this client was started for. A failed bootstrap is repeated
+    /// with new replica ids, which have a higher generation, and this client knows only the replicas of its own
+    /// attempt.
     pub(super) first_generation: u16,
     /// Whether the client can rely on this node's own replica of the group.
     pub(super) soundness: Soundness,
@@ -124,8 +128,9 @@ impl GroupClients {
         }
     }
 
-    /// Drains the clients whose groups have left `view` or were bootstrapped again, and closes those that were retired
-    /// at least `CLIENT_LINGER` ago.
+    /// Retires the clients of groups that are no longer in `view`, or that were bootstrapped again. A retired client
+    /// moves to `departed`, and delivers its group's remaining events. It is closed by a call that comes at least
+    /// `CLIENT_LINGER` later.
     pub(super) fn retire_outdated(&self, view: &View) {
         let now = Instant::now();
         let groups = view.groups();
@@ -164,8 +169,9 @@ impl GroupClients {
 
     /// The client of `group`, provided that it belongs to the group's latest bootstrap.
     ///
-    /// Returns `None` if the group was bootstrapped again, and the surveyor has not replaced its client yet. The new
-    /// client will deliver all of the group's messages, so no subscription may begin before that client exists.
+    /// Returns `None` if the group was bootstrapped again, and its client has not been replaced yet. A subscription
+    /// must not begin in that state. The new client will deliver the group's pub/sub messages from the start, including
+    /// any that were published before the subscription.
     fn current_client(&self, view: &View, group: GroupId) -> Option<Arc<GroupClient>> {
         if group == FIRST {
             return self.client(group);
@@ -183,8 +189,9 @@ impl GroupClients {
         Some(Arc::clone(&client.calls))
     }
 
-    /// Calls `done` once the listeners have caught up with the events of all groups except group 1. The view must be
-    /// current.
+    /// Calls `done` once this process has delivered the events that all groups except group 1 have committed so far.
+    /// Events go to subscribers, blocked clients and client-side caches. The caller must first catch up with group 1,
+    /// so that `view` lists all groups.
     pub(super) fn catch_up_with_others(&self, done: CaughtUp) {
         let view = self.view.get();
         let others = view.open_groups().into_iter().skip(1);
@@ -196,7 +203,7 @@ impl GroupClients {
         drain_in_turn(leaving, Box::new(|| catch_up_in_turn(clients, done)));
     }
 
-    /// Calls `done` once the listeners have caught up with the events of the groups that own the `slots`.
+    /// Calls `done` once this process has delivered the events that the owners of `slots` have committed so far.
     ///
     /// Returns `done` uncalled if `slots` is empty, or if one of the owners has no current client.
     pub(super) fn catch_up_with_owners(
@@ -206,7 +213,8 @@ impl GroupClients {
     ) -> Result<(), CaughtUp> {
         let view = self.view.get();
         let owners: BTreeSet<_> = slots.iter().map(|slot| view.likely_owner(*slot)).collect();
-        // Group 1 stores the users, so it catches up first. The list is consumed from its end.
+        // Group 1 stores the ACL, so it must catch up first. `catch_up_in_turn` takes clients from the end of the list,
+        // so reverse the order.
         let clients = owners.into_iter().rev().map(|group| self.current_client(&view, group));
         match clients.collect::<Option<Vec<_>>>().filter(|_| !slots.is_empty()) {
             Some(clients) => catch_up_in_turn(clients, done),
@@ -217,9 +225,11 @@ impl GroupClients {
 
     /// The clients of the groups that are not among the `present` ones.
     ///
-    /// They must be drained before a subscription begins. Otherwise the new subscriber could receive their last
-    /// messages, which were acknowledged before it subscribed. The applier of group 1 calls this, so no group can be
-    /// added between the reading of `present` and this call.
+    /// These clients must deliver their remaining pub/sub messages before a new subscription begins. Otherwise the new
+    /// subscriber could receive messages that were acknowledged before it subscribed.
+    ///
+    /// This runs on the thread that applies the log of group 1, so no group can be added between the reading of
+    /// `present` and this call.
     fn leaving_clients(&self, present: &[GroupId]) -> Vec<Arc<GroupClient>> {
         if NodeMistake::SubscribesBeforeDrain.is_made()
             || NodeMistake::ClosesGroupWithoutGap.is_made()
@@ -235,11 +245,12 @@ impl GroupClients {
         leaving.map(|client| Arc::clone(&client.calls)).collect()
     }
 
-    /// Handles the queued departures of groups, so that no subscriber silently misses their messages.
+    /// Handles the groups that were removed since the last call, so that no subscriber silently misses their pub/sub
+    /// messages.
     ///
-    /// Subscribers must receive the messages of every group that was open, even if the surveyor never saw it open.
-    /// Draining the group's client delivers those messages. If there is no client for that bootstrap of the group, the
-    /// subscribers are disconnected instead.
+    /// Subscribers must receive the messages of every group that finished its bootstrap, even if the group was removed
+    /// before this process noticed that. If the group has a client, that client will deliver the remaining messages. If
+    /// there is no client for the group's last bootstrap, the subscribers are disconnected instead.
     pub(super) fn prepare_drains(&self) {
         self.view.take_departures(|Departure { group, first_generation }| {
             match self.client_of_founding(group, first_generation) {
@@ -271,9 +282,9 @@ impl GroupClients {
 
     /// Like [`call`](Self::call), for a `command` that may combine the operations of several clients.
     ///
-    /// `batch` says which operations belong to which client, and `callers` names their users. If the request has passed
-    /// the lateness threshold, measured from `admitted_at`, and is returned unexecuted, the output is an empty list of
-    /// answers.
+    /// `batch` says which operations belong to which client, and `callers` names their users. `admitted_at` is when
+    /// this process accepted the request. A request that has waited too long since then is returned unexecuted, because
+    /// its clients may have disconnected. The output is then an empty list of answers.
     pub(super) fn call_shared(
         &self,
         group: GroupId,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::remote::new_identity;
 use crate::replicas::desired::ProcessId;
 
-/// After running out of disk space for a new replica, a node reports itself as unfit for this long.
+/// After a node has run out of disk space for a new replica, it reports for this long that it cannot accept replicas.
 ///
 /// Free space alone would be misleading: deleting the partial copy frees space, and the next copy would fill the disk
 /// again.
@@ -19,8 +19,8 @@ const UNFIT_FOR: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PlacementOptions {
-    /// Nodes of one zone may fail together, so the replicas of a group go to different zones.
-    /// Default: none, which makes the node a zone of its own.
+    /// The node's failure zone. Nodes in one zone may fail together, so the replicas of a group are placed in different
+    /// zones. Default: none, which makes the node a zone of its own.
     pub zone: Option<String>,
     /// How long a node must be unreachable before its replicas are recreated on other nodes. The value applies while
     /// this node leads group 1. Default: 5 minutes.

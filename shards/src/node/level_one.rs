@@ -1,8 +1,8 @@
 //! Everything that a node with several groups does differently while its cluster is at feature level 1.
 //!
-//! Nodes of that level have no desired placement, so the planner does not run. Every group has a replica on every node,
-//! and follows the membership of group 1. After the level is raised, a group keeps doing so until the planner has taken
-//! it over.
+//! At level 1 the controller does not store which nodes should host which replicas, so the planner, which makes that
+//! decision, does not run. Instead every group has a replica on every node, and copies each membership change of group
+//! 1. After the level is raised, a group keeps doing so until the planner has taken control of it.
 
 use oarlock_kvserver::Level;
 
@@ -19,7 +19,8 @@ impl LocalGroups {
         self.first.level() < Level::TWO
     }
 
-    /// Whether the planner places the replicas, and drains a node before that is removed.
+    /// Whether the planner is active. It then decides which nodes host replicas, and moves the replicas off a node
+    /// before the node is removed.
     pub(super) fn has_planner(&self) -> bool {
         !self.is_at_level_one()
     }
@@ -35,13 +36,14 @@ impl LocalGroups {
         Ok(())
     }
 
-    /// Fails if a group other than the first is known to stay below the level `needed`.
+    /// Fails if a group other than group 1 is known to be unable to reach the feature level `needed`.
     pub(super) fn check_level_of_other_groups(&self, needed: Level) -> Result<(), String> {
         // The fast path, which nearly every command takes.
         if self.lowest_level_of_members() >= needed {
             return Ok(());
         }
-        // A replica that the planner has just placed here starts at level 1, although its group is at a higher level.
+        // Ignore the levels of the local replicas in this case. A replica that was just created on this node reports
+        // level 1 until it has caught up, although its group is at a higher level.
         if self.first.level() >= needed && self.has_planner_taken_all_groups() {
             return Ok(());
         }
@@ -54,12 +56,14 @@ impl LocalGroups {
         view.groups().into_iter().skip(1).all(is_taken)
     }
 
-    /// At level 1, the addresses of a new group: all nodes, which bootstrap it together.
+    /// At feature level 1, returns the member addresses for a new group. These are all voters of the cluster, which
+    /// bootstrap the group together. Returns `None` at higher levels.
     pub(super) fn new_members_at_level_one(&self) -> Option<Vec<String>> {
         self.is_at_level_one().then(|| encode_voters(&self.cluster_members()))
     }
 
-    /// At level 1, whether all other groups have the voters of the first.
+    /// At feature level 1, returns whether every other group has the same voters as group 1. Returns `None` at higher
+    /// levels.
     pub(super) fn have_groups_followed_at_level_one(&self) -> Option<bool> {
         if !self.is_at_level_one() {
             return None;
@@ -83,10 +87,11 @@ impl LocalGroups {
         groups.filter(|group| self.leader(*group).is_none()).map(Wait::Leader).collect()
     }
 
-    /// Whether this node is at level 1, and has the same placement as its leader. Blocks while it asks the leader.
+    /// Whether this node is at feature level 1, and has the same assignment of slots to groups as the leader of group
+    /// 1. Blocks while it asks that leader.
     ///
-    /// A leader of the first release provides no read index, so an equal placement has to serve as the evidence that
-    /// this node has caught up.
+    /// A node normally uses Raft's read index to find out whether it has caught up, but a leader of Oarlock's first
+    /// release does not provide one. An equal slot assignment has to serve as the evidence instead.
     pub(super) fn has_caught_up_at_level_one(&self) -> bool {
         if !self.is_at_level_one() {
             return false;

@@ -26,15 +26,15 @@ use crate::config::GroupId;
 const MEMBER_CALL: &str = "Member.Call";
 const GROUP_BITS: u32 = 48;
 
-/// The end to one node, shared by all groups but the first. The end inside is replaced when the
+/// The connection to one node, shared by all groups except group 1. The `End` inside the mutex is replaced when the
 /// node gets a new address.
 type Link = Mutex<Arc<dyn End>>;
 
 /// The connections to the other nodes. The first group uses this as its [`Connect`].
 ///
-/// The first group knows the current address of each node, so the other groups reuse its ends. An
-/// end stays open as long as any group uses it: a node that the first group has removed may still
-/// be a member of another group.
+/// Group 1 has a member on every node and knows each node's current address, so the other groups reuse its connections.
+/// A connection stays open as long as any group uses it, because a node that group 1 has removed may still be a member
+/// of another group.
 pub(super) struct Links {
     dialer: Arc<dyn Connect>,
     by_peer: Mutex<BTreeMap<PeerId, PeerConnection>>,

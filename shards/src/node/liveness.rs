@@ -1,8 +1,9 @@
 //! Checks whether nodes are up right now, before a tool tells the operator that one is down.
 //!
-//! A tool must never advise removing a node that is running. A missing report proves nothing, so that advice requires a
-//! failed *inquiry* that was sent for this purpose. Unlike other calls, an inquiry does not fail merely because there
-//! is no connection at that moment (`rpc/src/tcp/client/link.rs`).
+//! A tool must never advise removing a node that is running. A missing status report does not prove that a node is
+//! down, so that advice requires a call that was sent for this purpose and has failed. Such a call is an *inquiry*.
+//! Unlike other calls, an inquiry does not fail merely because there is no connection at that moment
+//! (`rpc/src/tcp/client/link.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -17,7 +18,8 @@ use super::local_groups::LocalGroups;
 pub(super) enum Liveness {
     Answers(Box<NodeStatus>),
     Silent,
-    /// This node has no RPC endpoint for it, for example just after learning of a new member.
+    /// The node was not asked, because this node has no connection to it yet. That happens just after a new member was
+    /// added, for example.
     NotAsked,
 }
 

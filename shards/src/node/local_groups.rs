@@ -22,7 +22,7 @@ use crate::replicas::plan::Plan;
 use crate::replicas::planner::PlannerInput;
 
 pub(super) struct LocalGroups {
-    /// This node's id, which is also that of its member of the first group.
+    /// This node's id. The node's replica of group 1 has the same id.
     pub(super) me: PeerId,
     pub(super) host: Host,
     pub(super) first: KvServer,
@@ -77,7 +77,8 @@ impl LocalGroups {
         self.members.read().get(&group).cloned()
     }
 
-    /// The services of the member of `group`, if that is of this `generation`.
+    /// The RPC services of this node's replica of `group`. Returns `None` unless the replica's id has this
+    /// `generation`, the number that tells successive replicas of a group on one node apart.
     pub(super) fn services(&self, group: GroupId, generation: u16) -> Option<Arc<Router>> {
         let members = self.members.read();
         let member = members.get(&group).filter(|member| member.id.generation() == generation)?;
@@ -111,8 +112,8 @@ impl LocalGroups {
         self.members.read().values().map(|member| member.server.clone()).collect()
     }
 
-    /// The member of `group`, if it runs on this node and the surveyor considers it healthy and in step. The member of
-    /// group 1 is always returned.
+    /// This node's replica of `group`, if it is running and was healthy at the last periodic check: a voter that is not
+    /// lagging behind its leader. The replica of group 1 is always returned.
     pub(super) fn sound_server(&self, group: GroupId) -> Option<KvServer> {
         let is_sound = |client: &Client| client.soundness == Soundness::Sound;
         self.server(group).filter(|_| {
@@ -179,7 +180,8 @@ impl LocalGroups {
         self.first.replicated().raft().configuration()
     }
 
-    /// Calls `judge` with this node's current knowledge of the desired and the observed placement.
+    /// Calls `judge` with what this node currently knows about replica placement: where the controller wants the
+    /// replicas to be, and where the nodes have reported them.
     pub(super) fn look<T>(&self, judge: impl FnOnce(PlannerInput<'_>) -> T) -> T {
         let observed = self.observed.lock().clone();
         judge(PlannerInput {

@@ -1,4 +1,5 @@
-//! Decodes the requests in a group's log, whether or not they came through a router.
+//! Decodes the requests in a group's log, for a restore or for display. It handles both the plain requests of a cluster
+//! with one group and the wrapped requests that the router sends in a sharded cluster.
 
 use oarlock_keyspace::shown::ShownCommand;
 use oarlock_kvserver::Op;
@@ -17,7 +18,8 @@ use crate::replicas::desired::PlacementStep;
 pub enum GroupDependency {
     /// A flush, which appears in the log of every group.
     Flush,
-    /// The old group deletes the slots of this move. The new group has taken them over before that.
+    /// The old owner deletes the keys of this slot migration. This is logged only after the new owner has logged that
+    /// it took over the slots.
     Deletion(Move),
     /// Group 1 allows this new group to receive slots.
     Opening(GroupId),

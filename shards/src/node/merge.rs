@@ -1,15 +1,16 @@
 //! Merges all groups of a stopped node, or of a backup, into one group for a new cluster.
 //!
-//! The groups' logs need not be consistent with each other: on one node, each log may lag by any
-//! number of moves. So each slot is taken from the group that has its most recent complete copy.
+//! The groups' logs need not be consistent with each other. On one node, the log of one group may be several slot
+//! migrations behind the log of another. So each slot is taken from the group that has the most recent complete copy of
+//! that slot.
 //!
 //! A group applies configurations in order, and a slot moves at most once in a configuration. So
 //! the most recent copy is at the group that has reached the highest configuration. If both the old
 //! and the new owner have reached it, the new owner has that copy.
 //!
-//! The data may be much larger than memory. So, like a node, the replay and the merge take a snapshot whenever unsaved
-//! changes fill their share of memory, and then read from that snapshot. These snapshots are stored in [`Scratch`]
-//! files.
+//! The data may be much larger than memory. So the replay and the merge write a snapshot whenever the changes in memory
+//! reach their limit, and then read from that snapshot, as a running node does. These snapshots are stored in
+//! [`Scratch`] files.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -33,7 +34,8 @@ use crate::placement::Move;
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
-/// The maximum number of records that one step deletes from incomplete slots. It bounds the memory for their keys.
+/// The maximum number of records that `keep_only_strings` deletes in one batch. It bounds the memory that the keys of a
+/// batch take.
 const DELETIONS_MAX: usize = 64;
 
 /// The state of a group after all entries of its log were applied, committed or not.
@@ -117,15 +119,16 @@ impl Replayed {
         scratch: &Arc<Scratch>,
     ) -> Result<Self, String> {
         let mut replayed = Self::replay(group, snapshot, entries, Some(scratch))?;
-        // Up to 64 groups wait for the merge, so none may keep changes or entries in memory.
+        // Write the replayed changes to disk now. Up to 64 replayed groups exist at once until they are merged, so none
+        // of them may keep its changes or log entries in memory.
         if replayed.index() > snapshot.map_or(0, |it| it.meta.last_included.index) {
             replayed.save(scratch)?;
         }
         Ok(replayed)
     }
 
-    /// The groups of the cluster with their slots, according to the first group's `snapshot` and
-    /// `entries`. A move that is under way counts as not begun.
+    /// Returns the cluster's groups, each with its slots, according to the `snapshot` and the log `entries` of group 1.
+    /// Slots that are being migrated are listed under their old owner.
     pub fn groups_in(
         snapshot: Option<&Snapshot>,
         entries: &[Entry],
@@ -262,7 +265,8 @@ impl Replayed {
         Ok(Merged { snapshot: self.save(scratch)?, incomplete })
     }
 
-    /// Makes this group the only one, with the keys of all. Returns the incomplete slots.
+    /// Copies the keys of the `others` into this group, and makes it the only group of the cluster. Returns the slots
+    /// of which no group had a complete copy.
     fn absorb(
         &mut self,
         others: Vec<Self>,
@@ -270,8 +274,8 @@ impl Replayed {
     ) -> Result<Vec<Slots>, String> {
         let plan = MergePlan::new(self, &others);
 
-        // Keys can only be installed in a group that has reached their feature level, and this copy of group 1 may lag
-        // behind the others.
+        // Raise this group to the highest feature level of the others. This copy of group 1 may lag behind them, and a
+        // group cannot install keys that need a higher level than its own.
         if let Some(level) = others.iter().map(|other| other.store.level()).max() {
             _ = self.store.apply_at(self.index(), Request::raise_level(level));
         }
@@ -334,8 +338,9 @@ impl Replayed {
         }
     }
 
-    /// Deletes the collections in the incomplete `slots`, because they may lack chunks or mix chunks of different
-    /// copies. Also deletes long strings that may be truncated.
+    /// Removes the values that may be corrupt from `slots`, of which no group had a complete copy. All collections are
+    /// deleted, because a collection is stored in several records, which may be missing or come from different copies.
+    /// A long string is deleted if its length suggests that only its first pieces were migrated.
     fn keep_only_strings(
         &mut self,
         slots: &Slots,

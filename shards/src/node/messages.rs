@@ -32,8 +32,8 @@ pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
     Broadcast(Op),
     /// Applies one step of a move.
     Step(Move, Step),
-    /// First group only: changes the configuration, if configuration `settled` is still the latest.
-    /// Groups that the change adds get `members` as their addresses.
+    /// Group 1 only: applies `change` to the configuration, provided that `settled` is still the number of the latest
+    /// configuration. Groups that the change adds get `members` as their addresses.
     Change { settled: u64, change: GroupChange, members: Vec<String> },
     /// First group only: reports that all moves of the configuration with this number are done.
     Settle(u64),
@@ -43,10 +43,11 @@ pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
     AdoptSettings(Settings),
     /// First group only, from level 2 on: changes the desired placement, if it still has this `version`.
     Reconcile { version: u64, step: PlacementStep },
-    /// First group only, from level 2 on: withdraws the change that follows configuration `settled`.
+    /// Group 1 only, from feature level 2 on: starts to roll back the change in progress. `settled` is the number of
+    /// the configuration before that change.
     Withdraw { settled: u64, reason: String },
-    /// First group only, from level 2 on: reports that the moves `kept` of configuration `num` are
-    /// withdrawn, and that its other moves are done.
+    /// Group 1 only, from feature level 2 on: reports the outcome of rolling back configuration `num`. The moves in
+    /// `kept` were cancelled, and all its other moves have finished.
     SettleWithdrawn { num: u64, kept: Vec<Move> },
     /// From level 2 on: asks for the source of the script with this hash.
     Script(Bytes),
@@ -56,8 +57,8 @@ pub(super) enum ShardCommand<Ops = Vec<(u16, Op)>> {
 pub(super) type InPlace<'a> = ShardCommand<Vec<(u16, Op<&'a [u8]>)>>;
 
 impl ShardCommand {
-    /// The command for an `action` that was planned from the state `controller`; `None` if the action is
-    /// a change of the first group's members.
+    /// Converts a planner's `action` into a command for group 1. `controller` is the state from which the action was
+    /// planned. Returns `None` if the action is a Raft membership change of group 1, which needs no command.
     pub(super) fn of_action(controller: &ClusterController, action: &Action) -> Option<Self> {
         let version = controller.desired().version;
         let settled = controller.placement.settled.num();
@@ -112,12 +113,13 @@ pub(super) enum ShardOutput {
     Placement(Placement),
     /// A change was refused, or the session table rejected a request id.
     Failed(Error),
-    /// Up to level 2: the first group's answer to a command that has changed its settings to these.
+    /// Up to feature level 2: the reply of group 1 to a command that has changed the settings. `settings` are the new
+    /// settings.
     Configured { answer: Answer, settings: Settings },
     /// The answer to `Script`.
     Script(Option<Bytes>),
-    /// The answer of group 1 to a settings command. It may be acknowledged to the client once the other `groups` have
-    /// these `settings`.
+    /// Above feature level 2: the reply of group 1 to a settings command. The node must send `settings` to the listed
+    /// `groups`, and may pass `answer` on to the client once they all have them.
     ConfiguredFor { groups: Vec<GroupId>, answer: Answer, settings: Settings },
 }
 
@@ -208,7 +210,7 @@ pub struct Overview {
     pub replicas: Option<u8>,
     /// For each group except group 1, the nodes that should have its replicas.
     pub nodes_of: BTreeMap<GroupId, BTreeSet<PeerId>>,
-    /// Those of these nodes whose replicas are not voters yet, according to the groups' leaders.
+    /// For each group, the nodes in `nodes_of` whose replicas are not voters yet, according to the group's leader.
     pub arriving: BTreeMap<GroupId, BTreeSet<PeerId>>,
     /// The zones of the nodes that have one.
     pub zones: BTreeMap<PeerId, String>,

@@ -5,16 +5,19 @@
 //! directory, and also holds the controller. As long as it is the only group, requests go straight to its store. The
 //! other groups have *replicas* on the nodes that the controller chooses.
 //!
-//! Only group 1 negotiates its feature level with the nodes. The other groups follow that level, and copy the settings
-//! of group 1. No slot migrates to a group before it has both.
+//! Only group 1 negotiates its feature level with the nodes. The other groups adopt that level, and copy the settings
+//! of group 1. No slot migrates to a group before the group has reached that level and has those settings.
 //!
 //! # Stale local state
 //!
-//! A node's own replica may lag by any amount without the node knowing. So everything that a node takes from it is
-//! either checked again where the command executes, or is used only while the replica is *in step*. A follower is out
-//! of step if its commit index has not followed its leader's for half a second, or if it is in quarantine
-//! (`kvserver/src/service/freshness.rs`). A node is also out of step while it reaches another group, but not group 1. Add
-//! any new use of local state to this list, with the reason why it is safe.
+//! A node's own replica may lag by any amount without the node knowing. So whatever a node reads from its own replica
+//! is either checked again where the command executes, or is used only while the replica is *in step*.
+//!
+//! A follower is out of step if its commit index has not followed its leader's for half a second. It is also out of
+//! step in quarantine, when its data differs from the majority's (`kvserver/src/service/freshness.rs`). A node is out
+//! of step, too, while it can reach another group but not group 1.
+//!
+//! The list below names each use of local state, and why that use is safe. Add any new use to it.
 //!
 //! - **The feature level, to choose a request's metadata.** A request that omits metadata names the level that it
 //!   assumes. A leader at a higher level replies with that level, and the node sends the request again

@@ -1,8 +1,8 @@
 //! Adds and removes nodes in a cluster with several groups.
 //!
-//! A new node joins group 1 first, and the planner then assigns it replicas of other groups. Removal works in the
-//! opposite order: the node is marked as leaving, the planner moves its replicas away (*drains* it), and only then
-//! removes it from group 1.
+//! A new node first joins group 1, which has a replica on every node. The planner, which decides where replicas go,
+//! then assigns the node replicas of other groups. Removal works in the opposite order. The node is marked as leaving,
+//! the planner moves its replicas away (*drains* it), and only then is it removed from group 1.
 
 use oarlock_raft::{Change, ChangeError, ChangeState, Stopped};
 
@@ -18,7 +18,8 @@ impl LocalGroups {
         let nodes = self.cluster_members();
         let removes_voter = change.remove.iter().any(|node| nodes.voters().contains(node));
         if removes_voter && self.leads(FIRST) {
-            // Until this node has caught up with group 1, it may not know that there are other groups to drain.
+            // Wait until this node has caught up with group 1. Until then it may not know of other groups whose
+            // replicas must first be moved off the leaving node.
             if !self.host.is_current() {
                 return Ok(ChangeState::Committing(nodes));
             }
@@ -43,8 +44,8 @@ impl LocalGroups {
         }
     }
 
-    /// Takes the next step of a `change` that removes voters. Returns `None` if the first group may make
-    /// the change at once.
+    /// Takes the next step of a membership `change` that removes voters, whose replicas of other groups must be moved
+    /// away first. Returns `None` if there is no need for that, and group 1 may apply the change at once.
     fn drain(
         &self,
         input: PlannerInput<'_>,
@@ -70,7 +71,8 @@ impl LocalGroups {
         }))
     }
 
-    /// Whether the other groups have finished following the last change of the nodes.
+    /// Whether the other groups have finished the membership changes that result from the last addition or removal of a
+    /// node.
     pub(super) fn have_groups_followed(&self) -> bool {
         self.have_groups_followed_at_level_one()
             .unwrap_or_else(|| self.look(|input| input.have_groups_followed()))
@@ -82,7 +84,8 @@ impl LocalGroups {
         let mut has_leader = None;
         for (group, member) in self.members() {
             let raft = member.server.replicated().raft();
-            // A drained node's replicas have already been removed from their groups, although they may not know it.
+            // Skip a replica that the controller has dropped. By the time a node leaves group 1, such a replica has
+            // already been removed from its group, although the replica itself may not have learned that.
             let is_drained = view.replica_set(group).is_some_and(|it| it.has_dropped(member.id));
             let has_left = view.controller.has_left(group);
             if raft.stopped().is_none() && !is_drained && !has_left {

@@ -27,8 +27,8 @@ use crate::replicas::plan::{Plan, Wait};
 /// How long to wait for the nodes to confirm that they are up, before a group is added.
 const LIVENESS_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// How long an overview waits for the nodes whose last poll failed. It is short, because tools request overviews
-/// several times per second, even while a node hangs.
+/// How long a request for an `Overview` waits when it rechecks the nodes whose last poll failed. The time is short
+/// because tools request an overview several times per second, even while a node hangs.
 const SECOND_LOOK_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub(super) struct OperatorService {
@@ -94,7 +94,8 @@ fn check(groups: &LocalGroups, change: &GroupChange) -> Result<(), String> {
         _ => return Ok(()),
     };
 
-    // Only this node's memory is known here. The nodes of a cluster usually have the same.
+    // Check that this node has enough memory for its share of the replicas. The memory of the other nodes is not known
+    // here, but the nodes of a cluster usually have the same amount.
     let hosts = groups.cluster_members().voters() - &desired.leaving;
     let replicas = desired.replicas_among(hosts.len());
     let all_replicas = (view.groups().len() - 1 + new_groups) * replicas;

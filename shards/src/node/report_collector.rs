@@ -1,5 +1,5 @@
-//! Collects the observed placement: as part of its heartbeat, each node polls every other node for a report on its
-//! replicas.
+//! Finds out which replicas actually exist on which nodes (the *observed placement*). As part of its heartbeat, each
+//! node polls every other node for a report on that node's replicas.
 //!
 //! This file has both the polling side and the service that replies. With a single group, no reports are requested.
 
@@ -67,8 +67,8 @@ impl Section for ReportCollector {
 }
 
 fn own_report(groups: &LocalGroups) -> NodeReport {
-    // Read the view before the members. The report's version guarantees that the replicas' states in it are no older
-    // than that version of the desired placement.
+    // Read the view first, and the replicas afterwards. The report includes the view's version of the desired
+    // placement, and its receivers rely on the replicas' states being no older than that version.
     let view = groups.view.get();
     let members = groups.members().into_iter();
     let running =

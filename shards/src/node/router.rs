@@ -1,18 +1,23 @@
-//! Sends each operation of a request to the group that owns its slot. The router uses a view of the placement and a
-//! client for each group, and needs no local replica.
+//! Sends each operation of a request to the Raft group that owns its slot. The router needs only a cached map of slot
+//! owners (`View`) and a client for each group, so it works without a local replica.
 //!
 //! A request is executed in *rounds*. A round makes one call to each group involved, so operations
 //! on the same slot keep their order, and a transaction becomes a single log entry.
 //!
-//! If a group answers that it does not own a slot, the operation is sent again in the next round.
-//! Nothing else is ever sent again, so each operation takes effect once. If a group postpones an
-//! operation of a batch, the client's later operations are postponed too, unless they have been sent.
+//! If a group replies that it does not own a slot, the operation is sent again in the next round. The router never
+//! resends an operation that may have been executed, so each operation takes effect once.
+//!
+//! A request may be a *batch* of commands from independent clients. A group may *postpone* an operation of a batch,
+//! which means that it returns the operation unexecuted. To keep each client's order, the router then also postpones
+//! that client's later operations, unless it has already sent them.
 //!
 //! A *broadcast*, such as `DBSIZE`, goes to all groups. It gets a round of its own, after the
 //! operations before it have been answered.
 //!
-//! The client of a group returns a late call unexecuted, and its operations are then postponed. A flush that some
-//! group has already executed is completed at the other groups instead: sending it again would flush that group twice.
+//! A call is *late* if it has waited so long in this process that its clients may have disconnected. The group's client
+//! returns a late call unexecuted, and the router postpones its operations. The exception is a flush that some group
+//! has already executed. The router completes that flush at the other groups, because postponing and resending it would
+//! flush the first group twice.
 //!
 //! All keys of a command or a transaction must be in one slot, not merely in one group. Otherwise a command that works
 //! today could fail after the next slot migration. Nodes forward requests and never reply `MOVED`, because they cannot
@@ -72,7 +77,8 @@ pub(super) struct NextRound {
     request: PendingRequest,
 }
 
-/// The router thread before it is started. A node with one group rarely needs it, so the surveyor starts it on demand.
+/// Everything that is needed to start the router thread. A node with one group rarely needs that thread, so the node's
+/// surveyor thread starts it on demand.
 pub(super) struct UnstartedRouter {
     pub(super) router: Router,
     pub(super) next_rounds: Receiver<NextRound>,
@@ -91,7 +97,8 @@ impl UnstartedRouter {
     }
 }
 
-/// A round in flight. Each of its calls holds a reference. The last call to finish drops the round, which ends it.
+/// One round of a request, while its calls to the groups are outstanding. Each call holds a reference to the round.
+/// When the last call finishes, the round is dropped, and `Drop` completes the request or schedules its next round.
 struct Round {
     request: Mutex<Option<PendingRequest>>,
     /// The positions of the operations that this round should answer.
@@ -230,7 +237,7 @@ impl Router {
                 hashes.filter(|it| !self.scripts.contains(*group, *it)).map(|it| (*group, it)),
             );
         }
-        // A group of level 1 cannot be asked for the source of a script.
+        // Below feature level 2, a group cannot be asked for the source of a script, so no scripts are copied.
         missing.retain(|_| self.clients.context().known_level() >= Level::TWO);
         missing
     }

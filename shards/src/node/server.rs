@@ -39,8 +39,8 @@ use crate::config::{FIRST, GroupId};
 
 /// A running node of the Redis store. Dropping it kills the node.
 ///
-/// If one of the node's threads panics, the Raft peers of all its groups stop, and their reason names
-/// that thread.
+/// If one of the node's threads panics, the node's Raft peers of all groups stop. The reason that they report for
+/// stopping names that thread.
 pub struct ShardedNode {
     pub(super) groups: Arc<LocalGroups>,
     router: Router,
@@ -70,8 +70,8 @@ impl ShardedNode {
         Self::open_with(cluster, persister, options, dir, disk, extras, PlacementOptions::default())
     }
 
-    /// Like [`open`](Self::open), with additional options for group 1, and for the placement of the other groups. Those
-    /// follow the feature level of group 1.
+    /// Like [`open`](Self::open), with two more sets of options. `extras` applies to group 1, and `placement` to the
+    /// placement of the other groups' replicas. The other groups adopt the feature level of group 1.
     pub fn open_with(
         cluster: Cluster,
         persister: Box<dyn Persister>,
@@ -157,7 +157,8 @@ impl ShardedNode {
         self.overview_knowing(&BTreeSet::new())
     }
 
-    /// Like [`overview`](Self::overview), for a caller that has just heard from the nodes `answering`.
+    /// Like [`overview`](Self::overview), but the nodes in `answering` are not reported as unreachable. The caller has
+    /// just had a reply from them.
     #[doc(hidden)]
     pub fn overview_knowing(&self, answering: &BTreeSet<PeerId>) -> Overview {
         overview(&self.groups, answering)
@@ -238,8 +239,8 @@ impl ShardedNode {
         view.groups().len() > 1 || !group_dirs(&self.dir).keys().all(has_left)
     }
 
-    /// The members of each open group except group 1. Returns `None` unless all those groups have a leader, and this
-    /// node has caught up with group 1 since it started.
+    /// The Raft membership of each group that has finished its bootstrap, except group 1. Returns `None` unless all
+    /// those groups have a leader, and this node has caught up with group 1 since it started.
     pub fn members_of_led_groups(&self) -> Option<Vec<Configuration>> {
         let members_of = |group| match self.groups.sound_server(group) {
             Some(server) => {
@@ -256,7 +257,7 @@ impl ShardedNode {
     /// Takes the next step of a change of the cluster's nodes, without waiting for it. Only the leader of group 1 can
     /// do that.
     ///
-    /// A node that is being removed is first drained of its replicas. Once that has begun, the removal completes even
+    /// Before a node is removed, its replicas are moved to other nodes. Once that has begun, the removal completes even
     /// if the caller does not call again. The change is done when no group's replicas are moving any more.
     pub fn pursue_change(&self, change: &Change) -> Result<ChangeState, ChangeError> {
         self.groups.pursue_change(change)
@@ -267,10 +268,12 @@ impl ShardedNode {
         self.groups.have_groups_followed()
     }
 
-    /// Whether other groups still need this node's vote, after group 1 has removed the node.
+    /// Checks whether this node still belongs to other Raft groups, after it was removed from group 1, whose members
+    /// are the cluster's nodes. Those groups may still need this node's vote to commit its removal.
     ///
-    /// Returns `None` if the node is no longer a running member of any other group. Otherwise
-    /// returns whether at least one of those groups has a leader.
+    /// Returns `None` if the node is no longer a running member of any other group, and so is not needed. Otherwise it
+    /// is still needed, and the value says whether at least one of those groups has a leader. Without a leader, a group
+    /// cannot make progress with the removal.
     pub fn is_needed(&self) -> Option<bool> {
         self.groups.is_needed()
     }
@@ -302,7 +305,8 @@ impl ShardedNode {
         drop(self.stop.lock().take());
         self.first().kill();
 
-        // Take the threads one at a time, because the surveyor may still add the router thread until it has exited.
+        // Take the threads from the list one at a time. Until the surveyor thread has exited, it may still start the
+        // router thread and add it to the list.
         let next_thread = || self.threads.lock().pop();
         while let Some(thread) = next_thread() {
             drop(thread);

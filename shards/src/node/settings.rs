@@ -4,8 +4,9 @@
 //! command then sends the new settings to the other groups, and replies once they all have them. If a group does not
 //! accept them, the client gets an error, because a revoked permission would still be valid in that group.
 //!
-//! A group can also miss a change because it is new, or because that node crashes. So the supervisor at each group's
-//! leader sends the settings too. A group ignores settings that are older than its own.
+//! A group can also miss a change because the group is new, or because the node that received the command crashes. So
+//! the node that leads a group also checks periodically whether the group lags, and then sends it the settings. A group
+//! ignores settings that are older than its own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::slots::SlotSet;
 
 type OnOutput = Box<dyn FnOnce(ShardOutput) + Send>;
 
-/// Delays the reply of group 1 until the other groups have responded. Each call to another group holds a reference, and
-/// dropping the last reference sends the reply.
+/// Holds back the reply of group 1 to a settings command, until the other groups have responded to the new settings.
+/// Each call to another group holds a reference to this value, and dropping the last reference sends the reply.
 struct HeldAnswer {
     answer: Answer,
     /// The groups that have not acknowledged the settings.
@@ -101,7 +102,7 @@ impl GroupClients {
 }
 
 impl LocalGroups {
-    /// Whether `group` is known to have the settings of this node's member of the first group.
+    /// Whether the settings of `group` are known to be at least as recent as those of this node's replica of group 1.
     pub(super) fn has_settings_of_first(&self, group: GroupId) -> bool {
         let changes = self.figures(group).map_or(0, |figures| figures.settings_changes);
         changes >= self.first_client.settings_changes()

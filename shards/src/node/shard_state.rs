@@ -34,8 +34,8 @@ use crate::placement::Move;
 use crate::sessions::SESSIONS_MAX;
 use crate::slots::{SLOTS, SlotSet, Slots};
 
-/// Each group numbers its watches within a range of its own, which is this many bits wide. So the
-/// new owner of a slot never mistakes a watch from the old owner for one of its own.
+/// Each group takes the numbers that identify its `WATCH`es from a separate range, which is this many bits wide. So
+/// after a slot migration, the new owner never mistakes a watch that the old owner created for one of its own.
 const WATCH_BITS: u32 = 44;
 
 /// The shard state of one member of a group. The member's store passes it every [`ShardCall`].
@@ -50,7 +50,8 @@ pub(super) struct GroupShardState {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct NodeGroupState {
     pub(super) group: GroupState,
-    /// The fencing number of a log entry is the entry's index plus this offset.
+    /// The offset that is added to the index of a log entry to get the fencing token for a lock acquired in that entry.
+    /// It is raised when slots arrive from another group, so that tokens never decrease.
     pub(super) index_offset: u64,
     /// Used in the first group only.
     pub(super) controller: ClusterController,
@@ -58,10 +59,11 @@ pub(super) struct NodeGroupState {
 
 impl Wire for NodeGroupState {}
 
-/// The first byte of the snapshot extension of group 1, if its controller has a non-default [`ControllerState`].
+/// A marker byte for the snapshot extension, the part of a snapshot that holds the `NodeGroupState`. The extension of
+/// group 1 begins with this byte if its controller has a non-default [`ControllerState`].
 ///
-/// It is followed by the length of the encoded controller state (4 bytes, little-endian), that state, and the extension
-/// in the format of level 1.
+/// The marker is followed by the length of the encoded `ControllerState` (4 bytes, little-endian), then by the encoded
+/// `ControllerState`, and then by the rest of the extension in the format of feature level 1.
 const WITH_CONTROLLER_STATE: u8 = NodeGroupState::SCHEMA + 1;
 
 impl NodeGroupState {
@@ -172,7 +174,8 @@ impl NodeGroupState {
         op: Op,
         batch: Option<&Batch>,
     ) -> ShardOutput {
-        // During a move, a flush would miss the keys that are on their way to the other group.
+        // Refuse a flush while this group takes part in a slot migration. The flush would miss the keys that are in
+        // transit between the two groups.
         if scope_of(&op) == Ok(Scope::AllKeys) && self.group.ownership.moving().next().is_some() {
             let answer = Answer::Error(OpError::NotRouted);
             return ShardOutput::Broadcast { owned: SlotSet::default(), answer };
@@ -182,8 +185,8 @@ impl NodeGroupState {
         let settings_before = store.settings().clone();
         let answer = store.execute_at(index, &alone(op, batch))[0].clone();
 
-        // List the groups even if the command changed nothing. It may be the retry of a command whose change has not
-        // reached every group.
+        // Tell the node which groups must receive the settings, even if this command changed nothing. The command may
+        // be a retry, whose first attempt made the change but did not get it to every group.
         if is_on_settings && names_groups_of_settings(store.level()) && !is_error(&answer) {
             let groups = self.controller.groups().into_iter().skip(1);
             let groups = groups.filter(|group| self.controller.is_open(*group)).collect();
@@ -199,7 +202,8 @@ impl NodeGroupState {
         ShardOutput::Broadcast { owned: self.group.ownership.owned.clone(), answer }
     }
 
-    /// Applies a step of a move, and keeps fencing numbers and watches correct across the move.
+    /// Applies one step of a slot migration. It also ensures that the new owner's fencing tokens continue above the old
+    /// owner's, and it invalidates the `WATCH`es on the slots when their owner changes.
     fn apply_step(
         &mut self,
         store: &mut KvMachine,
@@ -226,8 +230,8 @@ impl NodeGroupState {
         progress
     }
 
-    /// Corrects the store's `answer` to the broadcast read `op`. During a move the store also holds
-    /// keys that the group does not serve, and those must be neither counted nor listed.
+    /// Corrects the store's `answer` to a read of all keys, such as `DBSIZE` or `KEYS`. During a slot migration the
+    /// store also holds keys that the group does not serve, and those must be neither counted nor listed.
     fn hide_foreign_keys(&self, store: &KvMachine, op: &Op, answer: &mut Answer) {
         let owned = &self.group.ownership.owned;
         match (op, answer) {
@@ -248,8 +252,8 @@ impl NodeGroupState {
     }
 }
 
-/// Decodes the command in `call`, and rechecks its operations against the store's ACL, so that those which their users
-/// may no longer run are not executed.
+/// Decodes the command in `call`, and checks its operations again against the store's current ACL. An operation that
+/// its user is no longer permitted to run will not be executed.
 fn command_of(call: ShardCall<'_>, store: &KvMachine) -> Option<ShardCommand> {
     let mut command: ShardCommand = codec::decode(call.command).ok()?;
     match (&mut command, call.callers) {
@@ -286,8 +290,9 @@ fn alone(op: Op, batch: Option<&Batch>) -> Vec<Op> {
 
 /// Encodes `output` as the answer to a [`ShardCall`].
 ///
-/// If the request exceeded its fast attempt (*trial*), the answer is a plain `NeedsTurn` error instead, because the
-/// store and its leader must recognise that case.
+/// A request is first tried with a small budget of work (a *trial*). If it exceeded that budget, it must be run again
+/// as a slow command. The answer is then a plain `NeedsTurn` error rather than an encoded `output`, because the store
+/// and its leader must recognise that case without decoding.
 fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
     if batch.is_some_and(|batch| batch.is_postponed_trial(output.answers())) {
         return Answer::Error(OpError::NeedsTurn);
@@ -351,8 +356,8 @@ impl GroupShardState {
         })
     }
 
-    /// Copies the group's slots into the node's view. The first group also copies its controller's
-    /// state, and wakes its watchers if that has changed.
+    /// Publishes the slots that this group owns to the node's `SharedView`, where other threads read them. Group 1 also
+    /// publishes the controller's state if it has changed, which wakes the threads that react to it.
     fn publish(&self) {
         let NodeGroupState { group: GroupState { ownership, .. }, controller, .. } = &self.state;
         let view = self.view.get();

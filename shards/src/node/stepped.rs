@@ -26,8 +26,8 @@ pub struct GroupView {
 }
 
 impl GroupView {
-    /// The empty store of a replica of `group`, at level 2, and its view. The controller divides the slots
-    /// into only `shards` shards, so that a change has few moves.
+    /// Creates an empty store at feature level 2 for a replica of `group`, and the `GroupView` that shows its state.
+    /// The controller divides the slots into only `shards` shards, so that a configuration change needs few moves.
     pub fn with_store(group: GroupId, shards: u16) -> (Self, KvMachine) {
         Self::with_store_at(Level::TWO, group, shards, SESSIONS_MAX)
     }
@@ -43,7 +43,8 @@ impl GroupView {
             .and_then(|empty| empty.changed(&Change::join(FIRST, ["all nodes"])))
             .expect("the number of shards is valid");
         let mut controller = ClusterController::new();
-        // Raise the number, because a snapshot omits a controller whose configuration has the initial number.
+        // Raise the configuration's number. A controller with the initial number is taken to be in its default state
+        // and is left out of snapshots, which would lose the custom number of shards.
         controller.placement.settled = settled.with_num(settled.num() + 1);
 
         let view = SharedView::unwatched();
@@ -69,7 +70,8 @@ impl GroupView {
     }
 }
 
-/// Gives a new `shard_state` a session table of this size. Only a snapshot can set the size.
+/// Limits the session table of a new `shard_state` to `sessions_max` entries. There is no setter for the limit, so this
+/// edits a snapshot of the state and restores it.
 fn limit_sessions(shard_state: &mut GroupShardState, sessions_max: usize) {
     let mut state = NodeGroupState::from_extension(&shard_state.snapshot_extension())
         .expect("a shard state reads its own snapshot");
@@ -109,13 +111,14 @@ impl ShardRequest {
         })
     }
 
-    /// The command for an `action` that was planned from `controller`, if the action is one for the
-    /// controller.
+    /// Converts a planner's `action` into a command for group 1. `controller` is the state from which the action was
+    /// planned. Returns `None` if the action is a Raft membership change rather than a command.
     pub fn of_action(controller: &ClusterController, action: &Action) -> Option<Self> {
         ShardCommand::of_action(controller, action).map(Self)
     }
 
-    /// The report of a migrator that has finished configuration `num`, or has withdrawn the moves `kept`.
+    /// The command with which a migrator reports the outcome of configuration `num`. If `kept` is `None`, all moves
+    /// have finished. Otherwise the change was rolled back, and `kept` lists the moves that were cancelled.
     pub fn of_report(num: u64, kept: Option<Vec<Move>>) -> Self {
         Self(
             kept.map_or(ShardCommand::Settle(num), |kept| ShardCommand::SettleWithdrawn {
@@ -130,8 +133,8 @@ impl ShardRequest {
         self.0.is_read()
     }
 
-    /// The store's request for the entry at `index`. Its sequence number is the index, so the store does not
-    /// deduplicate retries.
+    /// Wraps this command in a request to the store, for the log entry at `index`. The request uses the index as its
+    /// sequence number, so the store treats every entry as a new request and does not deduplicate retries.
     pub fn to_entry(&self, index: Index) -> oarlock_kvserver::Request {
         let ops = self.0.to_action().expect("the command fits into an entry").into_ops();
         let client = ClientId { born: 0, nonce: 0 };

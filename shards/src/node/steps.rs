@@ -4,8 +4,8 @@
 //! *relays* the step through its own client, so a single broken link does not stop a migration. A step may then arrive
 //! twice or late, which is harmless.
 //!
-//! If a completion is dropped without being called, the migrator sees a call without a reply, and tries the next route.
-//! That also handles a node of an earlier release, which does not relay steps.
+//! If a step cannot be delivered, its callback is simply dropped. The migrator then sees a call without a reply, and
+//! tries the next route. The same happens if the relay is a node of an earlier release, which does not know the method.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,8 +32,8 @@ const RELAY: Method = Method::bulk("Moves.Relay");
 /// reach both the migrator and the leader.
 const RELAYS: usize = 2;
 
-/// A step for `group`, with the feature level and settings that the move's new group must have before any step is
-/// executed.
+/// One step of a slot migration, addressed to `group`. It also carries the feature level and the settings version that
+/// the destination group of the migration must have reached before any step is executed.
 #[derive(Serialize, Deserialize)]
 struct StepCall {
     group: GroupId,
@@ -41,7 +41,8 @@ struct StepCall {
     step: Step,
     /// The feature level of group 1 at the migrator's node. It is sent along because a relay's own replica may lag.
     level: Level,
-    /// The version of the settings at the migrator's node, sent along for the same reason.
+    /// The version of the settings at the migrator's node. Like `level`, it is sent along because a relay's own replica
+    /// may lag.
     settings_changes: u64,
 }
 
@@ -61,12 +62,13 @@ impl StepCall {
 
     /// Whether the move's new group is ready to receive keys from any group.
     ///
-    /// Its bootstrap must be complete, and this node's client must belong to that bootstrap. It must also have reached
-    /// the feature level of group 1. That is sufficient, because no group is above that level, and the other groups
-    /// raise theirs automatically.
+    /// The new group must have finished its bootstrap, and this node's client of the group must have been started for
+    /// that bootstrap, not for an earlier attempt. The group must also have reached the feature level of group 1. It
+    /// can then store the keys of any group, because no group is ever above that level. Groups raise their levels to
+    /// that of group 1 automatically.
     ///
-    /// Both the new group and the step's group must have the current settings, which include their shares of
-    /// `maxmemory` during the move.
+    /// Both the new group and the group that executes this step must have the current settings. The settings determine
+    /// each group's share of `maxmemory` during the migration.
     fn is_new_group_ready(&self, groups: &LocalGroups) -> bool {
         let Move { num, to, .. } = self.slot_move;
         let view = groups.view.get();
@@ -85,10 +87,12 @@ impl StepCall {
             })
     }
 
-    /// Passes the step to this node's client of its group. `done` gets the reply of a `GroupServer`.
+    /// Sends the step to its group, through this node's client of that group. `done` gets the result, encoded like the
+    /// reply of a `GroupServer`. If the new group is not ready, `done` is dropped, and the migrator retries.
     fn submit(self, groups: &LocalGroups, done: Completion) {
         if !matches!(self.step, Step::Withdraw) && !self.is_new_group_ready(groups) {
-            // A group's leader that is partitioned from group 1 cannot get the settings itself, so send them to it.
+            // A group may not be ready because it lacks the current settings. Its leader cannot get them by itself
+            // while it is partitioned from group 1, so send them from here.
             let open = groups.view.get().open_groups();
             for group in [self.slot_move.to, self.group].into_iter().filter(|it| open.contains(it))
             {
@@ -152,8 +156,8 @@ impl End for DirectEnd {
     }
 }
 
-/// The route through the `nth` reachable other node. It fails on purpose while the direct route is healthy, so that the
-/// migrator returns to that route.
+/// The route that relays a step through another node: the `nth` of the nodes that are reachable. While the direct route
+/// is healthy, calls on this route fail on purpose, so that the migrator returns to the direct route.
 struct RelayEnd {
     direct: Arc<DirectEnd>,
     nth: usize,

@@ -56,7 +56,8 @@ impl Surveyor {
             self.tend_groups(&view);
 
             let has_work = is_sharded || !self.groups.clients.departed.lock().is_empty();
-            // The first blocked client on a node may be woken up to one `BEAT` late.
+            // Check at least once per `BEAT`. The checks also start the reading of a group's change feed, so the first
+            // client that blocks on this node may be woken up to one `BEAT` late.
             let next = if has_work { after(interval.min(BEAT)) } else { never() };
             let rounds = router.as_ref().map_or_else(never, |it| it.next_rounds.clone());
             select! {
@@ -130,11 +131,13 @@ impl Surveyor {
             self.groups.view.update(|view| _ = view.owned.insert(group, owned.clone()));
         }
 
-        // Register the client before it delivers events. If its group has left, a new subscriber may not have found the
-        // client, and must not receive old messages through it.
+        // Register the client in `others` before it delivers any events, and check afterwards that its group still
+        // exists. If the group was removed meanwhile, a new subscription may have begun without waiting for this
+        // client. That subscriber must not receive the group's old messages.
         self.groups.clients.others.write().insert(group, client.clone());
-        // At level 1 a group is open before its first election. The time until that election must not count as time in
-        // which the group is unreachable.
+        // At feature level 1, a new group counts as open (ready for slots) even before its first election. Do not start
+        // to monitor it until then, or the wait for that election would count as time in which the group is
+        // unreachable.
         let has_begun = replica_set.is_some() || leader.is_some() || view.slot_counts()[&group] > 0;
         if view.is_open(group) && has_begun && !self.groups.view.get().controller.has_left(group) {
             client.calls.tend(now);

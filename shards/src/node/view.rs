@@ -20,11 +20,13 @@ use crate::slots::{SLOTS, SlotSet, Slots};
 pub(super) struct View {
     /// The controller's state, as far as this node has applied it.
     pub(super) controller: Arc<ClusterController>,
-    /// The slots that each group owns, according to its member on this node or else its leader.
+    /// The slots that each group owns. They are taken from this node's replica of the group, or from the report of the
+    /// group's leader if this node has no replica.
     pub(super) owned: BTreeMap<GroupId, SlotSet>,
-    /// The slots that each group has released and not begun to delete, according to its member on this node.
+    /// For each group, the slots that it has stopped serving because they are migrating away, and whose keys it has not
+    /// begun to delete. They are taken from this node's replica of the group.
     pub(super) released: BTreeMap<GroupId, Vec<Slots>>,
-    /// The open groups that had no known leader at the surveyor's last check.
+    /// The groups that have finished their bootstrap, but had no known leader at the last periodic check.
     pub(super) leaderless: Vec<GroupId>,
     /// A cache, computed on first use after each change of the view.
     pub(super) slot_counts: OnceLock<BTreeMap<GroupId, usize>>,
@@ -131,8 +133,8 @@ impl View {
 
 /// The polling interval of a thread that watches the cluster.
 ///
-/// Each step of a change waits for the previous one to be observed. So the interval is shorter while slots move, and
-/// for a while after the controller's state has changed.
+/// Each step of a change to the groups or replicas begins only after a poll has shown that the previous step is
+/// complete. So the interval is shorter while slots migrate, and for a while after the controller's state has changed.
 #[derive(Default)]
 pub(super) struct PollInterval {
     seen: Option<(Arc<ClusterController>, Instant)>,
@@ -171,14 +173,15 @@ pub(super) struct Departure {
 pub(super) struct SharedView {
     /// Copied on write, so that a reader holds the lock only to clone the `Arc`.
     view: Mutex<Arc<View>>,
-    /// Whether the view has several groups. With one group, a request never takes the lock.
+    /// Whether the view has several groups. It is kept outside the mutex, so that requests in a cluster with one group
+    /// never take the lock.
     is_sharded: AtomicBool,
     /// Whether this node knows no leader of group 1, but does know one of another group that owns slots.
     lacks_first_leader: AtomicBool,
     /// The departures that no thread has handled yet.
     ///
-    /// They are queued, because a node that is catching up may apply both the creation and the removal of a group
-    /// between two polls of the view.
+    /// A *departure* is the removal of a group. Departures are queued because comparing two views could miss one: a
+    /// node that is catching up may apply both the creation and the removal of a group between two polls of the view.
     departures: Mutex<Vec<Departure>>,
     /// Wake-up channels of the threads that react to the controller's state.
     watchers: Vec<Sender<()>>,
@@ -238,8 +241,8 @@ impl SharedView {
         self.wake_watchers();
     }
 
-    /// Passes each departure to `act` exactly once. The lock is held meanwhile, so when a call returns, all earlier
-    /// departures have been handled, even if by another thread.
+    /// Passes each queued removal of a group to `act`, exactly once. The queue stays locked while `act` runs. So when
+    /// this returns, all earlier removals have been handled, even those that another thread took from the queue.
     pub(super) fn take_departures(&self, act: impl FnMut(Departure)) {
         self.departures.lock().unwrap_or_else(PoisonError::into_inner).drain(..).for_each(act);
     }

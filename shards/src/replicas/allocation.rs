@@ -1,8 +1,9 @@
 //! Chooses nodes for replicas. It first spreads each group over zones, and then balances the number of replicas per
 //! node.
 //!
-//! Rebalancing terminates, because each move reduces either the number of replicas that share a zone with another of
-//! their group, or else the difference in load between two nodes.
+//! Rebalancing always terminates, because every move of a replica is an improvement. It either reduces the number of
+//! replicas that share a zone with another replica of the same group, or it reduces the difference in load between two
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +28,9 @@ impl<'a> Allocation<'a> {
         Self { observed, loads }
     }
 
-    /// The cost of a replica on `node` for a group on `nodes`: first the number of its other replicas in that zone,
-    /// then the node's number of replicas of other groups.
+    /// The cost of hosting a replica on `node`, for a group whose replicas are on `nodes`. The cost is a pair that is
+    /// compared in order. The first element is the number of the group's other replicas in the zone of `node`. The
+    /// second is the number of replicas of other groups on `node`.
     fn cost(&self, node: PeerId, nodes: &BTreeSet<PeerId>) -> (usize, usize) {
         let zone = self.observed.zone(node);
         let is_neighbour = |it: &&PeerId| **it != node && self.observed.zone(**it) == zone;
@@ -52,8 +54,9 @@ impl<'a> Allocation<'a> {
         nodes.iter().copied().max_by_key(|node| self.cost(*node, nodes))
     }
 
-    /// The best spare node to which a group on `nodes` could move a replica, with the gain in zone spread and in load.
-    /// Returns `None` if no move is an improvement.
+    /// Finds the best of the `spare` nodes to which a group whose replicas are on `nodes` could move one replica.
+    /// Returns that node, and by how much the move reduces each element of `cost`. Returns `None` if no move is an
+    /// improvement.
     pub(super) fn improvement(
         &self,
         spare: &BTreeSet<PeerId>,

@@ -1,7 +1,8 @@
 //! How the leader of group 1 handles a membership change that removes nodes.
 //!
-//! It first applies the rest of the change, such as additions. Then it marks the nodes as leaving, and the planner
-//! moves their replicas away (*drains* them) and removes them.
+//! The leader first applies the rest of the change, such as additions. Then it marks the nodes to be removed as
+//! *leaving*. The replica planner moves the replicas of a leaving node to other nodes (*drains* it), and finally
+//! removes the node.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use crate::config::GroupId;
 use crate::mistake::mistake;
 
 impl PlannerInput<'_> {
-    /// The part of `change` to apply before draining. Returns `None` if group 1 may apply the whole change at once.
+    /// Returns the part of `change` that group 1 applies before the replicas are moved off the leaving nodes. That is
+    /// everything except the removal of voters. Returns `None` if group 1 may apply the whole change at once.
     pub fn before_drain(&self, change: &Change) -> Result<Option<Change>, ChangeError> {
         let leaving = self.voters_removed_by(change);
         let groups = self.controller.groups();
@@ -22,9 +24,11 @@ impl PlannerInput<'_> {
         }
         change.check(self.nodes)?;
 
-        // A failed node is replaced in a single change, so that the quorum of group 1 does not grow meanwhile. But a
-        // node with a full disk is also unfit, although it still votes and may hold a group's only replica. So every
-        // other group must have a majority without the leaving nodes.
+        // If the change replaces failed nodes, apply it at once. Adding the new node first would increase the quorum of
+        // group 1 while the failed node cannot vote.
+        //
+        // However, `is_fit` is also false for a node with a full disk, which still votes and may hold a group's only
+        // replica. So this shortcut also requires that every other group has a majority without the leaving nodes.
         let are_spare = groups.into_iter().skip(1).all(|group| self.can_spare(group, &leaving));
         let are_broken = !leaving.iter().any(|node| self.is_fit(*node));
         if !change.add.is_empty() && are_spare && are_broken {
@@ -33,8 +37,9 @@ impl PlannerInput<'_> {
         Ok(Some(Change { remove: &change.remove - &leaving, ..change.clone() }))
     }
 
-    /// The step that starts draining the nodes that `change` removes, or `None` if that has already started. Fails
-    /// unless a majority of the remaining nodes is reachable and fit.
+    /// Returns the step that marks the nodes that `change` removes as leaving, so that their replicas are moved away.
+    /// Returns `None` if they are already marked. Fails unless a majority of the remaining nodes is reachable and able
+    /// to host replicas.
     pub fn begin_drain(&self, change: &Change) -> Result<Option<PlacementStep>, ChangeError> {
         let leaving = self.voters_removed_by(change);
         if leaving.is_subset(&self.desired().leaving) {

@@ -26,8 +26,8 @@ pub struct DesiredPlacement {
     pub replicas: Option<u8>,
     /// The nodes that are being drained of their replicas, and will then be removed from the cluster.
     pub leaving: BTreeSet<PeerId>,
-    /// A group is absent until the planner has placed it. Until then, a group that was created at level 1 mirrors the
-    /// membership of group 1.
+    /// The desired replicas of each group. A group has no entry until the planner has chosen its nodes. A group that
+    /// was created at feature level 1 has the same members as group 1 until then.
     pub groups: BTreeMap<GroupId, ReplicaSet>,
 }
 
@@ -40,7 +40,8 @@ pub struct ReplicaSet {
     pub wanted: BTreeSet<PeerId>,
     /// The highest generation that each node has had.
     generations: BTreeMap<PeerId, u16>,
-    /// The generation with which the latest bootstrap began. Lower generations belong to an abandoned bootstrap.
+    /// The lowest generation of the replica ids in the latest attempt to bootstrap the group. A replica whose id has a
+    /// lower generation belongs to an abandoned attempt.
     pub first_generation: u16,
     /// The bootstrap in progress. It ends when all replicas are voters, and the group receives no slots before that.
     pub founding: Option<Founding>,
@@ -51,7 +52,8 @@ pub struct ReplicaSet {
 pub struct Founding {
     /// The node that bootstraps the group.
     pub founder: PeerId,
-    /// The nodes of the initial replicas, each with the process that it ran when the bootstrap was planned.
+    /// The nodes of the initial replicas, each with its `ProcessId` at the time when the bootstrap was planned. A
+    /// different id later shows that the node has restarted.
     pub processes: BTreeMap<PeerId, ProcessId>,
 }
 
@@ -186,8 +188,8 @@ impl ReplicaSet {
         self.generations.get(&node).is_some_and(|highest| *highest >= self.first_generation)
     }
 
-    /// Whether `replica` has been dropped permanently. A stale replica set may miss a drop, but never reports a false
-    /// one.
+    /// Whether `replica` has been removed from the desired placement permanently. A stale copy of this set may miss a
+    /// removal, but never reports a replica as removed that is still wanted.
     pub fn has_dropped(&self, replica: PeerId) -> bool {
         let highest = self.generations.get(&replica.node());
         highest.is_some_and(|it| replica.generation() <= *it) && !self.wanted.contains(&replica)
@@ -199,8 +201,8 @@ impl ReplicaSet {
     }
 }
 
-/// Writes each voter as `id=address`. At level 1 these are the addresses of a new group, and all these
-/// nodes bootstrap it together.
+/// Encodes each voter of `members` as `id=address`. At feature level 1, a configuration stores this list as the
+/// addresses of a new group, and all listed nodes bootstrap that group together.
 pub fn encode_voters(members: &Configuration) -> Vec<String> {
     let encode = |&id| format!("{id}={}", members.address(id).unwrap_or_default());
     members.voters().iter().map(encode).collect()

@@ -61,8 +61,8 @@ pub enum LeaderDuty {
 }
 
 impl PlannerInput<'_> {
-    /// The action that the node `me` should take for `group`. `held` is its existing replica, if any, and `process`
-    /// identifies its current run.
+    /// Decides whether the node `me` should start or delete a replica of `group`. `held` is the replica that the node
+    /// already has, if any. `process` identifies the current run of the node's process.
     pub fn host_duty(
         &self,
         (me, process): (PeerId, ProcessId),
@@ -100,8 +100,9 @@ impl PlannerInput<'_> {
         Some(HostDuty::Start { id, initial, may_found })
     }
 
-    /// At level 1 every node has a replica, and a new group is bootstrapped jointly by the nodes that were voters when
-    /// it was added.
+    /// Decides how the node `me` starts its replica of a `group` that was created at feature level 1. At that level
+    /// every node has a replica. The nodes that were voters when the group was added bootstrap it together, and any
+    /// other node waits for a leader.
     fn start_at_level_one(&self, me: PeerId, group: GroupId) -> Option<HostDuty> {
         let placement = &self.controller.placement;
         let voters = decode_voters(placement.servers(group))?;
@@ -134,8 +135,9 @@ impl PlannerInput<'_> {
         if let Some(learner) = members.learners().iter().find(|it| replica_set.has_dropped(**it)) {
             return Some(LeaderDuty::Retire(*learner));
         }
-        // A dropped leader transfers its leadership, because removing itself would leave its clients waiting for an
-        // election. A voter that has lost its data is no candidate: it receives the log, but cannot be elected.
+        // If the leader's own replica is to be removed, it first transfers its leadership. Removing itself would leave
+        // its clients waiting for an election. A voter that has lost its data cannot be the successor: it receives the
+        // log, but cannot be elected.
         let counts = |voter: &PeerId| {
             !self.observed().replica(group, *voter, self.now).is_some_and(|report| report.is_lost)
         };
@@ -170,11 +172,13 @@ impl PlannerInput<'_> {
     }
 }
 
-/// The change that gives a `group` of level 1 the voters of the `first` group. Returns `None` if no
-/// change is needed, or if the first group is in the middle of a change itself.
+/// Computes the membership change that gives `group` the same voters as `first`, the membership of group 1. It is used
+/// for groups that were created at feature level 1. Returns `None` if no change is needed, or if group 1 is in the
+/// middle of a membership change itself.
 ///
-/// The change only adds nodes that the group has never retired, and only removes nodes that the
-/// first group has retired. So a node whose copy of the first group lags cannot undo a change.
+/// A node is *retired* from a group once the group has removed it permanently. The change never adds a node that is
+/// retired from `group`, and only removes nodes that are retired from group 1. So a leader whose copy of group 1 is
+/// stale cannot undo a more recent change.
 pub fn change_at_level_one(first: &Configuration, group: &Configuration) -> Option<Change> {
     if first.is_joint() {
         return None;

@@ -1,9 +1,11 @@
 //! Spreads the leaders of the groups over the nodes, as evenly as their replicas allow.
 //!
-//! The result depends on no node's health, so all nodes with the same desired placement agree on it.
+//! The assignment does not depend on which nodes are up. So all nodes that have the same desired placement of the
+//! replicas compute the same assignment.
 //!
-//! A leader does not hand over to the preferred node while that replica is far behind in applying the log, because it
-//! could not reply to clients until it has caught up (`raft/src/rules/apply_lag.rs`).
+//! A leader does not transfer its leadership to the assigned node while that node's replica is far behind in applying
+//! the log. As the new leader, that replica could not reply to clients until it had caught up
+//! (`raft/src/rules/apply_lag.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -42,8 +44,8 @@ impl PlannerInput<'_> {
         first_leader.filter(|_| may_spread).map(|it| self.preferred_leaders(it)).unwrap_or_default()
     }
 
-    /// The node that should lead each group. Group 1 stays with `first_leader`, and counts towards that node's load
-    /// only if it owns slots.
+    /// The node that should lead each group. The leadership of group 1 is never moved, so it stays with its current
+    /// leader, `first_leader`. It counts towards that node's load only if group 1 owns slots.
     pub fn preferred_leaders(&self, first_leader: PeerId) -> BTreeMap<GroupId, PeerId> {
         let has_slots = self.controller.placement.groups().contains(&FIRST);
         let mut nodes: Vec<PeerId> =
@@ -74,9 +76,9 @@ struct LeaderMatching {
 impl LeaderMatching {
     /// Assigns the leadership of `group` to one of its `candidates`.
     ///
-    /// This is an augmenting path search, as in bipartite matching. If it improves the balance, the chosen node passes
-    /// one of its other groups to another node, which may do the same, so that the least loaded node that the search
-    /// finds gains a group.
+    /// This is an augmenting path search, as in bipartite matching. A candidate that takes `group` may pass a group
+    /// that it already leads to another node, which may do the same in turn. Of all nodes that such a chain can reach,
+    /// the one that leads the fewest groups ends up with one more.
     fn assign(&mut self, group: GroupId, candidates: Vec<PeerId>) {
         self.candidates.insert(group, candidates);
 

@@ -3,7 +3,8 @@
 //!
 //! The controller stores the `desired` placement: the set of replicas that each group should have. Every node asks
 //! every other node which replicas it has, twice per second and more often during a change. The replies form the
-//! `observed` placement. Each step follows from comparing the two, so it can be repeated, and any node can take over.
+//! `observed` placement. Each step is derived only from comparing the desired with the observed placement. So a step is
+//! safe to repeat, and any node can continue the work of another.
 //!
 //! Groups own equal shares of the slots, so the planner balances the number of replicas, and ignores their size and
 //! load. An operator can move a hot range of slots with `oarlock group move`.
@@ -27,11 +28,11 @@
 //! 4. The old node deletes its directory once the observed placement shows that the removal is committed.
 //!
 //! If the old replica's node is dead, the planner already drops that replica in step 1, and the group's leader replaces
-//! it in a single membership change. If the new replica first became a fourth voter beside the dead one, every majority
-//! would need it.
+//! it in a single membership change. The alternative would be to add the new replica as a fourth voter first. The
+//! quorum would then be three of four, and with one voter dead, every commit would depend on the new replica.
 //!
-//! A new group is bootstrapped by one replica, which then adds the others in the same way. A node that is being removed
-//! first loses its other replicas, and leaves group 1 last.
+//! A new group is bootstrapped by one replica, which then adds the other replicas as in step 2. When a node is removed,
+//! its replicas of all other groups are moved away first, and it leaves group 1 last.
 //!
 //! # Why no acknowledged write is lost
 //!

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 
 use super::messages::{BEAT, Report};
 
-/// The gateway's memory limit, divided by this number, is the size limit of one reply. That equals the whole memory
-/// budget for its clients.
+/// The maximum size of one reply is the gateway's memory limit divided by this number. The result equals the gateway's
+/// memory budget for all of its clients together.
 ///
 /// A reply is in memory three times: as received, as decoded, and as the output for its client.
 const REPLY_MEMORY_DIVISOR: u64 = 4;
@@ -91,8 +91,8 @@ impl Contact {
         self.state.lock().has_open_beat
     }
 
-    /// Whether the transport's failure detector considers the node unresponsive. The detector has no timer, so this
-    /// must be called in every heartbeat round.
+    /// Whether the transport's failure detector considers the node unresponsive. The detector has no timer of its own
+    /// and advances only when it is called, so call this in every heartbeat round.
     pub(super) fn is_silent(&self) -> bool {
         self.end.check_silence(self.has_open_beat()) && !NodeMistake::WaitsForSilentNode.is_made()
     }

@@ -1,8 +1,9 @@
 //! Sends a gateway's cluster-wide commands to one node, and retries them after a failure. All of these calls are safe
 //! to repeat.
 //!
-//! That node is the gateway's coordinator. It is the leader of group 1, or another node while that leader does
-//! not serve the gateway. Each retry chooses the coordinator again.
+//! The node that executes these commands is called the gateway's *coordinator*. It is normally the leader of group 1,
+//! the Raft group that holds the cluster's metadata. While that leader does not serve the gateway, another node is
+//! used. Each retry chooses the coordinator again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

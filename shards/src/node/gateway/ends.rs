@@ -1,11 +1,12 @@
 //! Routes the calls of a gateway's `GroupClient`s over its connections to the nodes.
 //!
-//! A `GroupClient` treats every node as a replica of its group. That works because a node forwards the calls that it
-//! cannot serve itself.
+//! At a gateway, a `GroupClient` treats every node as if it hosted a replica of the client's Raft group. That works
+//! because a node forwards the calls that it cannot serve itself.
 //!
-//! A long poll of a change feed (*question*) carries the gateway's `Interest`, the filter of the keys and channels that
-//! its clients need. If the interest grows while the poll is outstanding, the reply may lack events. That reply is
-//! discarded, and the poll is sent again from the same log index.
+//! The gateway reads each group's change feed with long polls, which the code calls *questions*. A poll carries the
+//! gateway's `Interest`: a filter for the keys and channels that the gateway's clients need. If a key or channel is
+//! added to the filter while a poll is outstanding, the reply may lack its events. That reply is therefore discarded,
+//! and the poll is sent again from the same log index.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -26,8 +27,8 @@ use crate::node::back_pressure::ASK_INTERVAL;
 pub(super) struct GroupEnds {
     nodes: Arc<Nodes>,
     listeners: Arc<Listeners>,
-    /// The groups whose writes must wait for key eviction. Each has the node that last reported this, and the time of
-    /// the last poll for it.
+    /// The groups whose writes must wait for key eviction. For each group, the value is the node that last reported
+    /// this state, and the time at which the gateway last polled for it.
     pressures: Mutex<BTreeMap<GroupId, (PeerId, Instant)>>,
     questions: Mutex<Questions>,
 }
@@ -45,8 +46,8 @@ struct OpenQuestion {
     args: Vec<u8>,
     /// The version of the `Interest` with which the poll was last sent.
     version: Option<u64>,
-    /// Whether a long reply is being fetched on the bulk lane. Polling again meanwhile would queue a second copy behind
-    /// it.
+    /// Whether the poll was repeated on the connection for bulk transfers, because its reply is long. The poll is not
+    /// resent meanwhile, because a second copy of the long reply would queue behind the first.
     is_answer_long: bool,
     done: Completion,
 }
@@ -76,8 +77,8 @@ impl GroupEnds {
 
     /// If writes to `group` must wait for key eviction, returns when they should check again.
     ///
-    /// The back-pressure flag arrives only with replies, and waiting writes cause none. So this also polls the node
-    /// periodically.
+    /// A node reports this back-pressure only in its replies to calls. While all writes wait, the gateway makes no
+    /// calls and would never learn that it has ended. So this function also polls the node periodically.
     pub(super) fn back_pressure_until(self: &Arc<Self>, group: GroupId) -> Option<Instant> {
         let now = Instant::now();
         let mut pressures = self.pressures.lock();
@@ -121,8 +122,8 @@ impl GroupEnds {
             done.complete(reply);
         });
         if let Some(end) = self.nodes.end_to(node) {
-            // The call may outlast the normal timeout: the `GroupClient` has its own deadline, and the gateway closes
-            // the connection to a node that hangs.
+            // Exempt the call from the transport's normal timeout. It cannot hang forever: the `GroupClient` has its
+            // own deadline, and the gateway closes the connection to an unresponsive node.
             end.start(Method { name: GROUP_CALL, lane: method.lane }, args, done.patient());
         }
     }
@@ -144,7 +145,8 @@ impl GroupEnds {
         self.ask(id);
     }
 
-    /// Sends the poll `id`, unless it was already sent with the current `Interest` or is waiting for a long reply.
+    /// Sends the change feed poll `id` with the current `Interest` filter. Does nothing if the poll was already sent
+    /// with that version of the filter, or if a long reply to it is being fetched.
     fn ask(self: &Arc<Self>, id: u64) {
         let mut questions = self.questions.lock();
         let (interest, version) = self.listeners.interest.get();

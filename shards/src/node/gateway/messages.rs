@@ -32,8 +32,8 @@ pub(super) const GROUP_CALL: &str = "Gateway.Call";
 /// `Kv.News`.
 pub(super) const FEED_POLL: Method = Method::urgent("Gateway.News");
 
-/// Repeats a change feed poll on the bulk lane, after a node has denied it because the long reply would delay short
-/// calls.
+/// Repeats a change feed poll on the connection for bulk transfers. A node denies an ordinary poll if the reply is so
+/// long that it would delay short calls, and the gateway then uses this method.
 ///
 /// Gateways of release 0.4.0 lack this method, so a node never denies their polls.
 pub(super) const LONG_FEED_POLL: Method = Method::bulk("Gateway.LongNews");
@@ -53,8 +53,8 @@ pub(super) struct Beat {
     pub(super) settings_changes: Option<u64>,
     /// Whether the gateway is still disconnecting its clients, for example after a report of `CLIENT KILL`.
     pub(super) is_killing: bool,
-    /// Whether the report must include every change that was acknowledged before this call. Such a call does not count
-    /// as a regular heartbeat.
+    /// Whether the node must catch up with the leader before it replies, so that its report includes every change that
+    /// was acknowledged before this call. Such a call does not count as a regular heartbeat.
     pub(super) must_be_current: bool,
 }
 

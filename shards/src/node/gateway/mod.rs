@@ -1,18 +1,20 @@
-//! A *gateway* is a process that serves Redis clients without holding a replica. It consists of the front end, the
-//! router and one client for each Raft group.
+//! A *gateway* is a process that serves Redis clients without holding a replica. It consists of the front end, which
+//! speaks the Redis protocol, the router, which sends each command to its Raft group, and one client for each group.
 //!
-//! A gateway relates to a group as a node without a replica of that group does. It has its own session with each group,
-//! so it can retry a request at the next leader, and the request still takes effect once. It reads the change feeds
-//! from its own cursor, and learns the leaders, the slot owners and its user's permissions from the replies to its
-//! heartbeats.
+//! A gateway talks to a group in the same way as a node that has no replica of that group. It has its own deduplication
+//! session with each group, so it can retry a request at the next leader, and the request still takes effect only once.
+//! It reads each group's change feed, and tracks its own position in that feed. The replies to its heartbeats tell it
+//! the leaders, the slot owners and its user's permissions.
 //!
 //! It connects to the nodes' client addresses as an ordinary user, and is not trusted: a node checks each of its calls
 //! against that user's permissions.
 //!
-//! A request goes to the node of the group's leader. If that node seems unreachable, the sender also sends the request
-//! through another node, which the request id makes safe (`kvserver/src/service/pending.rs`). Every node counts the
-//! gateway's subscribers. Commands about the whole cluster go to the gateway's *coordinator*, which is the leader of
-//! group 1, or another node if that one is not available.
+//! A request goes to the node that leads the request's group. If that node seems unreachable, the gateway also sends
+//! the request through another node. That is safe because the group deduplicates by request id
+//! (`kvserver/src/service/pending.rs`).
+//!
+//! The gateway reports its pub/sub subscriber counts to every node. It sends commands about the whole cluster to one
+//! node, its *coordinator*. That is the leader of group 1, or another node if that leader is not available.
 //!
 //! | file | where it runs | job |
 //! |---|---|---|

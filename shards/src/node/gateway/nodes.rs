@@ -26,7 +26,8 @@ use super::messages::{ClusterKey, Report};
 /// probed again, because the node may have been replaced.
 const UNREACHED_AFTER_BEATS: u64 = 30;
 
-/// A node that has been back for this many regular heartbeat rounds is assumed to have been found by all gateways.
+/// After a node has served this gateway for this many consecutive regular heartbeat rounds, all other gateways are
+/// assumed to have connected to it too. The node then knows their subscribers, and may be chosen as the coordinator.
 const SETTLED_AFTER_BEATS: u64 = 15;
 
 const OTHER_CLUSTER: &str = "the node there is of another cluster than the one that this gateway has served; \
@@ -59,15 +60,15 @@ pub(super) struct Nodes {
     access: NodeAccess,
     /// Only the heartbeat's thread takes this lock.
     search: Mutex<Search>,
-    /// The result of the last round, published for other threads. No `TcpEnd` may be dropped under this lock, because
-    /// dropping one runs completions and joins threads.
+    /// Which nodes serve the gateway, as found by the last heartbeat round. Other threads read this. No `TcpEnd` may be
+    /// dropped under this lock, because dropping one runs the callbacks of its calls and joins threads.
     serving: RwLock<Serving>,
 }
 
 struct Search {
     seeds: Vec<Seed>,
     members: BTreeMap<PeerId, Member>,
-    /// The cluster of the first report. Nodes of any other cluster are not used.
+    /// The identity of the cluster, taken from the first node that replied. Nodes of any other cluster are not used.
     cluster: Option<ClusterKey>,
 }
 
@@ -76,8 +77,8 @@ struct Seed {
     address: String,
     /// The node that last replied at this address.
     node: Option<PeerId>,
-    /// The connection that finds out which node is at this address. It exists only while that node is unknown, or
-    /// counts as unreachable.
+    /// A temporary connection that finds out which node is at this address. It exists only while that node is unknown,
+    /// or counts as unreachable.
     probe: Option<Contact>,
 }
 
@@ -94,8 +95,9 @@ struct Member {
 #[derive(Default)]
 struct Serving {
     ends: BTreeMap<PeerId, Arc<TcpEnd>>,
-    /// The candidates for the coordinator: the nodes that have served long enough to know the subscribers of all
-    /// gateways. If there are none, those that have served longest.
+    /// The nodes that may be chosen as the coordinator, which executes cluster-wide commands. These are the nodes that
+    /// have served this gateway for `SETTLED_AFTER_BEATS` rounds, and so should know the subscribers of all gateways.
+    /// If there is no such node, the list has the nodes that have served longest.
     settled: Vec<PeerId>,
     leader: Option<PeerId>,
     outage: Option<Outage>,
@@ -142,8 +144,8 @@ impl Nodes {
         self.serving.read().ends.get(&node).is_some_and(|end| end.is_transferring())
     }
 
-    /// The connection to the coordinator, which executes the gateway's cluster-wide commands. The leader of group 1 is
-    /// preferred, because any other node may be cut off from it.
+    /// The connection to the coordinator, the node that executes the gateway's cluster-wide commands. The leader of
+    /// group 1 is preferred, because any other node may be partitioned from that leader.
     pub(super) fn coordinator(&self) -> Option<Arc<TcpEnd>> {
         let Serving { ends, settled, leader, .. } = &*self.serving.read();
         let coordinator = leader.filter(|it| settled.contains(it)).or(settled.first().copied())?;
@@ -305,8 +307,9 @@ impl Search {
         findings.is_any_late |=
             round.is_regular && contact.has_open_beat() && contact.end.is_connected();
 
-        // After a report of `CLIENT KILL`, send no heartbeat in this round. Its arguments were encoded with
-        // `is_killing` from before the kill, so the node could conclude that the kill is already complete.
+        // If a node has reported a `CLIENT KILL` for this gateway, send no heartbeat in this round. The heartbeat was
+        // encoded before the gateway knew of the kill, so its `is_killing` may be false. The node would take that to
+        // mean that all clients are already disconnected.
         let is_due =
             round.asks_all || (round.is_regular && report.is_none()) || !contact.has_been_asked();
         if is_due && !findings.is_killed {
@@ -317,8 +320,9 @@ impl Search {
 
     /// Explains why no node serves this gateway.
     ///
-    /// A single node may refuse for a local reason. So once the members are known, the result is `Refused`, which
-    /// disconnects all clients, only if a majority of them refuses.
+    /// The result `Refused` makes the gateway disconnect all its clients, but a single node may refuse the gateway for
+    /// a reason that is local to that node. So once the members are known, the result is `Refused` only if a majority
+    /// of them refuses.
     fn outage(&self) -> Outage {
         let refusal = |contact: &Contact| match contact.serving_state() {
             ServingState::Refuses(why) => Some(why),

@@ -33,8 +33,9 @@ const REST_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct NodePoller {
     pub(super) name: String,
-    /// The password with which a client may log in under the name of the gateway's user. It is the password configured
-    /// for clients, or else that user's own.
+    /// The hash of the password with which a client may log in to the gateway under the name of the gateway's user. It
+    /// is the password that is configured for clients. If there is none, it is the password with which the gateway
+    /// itself logs in to the nodes.
     pub(super) password: Option<PasswordHash>,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) nodes: Arc<Nodes>,
@@ -61,11 +62,13 @@ pub(super) struct KnownState {
 /// The work in progress that the `NodePoller` must complete, or that makes it poll more often.
 #[derive(Default)]
 pub(super) struct PendingWork {
-    /// The last request number that was assigned, and the start time of each outstanding request by its number.
+    /// The last request number that was assigned, and a map from the number of each outstanding request to its start
+    /// time.
     requests: Mutex<(u64, BTreeMap<u64, Instant>)>,
     /// Reports that `catch_up` has fetched, each with the callback to run after the heartbeat thread has applied it.
     current_reports: Mutex<Vec<(Arc<Report>, CaughtUp)>>,
-    /// The number of calls to `kill_clients` whose clients may still be able to write.
+    /// The number of calls to `kill_clients` that have not finished. A call finishes when the clients that it
+    /// disconnects can no longer write.
     kills: Arc<AtomicUsize>,
     /// Forces the next regular heartbeat round to poll all nodes.
     must_poll_all: AtomicBool,
@@ -173,8 +176,8 @@ impl NodePoller {
     fn adopt_controller(&self, report: &Report) {
         let before = self.clients.view.get();
         let (controller, state) = &report.controller;
-        // Reports arrive from several nodes in any order. Every log entry that affects routing increases this tuple, so
-        // it tells which of two controller states is newer.
+        // Reports arrive from several nodes in any order, so this one may be stale. Every log entry that affects
+        // routing increases the tuple below, so the controller state with the greater tuple is the newer one.
         let age = |it: &ClusterController, version| {
             (it.placement.settled.num(), it.placement.next.is_some(), version)
         };
@@ -198,9 +201,12 @@ impl NodePoller {
     /// Handles a `group` that was added and removed again since the last `view`, so that the gateway has never read its
     /// change feed.
     ///
-    /// Blocked clients retry, and client-side caches are invalidated. For subscribers, the nodes keep the group's feed
-    /// for some seconds. So the group gets a client, which reads the rest of the feed as for any removed group, and
-    /// disconnects the subscribers if that fails.
+    /// The gateway may have missed events of that group. So blocked clients retry their commands, and client-side
+    /// caches are invalidated.
+    ///
+    /// Pub/sub messages can still be recovered, because the nodes keep a removed group's feed for some seconds. If
+    /// there are subscribers, this starts a `GroupClient` for the group. That client reads the rest of the feed, and
+    /// disconnects the subscribers if it cannot.
     fn catch_up_with_missed(&self, view: &View, group: GroupId) {
         let listeners = self.clients.context().listeners();
         listeners.wake_all();
@@ -315,15 +321,15 @@ impl Section for NodePoller {
             done(Ok(()));
         }
 
-        // Remove the keys and channels that no client needs from the feed filter. The feed reader stops reading an
-        // unused feed after the same interval.
+        // Remove the keys and channels that no client needs any more from the filter of the change feed. The interval,
+        // `FEED_AGE_MAX`, is also the time after which an unused feed is no longer read.
         if beat.is_every(FEED_AGE_MAX) {
             self.clients.context().listeners().renew_interest();
         }
         self.ends.renew_questions();
         if is_regular && self.coordinator.has_failed_calls() {
-            // A call may have failed because the coordinator lacks this gateway's subscriber counts. A gateway without
-            // subscribers does not announce them periodically, so trigger an announcement.
+            // A call may have failed because the coordinator node lacks this gateway's subscriber counts. A gateway
+            // without subscribers does not send its counts periodically, so send them now, before the retry.
             self.front().iter().for_each(|front| front.probe_nodes());
             self.coordinator.repeat();
         }
@@ -333,8 +339,8 @@ impl Section for NodePoller {
 
 /// Computes where the client of `group` should send its calls, from the `reports` of the nodes that serve this gateway.
 ///
-/// The leader with the highest term wins. If the gateway cannot reach that leader, it uses a node that reported the
-/// leader instead, since every node forwards calls.
+/// Of the leaders that the reports name, the one with the highest term is chosen. If the gateway cannot reach that
+/// leader, it sends its calls to a node that reported the leader. That node forwards them.
 fn hint_of(group: GroupId, reports: &[Arc<Report>]) -> LeaderHint {
     let nodes: BTreeSet<_> = reports.iter().map(|report| report.status.id).collect();
     let of_group = || {

@@ -25,9 +25,11 @@ pub(super) struct ReplyLimit {
 impl ReplyLimit {
     /// Encodes the reply with `answers`.
     ///
-    /// If it is too long for the gateway, the excess results of a read are replaced by errors, and a write gets
-    /// `Forgotten`. If this node lacks the memory to queue it, a read gets `Superseded`, so that the gateway retries. A
-    /// write's reply is queued in any case.
+    /// If the reply is too long for the gateway, it is replaced. For a read, the results that do not fit become errors.
+    /// A write gets `Forgotten`, which says that its result is not available.
+    ///
+    /// If this node lacks the memory to queue the reply, a read gets `Superseded`, which makes the gateway retry. The
+    /// reply to a write is always queued.
     pub(super) fn encode(&self, answers: Answers) -> Option<Vec<u8>> {
         let reply = KvReply::Answers(answers);
         let mut encoded = codec::encode(&reply).ok()?;
@@ -35,7 +37,8 @@ impl ReplyLimit {
             && encoded.len() > self.bytes_max
         {
             drop(encoded);
-            // `AnswerTooLarge` says that a command has had no effect, which is not true of an executed write.
+            // Only a read can be shortened. Shortening replaces results by `AnswerTooLarge`, which says that a command
+            // has had no effect, and that is not true of an executed write.
             let shorter = self.is_repeatable.then(|| self.shorten(&answers)).flatten();
             let reply = shorter.map_or(KvReply::Refused(Refused::Forgotten), KvReply::Answers);
             encoded = codec::encode(&reply).ok()?;
@@ -67,11 +70,11 @@ impl ReplyLimit {
     }
 }
 
-/// Replaces each result by an error if it does not fit in what the earlier results have left of `bytes_max`, as the
-/// state machine does.
+/// Limits the total size of `answers` to `bytes_max`. The results are taken in order, and each one that does not fit
+/// into the remaining bytes is replaced by an error. The state machine limits its replies in the same way.
 ///
-/// After `AnswerTooLarge`, the gateway retries the read in a separate request. So only a result that exceeds
-/// `bytes_max` by itself gets the final error message for the client.
+/// A result that would fit in a reply of its own becomes `AnswerTooLarge`, and the gateway then retries that read in a
+/// separate request. A result that exceeds `bytes_max` by itself becomes an error message for the client.
 fn refuse_excess(answers: &[Answer], bytes_max: usize) -> Answers {
     let mut bytes_left = bytes_max;
     let keep_or_refuse = |answer: &Answer| {

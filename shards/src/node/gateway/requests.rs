@@ -1,8 +1,8 @@
 //! Validates one request from a gateway, and prepares the reply that the gateway may see.
 //!
-//! A gateway may send only requests that a router could have built from client commands. This must be checked here,
-//! because the groups trust whatever a router sends: the slot that it names for each operation, the steps of slot
-//! migrations, and access to the settings, which contain all password hashes.
+//! A gateway may send only requests that its router could have built from client commands. This must be checked here,
+//! because the Raft groups trust whatever a router sends. Without the check, a gateway could name the wrong slot for an
+//! operation, send the steps of a slot migration, or read the settings, which contain all password hashes.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ pub(super) struct Forbidden;
 pub(super) struct Admitted {
     pub(super) checked: Checked,
     pub(super) form: AnswerForm,
-    /// The number of operations, if the request is a batch. Only the sender of a batch can handle postponed operations.
+    /// The number of operations, if the request is a batch of commands from independent clients. Only the sender of
+    /// such a batch understands a reply that says that an operation was postponed and must be sent again.
     batched_ops: Option<usize>,
 }
 
@@ -49,7 +50,8 @@ pub(super) fn admit(
     limits: SizeLimits,
     level: Level,
 ) -> Result<Admitted, Forbidden> {
-    // A replica of an older release would misread the flags as an operation count.
+    // Remove the clients' flags if the feature level does not support them. A replica of an older release would misread
+    // them as an operation count.
     if let Some(batch) = request.batch.as_mut().filter(|_| level < ClientFlags::LEVEL) {
         batch.clear_flags();
     }
@@ -77,8 +79,9 @@ pub(super) fn admit(
                 check(ops_of(&mut command, group).filter(|_| is_script_allowed).ok_or(Forbidden)?)?;
             if !user.is_unrestricted() {
                 request.action = command.to_action().map_err(|_| Forbidden)?;
-                // The session table caches this result, which contains the settings, and would return it to any later
-                // call with the same request id. So use a random id that the gateway does not know.
+                // The result of this command contains the settings, which a restricted user must not see. The session
+                // table caches the result, and would return it to any later call with the same request id. So replace
+                // the client id with a random one that the gateway does not know.
                 if is_of_settings {
                     request.client = ClientId::random(request.client.born);
                 }
@@ -126,8 +129,9 @@ fn is_of_client(op: &Op) -> bool {
 }
 
 impl Admitted {
-    /// The reply during a `CLIENT PAUSE`, which makes the gateway retry. If the request is a batch, the gateway can
-    /// leave out the commands of clients that have disconnected meanwhile.
+    /// The reply to this request while a `CLIENT PAUSE` is in effect. It makes the gateway send the request again. For
+    /// a batch, the reply marks each operation as postponed, so that the gateway can leave out the commands of clients
+    /// that have disconnected meanwhile.
     pub(super) fn paused_reply(&self) -> KvReply {
         let deferred = |count| Answers::from(vec![Answer::Error(OpError::Deferred); count]);
         let postponing = self.batched_ops.map(deferred).and_then(|answers| match self.form {

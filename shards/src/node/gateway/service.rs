@@ -20,22 +20,23 @@ use crate::node::local_groups::LocalGroups;
 use crate::remote::new_identity;
 use crate::replicas::observed::Figures;
 
-/// The feature level that gateways need. Below it, the state machine cannot check the permissions of a request's
-/// callers.
+/// The lowest feature level at which a node serves gateways. Below it, the state machine cannot check the permissions
+/// of the users on whose behalf a request is sent.
 const LEVEL_MIN: Level = Level::THREE;
 
-/// The limit on outstanding calls for one connection. Additional calls get no reply. A gateway's batches need far
-/// fewer.
+/// The maximum number of outstanding calls on one connection. Additional calls get no reply. A gateway batches its
+/// clients' commands, so it normally stays far below this limit.
 const OPEN_CALLS_MAX: usize = 4096;
 
 /// The service `Gateway`, for one connection.
 pub(in crate::node) struct GatewayService {
     node: Arc<ServingNode>,
-    /// Each outstanding call holds a clone, so the reference count tracks their number.
+    /// Counts the outstanding calls: each call holds a clone of this `Arc` until it completes.
     open_calls: Arc<()>,
     /// Identifies this connection as a reader of the change feeds.
     reader: u64,
-    /// The id that the gateway's two connections share. Gateways of release 0.4.0 send none.
+    /// The id that the gateway sends on both of its connections to this node, so that the node can tell that they
+    /// belong together. Gateways of release 0.4.0 send no id.
     gateway_id: Option<u64>,
     /// The longest reply that the gateway can accept. Gateways of release 0.4.0 do not report it.
     reply_bytes_max: Option<usize>,
@@ -179,8 +180,9 @@ impl GatewayService {
         });
     }
 
-    /// Whether the state machine of `group` is known to check the request's callers, and to have an ACL recent enough
-    /// to refuse every operation that this node has refused.
+    /// Whether the state machine of `group` can be trusted to enforce the permissions for this request. The feature
+    /// level must be high enough for it to check the request's users. Its copy of the ACL must also be recent enough
+    /// that it refuses every operation that this node has refused.
     fn can_check(&self, group: GroupId, admitted: &Admitted) -> bool {
         let groups = &self.node.groups;
         let has_users = |needed| {
@@ -245,8 +247,8 @@ impl Service for GatewayService {
 }
 
 impl ServingNode {
-    /// Replies to a heartbeat. A node that cannot yet tell whether it may serve the gateway sends neither a report nor
-    /// a denial.
+    /// Replies to a heartbeat with a report, or with a denial if the gateway may not use this node. Sends no reply
+    /// while the node cannot decide that, for example because it has not loaded the ACL yet.
     fn answer(&self, beat: Beat, reply: ReplySlot) {
         let user = match self.link.user() {
             Ok(user) => user,

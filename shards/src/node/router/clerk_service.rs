@@ -1,12 +1,12 @@
 //! Serves the clerks of `oarlock-kvserver`, which know nothing of groups. `oarlock put` and
 //! `oarlock lock` use such clerks.
 //!
-//! A clerk's call goes to the first group. With several groups, the first group rejects the call,
-//! and returns the index of the call's log entry. The clerk's session in that group returns the
-//! same index for every retry, at any node, so the index can serve as a request id.
+//! A clerk's call is first sent to group 1. If the cluster has several groups, group 1 logs the call without executing
+//! it, and replies with a rejection that contains the index of that log entry. Group 1 caches this reply in the clerk's
+//! session, so every retry gets the same index, at any node. The index can therefore serve as a request id.
 //!
-//! The call is then routed to the owner of its slot with that id. The owner detects duplicates with
-//! the sessions that move along with the slots.
+//! This node then sends the call, with that request id, to the group that owns the call's slot. That group detects
+//! duplicates with a session table whose entries migrate together with their slots.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,7 +19,8 @@ use super::origin::{OnResult, Origin};
 use super::{Atomicity, Router};
 use crate::sessions::Numbering;
 
-/// A longer reply cannot be a rejection, so it is passed on without being decoded.
+/// The maximum size of the reply with which group 1 rejects a call because the cluster has several groups. A longer
+/// reply is passed on to the clerk without being decoded.
 const REJECTION_BYTES_MAX: usize = 64;
 
 pub(in crate::node) struct ClerkService {

@@ -1,7 +1,9 @@
-//! The origin of a request, and the result that it receives if one of the request's groups fails.
+//! Describes the sender of a request, and computes the result that the sender gets if a call to one of the request's
+//! groups fails.
 //!
-//! Every error except an unknown result tells the client that nothing was executed, and the client may then send all
-//! its commands again. So such an error is returned only if none of the affected operations can have written.
+//! Every error other than `UnknownResult` tells the client that nothing was executed, and the client may then send all
+//! its commands again. So those other errors are returned only if none of the affected operations can have changed
+//! data.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -34,8 +36,8 @@ impl Origin {
 /// The callback that gets the result of a request.
 pub(in crate::node) enum OnResult {
     Whole(Done),
-    /// The front end's callback. It takes a result for each client, so that a failed group does not fail the clients
-    /// that only use other groups.
+    /// The callback of the Redis front end, whose requests combine the commands of several clients. It takes a separate
+    /// result for each client, so that the failure of one group does not affect clients that only use other groups.
     ByClient(BatchDone),
 }
 
@@ -58,8 +60,8 @@ impl OnResult {
         }
     }
 
-    /// Sends the result of a request with these `ops`. `cause` is the error for unanswered operations that have none of
-    /// their own.
+    /// Sends the result of a request, given the final state of its operations in `ops`. An operation that has neither
+    /// an answer nor an error of its own fails with `cause`.
     pub(super) fn conclude(
         self,
         mut ops: Vec<Progress>,
@@ -92,7 +94,8 @@ fn result_for_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers,
     let may_have_written = ops.iter().any(|op| op.may_have_written);
     Err(match (may_have_written, error.may_have_taken_effect()) {
         (true, false) => UNKNOWN_RESULT,
-        // None of these operations can have written, so the unknown result concerns another client's write.
+        // The error says that a write may have taken effect, but none of these operations can have written. The error
+        // must concern another client's write in the same call, so report a definite failure here.
         (false, true) => {
             ExecuteError::NoLeader { reason: "one of the groups has not answered".to_owned() }
         }
@@ -102,8 +105,9 @@ fn result_for_all(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers,
 
 /// Like [`result_for_all`], for the operations of one client.
 ///
-/// If one of its writes has an answer, all answers are kept, and only the other operations fail. A single error for all
-/// of them could lose data, because a pop's answer is the only copy of its element.
+/// If one of the client's writes has been answered, all answers are kept, and only the unanswered operations get an
+/// error. Returning one error for all operations could lose data, because the answer to a pop is the only copy of the
+/// popped element.
 fn result_for_client(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answers, ExecuteError> {
     if ops.iter().any(|op| op.may_have_written && op.answer.is_some()) {
         for op in ops.iter_mut().filter(|op| op.answer.is_none()) {
@@ -115,8 +119,9 @@ fn result_for_client(ops: &mut [Progress], cause: &ExecuteError) -> Result<Answe
 
 /// The reply for a command that has failed with `error`, in a pipeline of which some write has been executed.
 ///
-/// The code is `UNKNOWNRESULT` even if the command was refused, because some clients repeat the whole pipeline after
-/// `TRYAGAIN` or `CLUSTERDOWN`. The text names the refusal, so that an operator can tell overload from a lost reply.
+/// The error code is `UNKNOWNRESULT` even if the command was definitely refused. After `TRYAGAIN` or `CLUSTERDOWN`,
+/// some clients repeat the whole pipeline, which would execute the earlier write twice. The message includes the reason
+/// for the refusal, so that an operator can tell overload from a lost reply.
 fn reply_in_partly_executed_pipeline(error: &ExecuteError) -> Answer {
     let explanation = if error.may_have_taken_effect() {
         String::new()

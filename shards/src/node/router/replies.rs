@@ -10,8 +10,9 @@ use crate::slots::{SLOTS, SlotSet};
 ///
 /// Returns `None` if the groups must be asked again, because a slot was moving between them.
 pub(super) fn merge(op: &Op, scope: Scope, mut answers: Vec<(SlotSet, Answer)>) -> Option<Answer> {
-    // If one group postponed the broadcast, postpone it as a whole. Every broadcast may be repeated, so it is harmless
-    // that other groups have executed it.
+    // If one group has returned the operation unexecuted, to be retried later, return that as the result for all
+    // groups. Other groups may have executed the operation already. That is harmless, because every operation that is
+    // sent to all groups is safe to repeat.
     if let Some((_, postponed)) = answers.iter().find(|(_, answer)| answer.is_postponed()) {
         return Some(postponed.clone());
     }
@@ -21,7 +22,8 @@ pub(super) fn merge(op: &Op, scope: Scope, mut answers: Vec<(SlotSet, Answer)>) 
         return None;
     }
 
-    // A rule may prefer the first answer, as that of `RANDOMKEY` does. So a random group comes first.
+    // For some commands, such as `RANDOMKEY`, merging prefers the answer that comes first. Start with a random group,
+    // so that the result does not always come from the same one.
     let first = (new_identity() as usize).checked_rem(answers.len())?;
     answers.rotate_left(first);
 

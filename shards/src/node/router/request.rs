@@ -19,10 +19,11 @@ use crate::node::view::View;
 use crate::sessions::RequestId;
 use crate::slots::SlotSet;
 
-/// How long a request waits for a slot that is between two owners.
+/// How long a request waits for a slot that no group serves, because the slot's old owner has given it up and its new
+/// owner has not taken over yet.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause between two rounds is this fraction of the time that the request has waited so far,
-/// up to [`PAUSE_MAX`].
+/// The pause between two rounds is the time that the request has waited so far, divided by this number, and at most
+/// [`PAUSE_MAX`].
 const PAUSE_DIVISOR: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
@@ -53,7 +54,8 @@ pub(super) struct PendingRequest {
     admitted_at: Option<Instant>,
     /// Set for the request of a clerk.
     id: Option<RequestId>,
-    /// The groups' answers to the broadcast of the current round, with the slots that each covers.
+    /// The answers that the groups have given so far to an operation that was sent to all of them (a *broadcast*). Each
+    /// answer comes with the slots that its group owned.
     broadcast_answers: Vec<(SlotSet, Answer)>,
     /// The groups whose clients have returned that broadcast as late.
     returned_by: BTreeSet<GroupId>,
@@ -71,7 +73,8 @@ struct PendingOp {
     progress: Progress,
 }
 
-/// The rounds in a row that left an operation unanswered, because no group served its slot.
+/// Tracks a request's consecutive *misses*. A miss is a round of calls that left an operation unanswered, because no
+/// group served the operation's slot.
 #[derive(Default)]
 struct Misses {
     count: usize,
@@ -79,12 +82,15 @@ struct Misses {
     since: Option<Instant>,
     /// When the latest one ended.
     latest: Option<Instant>,
-    /// Whether a call of these rounds was returned as late, so that the request's writes must not be sent.
+    /// Whether a group's client has returned a call of these rounds unexecuted, because the request has waited too long
+    /// (is *late*). The request's clients may have disconnected, so its writes must not be sent any more.
     has_become_late: bool,
-    /// Whether the current round only probes which slots are served. That begins with the round after a late call.
+    /// Whether the current round sends *probes* instead of the real operations. A probe has no effect, and only shows
+    /// whether a group serves a slot. Probing begins in the round after `has_become_late` was set.
     ///
-    /// Returning the late writes to the front end at once would restart [`SLOT_TIMEOUT`], which is longer than the
-    /// lateness threshold and would thus never expire. So an operation is returned only when a group serves its slot.
+    /// An operation is returned to the front end, which sends it again, only once a probe shows that a group serves its
+    /// slot. Returning it at once would restart [`SLOT_TIMEOUT`] with each new attempt. A request becomes late before
+    /// that timeout expires, so it would never fail, even if the slot stayed unavailable.
     is_probing: bool,
 }
 
@@ -98,8 +104,9 @@ pub(super) struct GroupCall {
     pub(super) callers: Option<Callers>,
 }
 
-/// The scope of each operation, or the error that refuses it. The operations of a transaction all
-/// get their combined scope, so that they go to one group or are refused together.
+/// Computes the `Scope` of each operation, which says whether it concerns one slot or all groups, or else the error
+/// that refuses the operation. All operations of a transaction get the transaction's combined scope, so that they go to
+/// one group or are refused together.
 fn scopes_of(ops: &[Op], transactions: &[Range<usize>]) -> Vec<Result<Scope, OpError>> {
     let mut scopes: Vec<_> = ops.iter().map(scope_of).collect();
     for transaction in transactions.iter().filter(|transaction| transaction.len() > 1) {
@@ -124,8 +131,9 @@ impl PendingOp {
         Self { op, scope: scope.unwrap_or(Scope::Any), progress }
     }
 
-    /// Whether the operation must not be sent again once it has been executed. A script is only cached,
-    /// and a settlement may be sent any number of times.
+    /// Whether the operation must not be sent again once it has been executed. That holds for all writes, with two
+    /// exceptions that are idempotent. One is a command on the script cache. The other is `Op::Settle`, which
+    /// acknowledges, returns or extends the lease on a popped element.
     fn must_not_repeat(&self) -> bool {
         !self.op.is_read()
             && self.scope != Scope::AllScripts
@@ -172,7 +180,9 @@ impl PendingRequest {
         }
     }
 
-    /// The time by which the calls of the next round count as late. Those that complete a broadcast never do.
+    /// The time from which a group's client measures whether the next round's calls have waited too long to be sent.
+    /// Returns `None`, which disables that check, if the round completes a broadcast that other groups have already
+    /// executed.
     pub(super) fn admitted_at(&self) -> Option<Instant> {
         self.admitted_at.filter(|_| self.returned_by.is_empty())
     }
@@ -198,7 +208,8 @@ impl PendingRequest {
             }
             let Some(slot) = pending.slot() else { break };
 
-            // After a miss, the old and the new owner of a moving slot are asked in turn.
+            // While a slot migrates, either of two groups may own it. Switch to the other group after each round that
+            // left an operation unanswered.
             let group = view.possible_owners(slot)[self.misses.count % 2];
             let (positions, ops) = by_group.entry(group).or_default();
             positions.push(position);
@@ -277,7 +288,8 @@ impl PendingRequest {
                     }
                 }
             }
-            // A group without slots may have left the cluster, and then gets no changes of the settings.
+            // Ignore settings that were read from a group without slots. Such a group may have left the cluster, in
+            // which case it no longer receives changes and its settings are stale.
             Ok(ShardOutput::Broadcast { owned, .. })
                 if self.ops[positions[0]].scope == Scope::Settings
                     && group != FIRST
@@ -295,7 +307,8 @@ impl PendingRequest {
         }
     }
 
-    /// Records that the client of `group` has returned the operations at `positions` as late.
+    /// Handles a call that the client of `group` has returned unexecuted, because the request had waited too long.
+    /// `positions` are the positions of the call's operations in the request.
     fn take_back(&mut self, group: GroupId, positions: &[usize]) {
         if self.id.is_some() {
             // Another node may have executed a clerk's request, so the clerk must repeat it with the same id.
@@ -352,13 +365,16 @@ impl PendingRequest {
             return Some(now);
         }
 
-        // A late call says nothing about the slot, so it is no miss. The same groups are probed at once.
+        // The call was returned unexecuted because it had waited too long. That does not show whether the group serves
+        // the slot, so the round does not count as a miss. Ask the same groups again at once, with calls that have no
+        // effect.
         if self.misses.has_become_late && !self.misses.is_probing {
             self.misses.is_probing = true;
             return Some(now);
         }
 
-        // A round that outlasts the time-out has waited behind a long command, and so has the move.
+        // If this round alone took longer than `SLOT_TIMEOUT`, it has waited behind a long-running command. That
+        // command has also delayed the slot migration, so restart the timeout.
         if self.misses.latest.replace(now).is_some_and(|latest| now - latest > SLOT_TIMEOUT) {
             self.misses.since = None;
         }
@@ -375,8 +391,9 @@ impl PendingRequest {
 
 /// A call that has no effect, and shows for each of `ops` whether `group` serves its slot.
 ///
-/// The probe is a read of a command that does not exist. Unlike a real read it has no key, so it is valid for any slot,
-/// and it needs no permission. A node would refuse anything else from a gateway.
+/// The call contains, for each operation, a read-only command that does not exist (`SLOTPROBE`). Unlike a real read,
+/// this command has no key, so it is valid for any slot, and it needs no permission. A node would refuse any other
+/// substitute from a gateway.
 fn probe(group: GroupId, positions: Vec<usize>, ops: &[(u16, Op)]) -> GroupCall {
     let words = vec!["SLOTPROBE".into()];
     let read = Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words };

@@ -55,20 +55,22 @@ impl KnownScripts {
     }
 }
 
-/// Finds one script and loads it into a group. The value is dropped when that ends, whether or not the script was
-/// found.
+/// A task that fetches the source of one script from another group, and loads it into the group that needs it. The
+/// value is dropped when the task ends, whether or not the script was found.
 pub(super) struct Supply {
     pub(super) clients: Arc<GroupClients>,
     pub(super) known: Arc<KnownScripts>,
     /// The group that needs the script.
     pub(super) group: GroupId,
     pub(super) hash: Hash,
-    /// Keeps the request's round open. The request continues when the last reference is dropped.
+    /// A reference to the router's `Round` for the request that needs the script. The request continues when the last
+    /// such reference is dropped.
     pub(super) _waiting: Arc<dyn Send + Sync>,
 }
 
 impl Supply {
-    /// Asks the group itself first, and then the others that have a leader.
+    /// Starts the search for the script. It first asks the group that needs the script, which may already have it, and
+    /// then the other groups that have a leader.
     pub(super) fn begin(self) {
         let mut sources = self.clients.view.get().open_groups();
         sources.retain(|it| *it != self.group && self.clients.has_leader(*it));

@@ -24,13 +24,15 @@ use crate::replicas::duties::{Activity, Held, HostDuty};
 
 /// How long the supervisor waits before it tries again to create or delete a replica.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A group that has left keeps running for this long, to reject the requests of nodes that have
-/// not heard of the change yet.
+/// How long a replica keeps running after its group was removed from the cluster. During that time it rejects the
+/// requests of nodes that have not learned of the removal yet.
 const REMOVAL_DELAY: Duration = Duration::from_secs(5);
 
-/// Groups other than group 1 use small log segments, because each group keeps several spare segments.
+/// The maximum size of a log segment file in groups other than group 1. It is small because every group keeps several
+/// spare segment files on disk.
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
-/// They also use a long heartbeat interval, because heartbeats are the main cost of an idle group.
+/// The Raft heartbeat interval of groups other than group 1. It is long because heartbeats are the main cost of an idle
+/// group.
 ///
 /// Followers still notice at once when their leader's process dies, because its connections close.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
@@ -115,8 +117,8 @@ impl Hosting {
         !self.dormant.is_empty() || !self.groups.members().is_empty()
     }
 
-    /// Starts the replicas that have a log. This does not wait for group 1 to have a leader, because their groups may
-    /// need them before that.
+    /// Starts the replicas that have a log in this node's directory. This does not wait until group 1 has a leader,
+    /// because the other groups may need these replicas for their quorums before then.
     pub(in crate::node) fn start_stored_replicas(&mut self) {
         for (group, dir) in group_dirs(&self.factory.dir).into_iter().filter(|(_, it)| it.is_dir())
         {
@@ -136,7 +138,8 @@ impl Hosting {
     fn start_stored(&mut self, group: GroupId) -> Result<(), StartError> {
         let me = self.groups.me;
         let identity = DiskPersister::read_identity(&group_dir(&self.factory.dir, group))?;
-        // If the directory belongs to another node's replica, use this node's id, so that opening it fails.
+        // Take the replica's id from its directory. If the directory belongs to another node's replica, use this node's
+        // id instead, so that opening the directory fails with an id mismatch.
         let id = identity.map(|it| PeerId(it.node_id)).filter(|id| id.node() == me).unwrap_or(me);
 
         let server = self.open(group, id, Configuration::default(), false)?;

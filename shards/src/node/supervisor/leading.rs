@@ -35,7 +35,8 @@ pub(in crate::node) fn lead(groups: &LocalGroups) {
     });
 }
 
-/// Changes the members of `group`, or else passes its leadership to the node `preferred`.
+/// Takes one step as the leader of `group`. If the group's members differ from the desired placement, it advances the
+/// membership change. Otherwise it transfers the leadership to the node `preferred`, if that node has caught up.
 fn lead_group(
     groups: &LocalGroups,
     input: PlannerInput<'_>,
@@ -81,8 +82,8 @@ fn can_lead(leader: &KvServer, peer: PeerId) -> bool {
         })
 }
 
-/// Executes the planner's action, as the leader of group 1. A failed action needs no retry here, because it is planned
-/// again.
+/// Executes an action that the replica planner has chosen. Only the leader of group 1 calls this. A failed action is
+/// not retried here, because the supervisor's next check plans it again.
 fn act(groups: &LocalGroups, input: PlannerInput<'_>, action: &Action) {
     if let Action::Release(node) = *action {
         let raft = groups.first.replicated().raft();

@@ -1,8 +1,9 @@
 //! The supervisor thread makes this node's replicas match the controller's desired state.
 //!
-//! It creates and deletes replicas (`hosting`), and changes the members and the leadership of the groups
-//! that this node leads (`leading`). While this node leads the first group, it also takes the planner's
-//! steps (`leading`), and runs the migrator (`moves`). With a single group, the thread sleeps.
+//! The supervisor creates and deletes replicas (`hosting`). For the groups that this node leads, it changes their
+//! members and transfers their leadership (`leading`). While this node leads group 1, the supervisor also executes the
+//! decisions of the replica planner (`leading`), and migrates slots between groups (`moves`). With a single group, the
+//! thread sleeps.
 
 pub(super) mod directories;
 pub(super) mod hosting;
@@ -29,8 +30,8 @@ pub(super) fn run(mut hosting: Hosting, wakeups: &Receiver<()>, stop: &Receiver<
     hosting.start_stored_replicas();
 
     Thread::scope(|scope| {
-        // Catch up on a separate thread, because this node's replicas must vote and have their failures reported
-        // meanwhile.
+        // Wait for group 1 on a separate thread. That can take long, and meanwhile this node's other replicas must keep
+        // voting, and the loop below must report their failures.
         let catch_up = Thread::needed("groups-catch-up");
         if let Err(error) = catch_up.spawn_scoped(scope, || catch_up_once(groups, stop)) {
             hosting.fail(format!("cannot start a thread: {error}"));

@@ -15,8 +15,8 @@ use crate::node::steps;
 use crate::placement::Placement;
 use crate::remote::Retries;
 
-/// Performs or withdraws the pending moves of `controller`, and then reports the outcome to the controller. Gives up
-/// when `stop` is closed.
+/// Performs the slot migrations that are pending in `controller`, or rolls them back if the change was cancelled. Then
+/// reports the outcome to the controller in group 1. Gives up when `stop` is closed.
 ///
 /// A stale `controller` is harmless: the groups then reply that the moves are done.
 pub(super) fn carry_out(

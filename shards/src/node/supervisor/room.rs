@@ -13,10 +13,11 @@ use crate::node::view::View;
 /// A snapshot is requested only if the data has shrunk by at least this many bytes, and by at least a third.
 const FREED_BYTES_MIN: u64 = 4 << 20;
 
-/// The delay before a second snapshot, which is taken if the log has grown.
+/// The delay between the first snapshot that this module requests for a replica and a second one. The second is taken
+/// only if the log has grown meanwhile.
 ///
-/// One snapshot may not free the space, because the storage also keeps the previous snapshot unless the log ends at the
-/// new one.
+/// The first snapshot alone may not free the space. If the log has entries after the new snapshot, the storage also
+/// keeps the previous snapshot, which still contains the deleted keys.
 const SECOND_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
