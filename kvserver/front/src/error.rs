@@ -3,8 +3,9 @@
 use oarlock_keyspace::{Answers, OpError};
 use oarlock_raft::{EntryId, Term};
 
-/// The largest encoded request of a clerk, and the largest entry of the log, in bytes. The requests of a node may be
-/// as long as its [`SizeLimits`](oarlock_keyspace::SizeLimits) allow.
+/// The size limit, in bytes, of a log entry and of an encoded request from a `Clerk` (the Rust
+/// client). A request that a node builds for its Redis clients may be as long as the node's
+/// [`SizeLimits`](oarlock_keyspace::SizeLimits) allow.
 pub const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// The callback that receives the result of a request.
@@ -15,7 +16,8 @@ pub type Done = Box<dyn FnOnce(Result<Answers, ExecuteError>) + Send>;
 pub enum BatchResult {
     /// The request was answered, or has failed as a whole.
     Whole(Result<Answers, ExecuteError>),
-    /// One of several groups has failed. Each part of the batch has a result of its own.
+    /// The request was split among several Raft groups, and one of them has failed. There is one
+    /// result for each client's commands in the batch.
     ByClient(Vec<Result<Answers, ExecuteError>>),
 }
 

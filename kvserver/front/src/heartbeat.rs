@@ -1,21 +1,27 @@
 //! The single timer with which a node polls the other nodes, and its verdict on whether each of them is responding.
 //!
-//! The thread `kvN-heartbeat` runs a *beat* ten times per second, and also after each reply. In a beat, each
-//! [`Section`] sends the polls that are due. The polls are used to name the Sentinel master, announce subscribers,
-//! maintain the observed placement, and learn the members' capacities and back-pressure. At a gateway, one section
-//! collects the nodes' reports. Only one poll of each kind is outstanding for a node at a time. So its replies arrive
-//! in order, and a node that hangs neither delays the others nor accumulates calls.
+//! The thread `kvN-heartbeat` runs a *beat* ten times per second, and also after each reply. In a
+//! beat, each [`Section`] sends the polls that are due. The polls are used to choose the master
+//! that Sentinel clients are sent to, to announce this node's subscribers, to track which nodes
+//! host each Raft group, and to learn the members' capacities and back-pressure. At a gateway, one
+//! section collects the nodes' reports. Only one poll of each kind is outstanding for a node at a
+//! time. So its replies arrive in order, and a node that hangs neither delays the others nor
+//! accumulates calls.
 //!
 //! Each poll is a separate call, which the transport sends together with the others. So nodes of earlier releases can
 //! answer it, and an upgrade needs no second protocol.
 //!
-//! A node is *silent* if an inquiry has failed since its last reply, or if a poll has been outstanding for the
-//! transport's [`SILENT_AFTER`]. No client waits for a silent node. That time does not run while the transport
-//! [is transferring](End::is_transferring) a long message, since the poll may be queued behind it. Time is counted in
-//! beats, so a node does not mistake its own pause for the silence of the others.
+//! A node is *silent* in two cases. Either an *inquiry* (a poll whose failure is evidence that the
+//! node is down) has failed since the node's last reply, or a poll has been outstanding for the
+//! transport's [`SILENT_AFTER`]. No client waits for a silent node. A poll does not age while the
+//! transport [is transferring](End::is_transferring) a long message, since the poll may be queued
+//! behind that message. Time is counted in beats, so a node does not mistake its own pause for the
+//! silence of the others.
 //!
-//! The feature level, the clock, discovery and the health reports use their own rounds instead of this timer, because
-//! their rules may count only replies to calls that were sent after a given moment.
+//! Four components poll on their own instead of using this timer: the agreement on the feature
+//! level, the cluster clock, discovery and the health reports. They may count only replies to calls
+//! that were sent after a given moment, and an outstanding poll of this timer may be older than
+//! that.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -101,7 +107,8 @@ pub struct Heartbeat {
 
 #[derive(Default)]
 struct Contact {
-    /// The outstanding polls by method and group, each with the number of the beat from which its age is counted.
+    /// The outstanding polls, keyed by RPC method and Raft group. The value is the number of the
+    /// beat from which the poll's age is counted.
     open: BTreeMap<(&'static str, u64), u64>,
     has_failed: bool,
 }

@@ -19,7 +19,7 @@ pub struct KeyCounts {
     pub expired: u64,
     /// How many scripts are cached.
     pub scripts: u64,
-    /// The number of leases on popped elements that no node has confirmed yet. A pop of many
+    /// The number of leases on popped elements that no node has acknowledged yet. A pop of many
     /// elements counts several times.
     pub pending_deliveries: u64,
     /// How many elements of unconfirmed leases this process has returned to their keys.

@@ -32,8 +32,8 @@ impl LevelReport {
         Self { version: env!("CARGO_PKG_VERSION").to_owned(), highest: Level::HIGHEST, hold, level }
     }
 
-    /// The report that stands for a node of release 0.1.0, which answers other calls but gives no
-    /// report.
+    /// The report that is assumed for a node of release 0.1.0. Such a node replies to other calls,
+    /// but does not support the call that asks for a report.
     pub fn of_first_release() -> Self {
         let version = VERSION_WITHOUT_LEVELS.to_owned();
         Self { version, highest: Level::ONE, hold: None, level: Level::ONE }

@@ -6,7 +6,8 @@
 //!   replicated data.
 //! - Its [`Listeners`] receive each group's change feed, which wakes blocked clients, and carries pub/sub
 //!   messages and cache invalidations.
-//! - Its *heartbeat* polls the other nodes. At a node, it gets their connections from the local Raft peer of group 1.
+//! - Its *heartbeat* polls the other nodes. At a node, it uses the connections of the local replica
+//!   of group 1, the first Raft group, to which every node belongs.
 //! - It calls the front ends of other nodes directly about state that is not replicated: their clients and subscribers
 //!   (`resp::exchange`), and the Sentinel master (`resp::naming`).
 //!

@@ -1,7 +1,9 @@
-//! Deliberate bugs of a whole node, for mutation testing: the simulation of nodes must find each.
+//! Deliberate bugs in the behaviour of a whole node, for mutation testing. The simulation that runs
+//! whole nodes must detect each of them.
 //!
-//! A mutant is one condition at the place that it breaks, in this crate or in one above it. Without the
-//! feature `mistakes`, which no release has, the condition is the constant `false`.
+//! Each bug is an `is_made()` condition in the code that it breaks, in this crate or in one that
+//! depends on it. Without the Cargo feature `mistakes`, which no release build has, the condition
+//! is the constant `false`.
 
 /// Declares the enum together with the list of its variants.
 macro_rules! mistakes {
@@ -40,7 +42,8 @@ mistakes! {
     ClosesGroupWithoutGap,
     /// A subscription begins while the last messages of a removed group have yet to be delivered.
     SubscribesBeforeDrain,
-    /// A group uses only the wall clocks of its own voters, so a new group trusts the node that bootstraps it.
+    /// A group checks the time only against the wall clocks of its own voters. So a new group,
+    /// whose only voter is the node that bootstraps it, trusts that node's clock.
     TrustsFoundersClock,
     /// If the nodes' wall clocks disagree, the one that is furthest ahead is used.
     LaterClockWins,
@@ -62,7 +65,8 @@ mistakes! {
     InvalidatesWithoutNames,
     /// The reply to a write waits for its invalidations only if the writer has a cache itself.
     FencesOnlyForOwnCache,
-    /// A feed reader encodes its poll as another type, which fails while its thread restores a snapshot.
+    /// A change feed reader encodes its poll as the wrong type. That encoding fails while the
+    /// reader's thread restores a snapshot.
     EncodesQuestionAsState,
     /// A node that wakes from a pause executes the writes that disconnected clients have left in its sockets.
     WritesForDepartedClients,
@@ -76,7 +80,8 @@ mistakes! {
     AnswersKillAtOnce,
     /// A replica drops the results that do not fit into their session.
     ForgetsLongReplies,
-    /// The commands after a slow script share its log entry, and so see the time from before it ran.
+    /// The commands that a client has pipelined after a slow script share the script's log entry.
+    /// So they see the time from before the script ran.
     SharesTurnWithPipeline,
     /// A node does not check the operations of a gateway.
     TrustsGateways,

@@ -1,13 +1,14 @@
 //! Detects that this process was paused, for example by `SIGSTOP`, a frozen container or a suspended virtual machine.
 //!
-//! The clients of a paused node time out and continue at another node. The writes that they have abandoned must not be
-//! executed when the node resumes, because they would overwrite those clients' later writes. So after a pause, the
-//! front end treats all input as late, and sends a write only if its client is still connected
-//! (`resp::serving::late_writes`). The transport rejects delayed calls from other nodes in a similar way
-//! (`rpc/src/tcp/silence.rs`).
+//! The clients of a paused node time out and continue at another node. The writes that they have
+//! abandoned must not be executed when the node resumes, because they would overwrite those
+//! clients' later writes. So after a pause, the front end treats all input as delayed, and sends a
+//! write only after checking that its client is still connected (`resp::serving::late_writes`). The
+//! transport rejects delayed calls from other nodes in a similar way (`rpc/src/tcp/silence.rs`).
 //!
-//! The leader watcher thread reads the clock five times per second, so a long gap between two readings means that the
-//! process was paused. Any thread that asks detects the gap, even if it resumes before the watcher does.
+//! The leader watcher thread reads the clock five times per second, so a long gap between two
+//! readings means that the process was paused. Any thread that checks for a pause reads the clock
+//! too, and so detects the gap even if it resumes before the watcher does.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,12 +18,13 @@ use parking_lot::Mutex;
 /// A write is *late* once this much time has passed since its front end last knew that its client
 /// was connected.
 ///
-/// An election may cause a shorter delay. This is also the shortest gap that counts as a process
-/// pause.
+/// The threshold is longer than the delay that an ordinary election causes. This is also the
+/// shortest gap that counts as a process pause.
 #[doc(hidden)]
 pub const LATE_AFTER: Duration = Duration::from_secs(2);
 
-/// After a pause, reading of all input that arrived during it starts within this time.
+/// The front end is assumed to start reading all input that arrived during a process pause within
+/// this time after the pause ends.
 pub const BACKLOG_READ_WITHIN: Duration = Duration::from_millis(250);
 
 /// A clock reading is recorded only if the last one is this old, so that busy threads do not

@@ -20,12 +20,14 @@ use crate::resp::front_end_command_of;
 /// A timeout of this length, about a century, is treated as no timeout.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// The way to the store, for one command.
+/// How a command reaches the store: directly inside a node, or over the network from a remote
+/// client. Each command gets its own link.
 pub trait Link {
     /// Fails with the reason if the store is known to lack `command`.
     fn check(&self, command: &DataCommand) -> Result<(), String>;
 
-    /// Executes `op` at most once. There is a `batch` only if the store's level knows batches.
+    /// Executes `op` at most once. `batch` tells the store how to run it, and is given only if the
+    /// store's feature level supports batches.
     fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error>;
 
     /// Blocks until the next attempt of `call` is due, given the `finding` of the last attempt.
@@ -84,7 +86,9 @@ fn resolve(arguments: &[Bytes]) -> Result<&'static DataCommand, Error> {
     Ok(command)
 }
 
-/// Replaces the error of a store that does not know `command`, although this build does.
+/// Replaces the store's "unknown command" error with one that names the feature level that
+/// `command` needs. This build knows the command, so the store's feature level must be too low for
+/// it. Other errors are returned unchanged.
 fn explain(command: &DataCommand, error: Error) -> Error {
     let is_unknown = matches!(&error, Error::Reply { message, .. }
         if message.starts_with("unknown command") || message.starts_with("unknown subcommand"));
@@ -102,8 +106,9 @@ fn explain(command: &DataCommand, error: Error) -> Error {
 fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
     let deadline = call.timeout().and_then(|timeout| Instant::now().checked_add(timeout));
 
-    // The first attempt is a plain read. So a store of a lower level, whose nodes may be of an earlier
-    // release, refuses the command before it is sent anything that it cannot decode.
+    // The first attempt is a probe: a plain read that checks whether there is data. A store at a
+    // lower feature level may have nodes of an earlier release. It refuses the command at this
+    // read, before we send it an operation that those nodes cannot decode.
     let mut attempt = Attempt::Probe;
     let mut has_waited = false;
     loop {
@@ -138,7 +143,8 @@ fn take(link: &mut dyn Link, op: &Op) -> Result<Answer, Error> {
     execute_in_batch(op, batch, |op, batch| link.execute(op, Some(batch)))
 }
 
-/// Tells the store that the final `answer` of a blocking command has arrived.
+/// Acknowledges the elements that a blocking command has popped, now that its final `answer` has
+/// arrived. Without the acknowledgement, the store would deliver them again.
 fn confirm(link: &mut dyn Link, answer: &Answer) {
     match answer {
         Answer::Error(_) => {}

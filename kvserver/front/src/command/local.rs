@@ -17,7 +17,9 @@ use crate::listeners::Waiter;
 use crate::resp::Store;
 
 impl dyn Store {
-    /// Executes a Redis command on data, and returns its reply. Fails if the store gives no answer in its time.
+    /// Executes a Redis command that reads or writes the store's data, such as `GET` or `EVAL`, and
+    /// returns its reply. Commands about a connection or a node, such as `CLIENT`, are not
+    /// supported. Fails if the store's request timeout passes without a result.
     pub fn command(
         &self,
         words: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -53,8 +55,9 @@ impl Link for LocalLink<'_> {
         self.store.check_level(command.level)
     }
 
-    /// Every command is sent as a batch, so that a slow command uses the slow-command slot. The
-    /// store omits the batch if its feature level is too low.
+    /// Sends `op` as a batch of one command. Only a command in a batch can be postponed and given
+    /// the slow-command slot, which is the permission to run a long command. The store omits the
+    /// batch if its feature level is too low.
     fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error> {
         execute_in_batch(&op, batch.unwrap_or_else(batch_of_one), |op, batch| {
             let (promise, awaited) = promise();

@@ -16,10 +16,12 @@ use crate::listeners::Listeners;
 use crate::listeners::change_feed::{ChangeFeed, EntryEvents};
 use crate::listeners::selection::permissions_marker;
 
-/// The state machine still counts as watched for this many entries after its last listener has left. While it is
-/// watched, a follower applies committed entries at once.
+/// The number of entries for which the state machine still counts as *watched* after its last
+/// listener has left. While the state machine is watched, a follower applies committed entries
+/// without delay.
 ///
-/// The margin is for queue workers, which stop waiting while they process a job, and then return for the next.
+/// This margin is for queue workers, which are not blocked while they process a job, but block
+/// again right afterwards.
 const WATCHED_ENTRIES: u32 = 1000;
 
 /// One state machine's connection to the listeners. It collects the events of the entry that is being applied.
@@ -38,16 +40,17 @@ pub struct Audience {
     settings_changes: u64,
     /// The users of those settings.
     users: Users,
-    /// One marker for each user whose permissions have changed since the last entry ended.
+    /// Change feed markers that will be appended to the current entry's events: one for each user
+    /// whose permissions have changed since the previous entry ended. See `permissions_marker`.
     markers: Vec<Change>,
 }
 
 impl Audience {
-    /// Makes `keyspace` record the keys that the next entry changes, if any client may cache them, and the commands
-    /// that its scripts call, if `MONITOR` needs them.
+    /// Prepares `keyspace` for the next entry. The keyspace records the changed keys if any client
+    /// may cache keys, and records the commands that scripts call if `MONITOR` needs them.
     ///
-    /// A client that starts caching during the entry misses nothing: the entry is already committed, so the client's
-    /// reads see its effects.
+    /// A client that starts caching during the entry misses nothing: the entry is already
+    /// committed, so the client's reads see its effects.
     pub fn begin_entry(&self, keyspace: &mut Keyspace, callers: Option<&Callers>) {
         keyspace.activity.script_calls.is_on = self.listeners.monitor_buffers.are_open()
             && self.change_feed.as_ref().is_none_or(|it| it.is_of_leader.load(Ordering::Relaxed));
@@ -110,9 +113,10 @@ impl Audience {
             self.listeners.monitor_buffers.show_call(call.db, &call.words);
         }
 
-        // If this entry's changed keys were not recorded, or were too many to list, readers invalidate their caches
-        // anyway and need no marker. They recognise the second case by a list with only `Everything`, so no marker may
-        // be appended to that.
+        // Append the permission markers to the entry's changed keys, except in two cases: the keys
+        // were not recorded, or they were too many to list. In both cases, the feed's readers
+        // invalidate all their caches anyway. They recognise the second case by a list that
+        // contains only `Everything`, so a marker must not be appended to such a list.
         let mut changes = keyspace.activity.changes.take();
         let markers = mem::take(&mut self.markers);
         if let Some(changes) = &mut changes

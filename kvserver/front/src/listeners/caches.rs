@@ -1,17 +1,19 @@
 //! Client-side caching: which tracking clients (*trackers*) of this process cache which keys, and which of them a
 //! change must invalidate.
 //!
-//! No change is missed, because a key enters the table before its read is sent. A write that the read does not see is
-//! committed later, so it either finds the key in the table, or the key has been invalidated already. A connection
-//! holds back its invalidations while it has a request in flight, so that the client gets them after the value.
+//! No change is missed, because a key enters the table of tracked keys before its read is sent. A
+//! write that the read does not see is committed later, so it either finds the key in the table, or
+//! the key has been invalidated already. A connection holds back its invalidations while it has a
+//! request in flight, so that the client gets them after the value.
 //!
-//! The changed keys come from the groups' change feeds (`keyspace/src/activity/changes.rs`). Only the store knows which
-//! keys a script reads. They arrive with the changes of the script's entry, and so before all later changes in that
-//! group.
+//! The changed keys come from the groups' change feeds (`keyspace/src/activity/changes.rs`). Only
+//! the store knows which keys a script reads. The names of those keys arrive in the feed with the
+//! script's log entry, and therefore before any later write to them in that group.
 //!
-//! A *fence* keeps invalidations in order with replies, by making a client wait until its node has caught up. There is
-//! one before a tracked read, before a tracker's `PING`, `INFO` or `CLIENT TRACKING`, and between any client's write of
-//! a cached key and its reply (`resp/processor/fences.rs`).
+//! A *fence* keeps invalidations in order with replies, by making a client wait until its node has
+//! processed the change feed up to the latest commit. There is a fence before a tracked read,
+//! before a tracker's `PING`, `INFO` or `CLIENT TRACKING`, and between any client's write of a
+//! cached key and its reply (`resp/processor/fences.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -65,8 +67,8 @@ struct Member {
     has_prefixes: bool,
     /// Whether the client has sent a script whose read keys may not have arrived from the change feed yet.
     awaits_reads: bool,
-    /// Whether the client has ever sent a tracked script. During a slot migration, the script's read keys may arrive
-    /// after `awaits_reads` was cleared.
+    /// Whether the client has ever sent a script while tracking was on. During a slot migration,
+    /// the names of the keys that the script has read may arrive after `awaits_reads` was cleared.
     tracks_scripts: bool,
 }
 
@@ -178,9 +180,10 @@ impl State {
                     self.keys.insert(key, *reader);
                 }
             }
-            // After a slot migration, a write in the new group's feed may arrive before a script's read in the old
-            // group's feed. That invalidation would be missed, so clients with a script in flight drop their whole
-            // cache.
+            // After a slot migration, a write to a key may arrive from the new group's change feed
+            // before the old group's feed reports that a script has read the key. The key is not
+            // tracked yet at that point, so its invalidation would be missed. Clients with a script
+            // in flight therefore drop their whole cache.
             Change::SlotsMoved => {
                 for member in self.members.values().filter(|member| member.awaits_reads) {
                     member.tell(Invalidation::All);
@@ -195,9 +198,10 @@ impl State {
 
     /// Invalidates every tracked key, by name wherever possible.
     ///
-    /// Redis sends an invalidation without key names only for a flush, and some client libraries ignore it. So a client
-    /// gets that form only in addition: if it may cache keys that are not in the table, or if the table is so large
-    /// that a background thread must list the names.
+    /// `Invalidation::All` has no key names. Redis sends that form only for a flush, and some
+    /// client libraries ignore it. So clients always get the names from the tracking table, and get
+    /// `All` in addition in two cases: the client may cache keys that are not in the table, or the
+    /// table is so large that a background thread must list the names.
     fn invalidate_all(&mut self) {
         if NodeMistake::InvalidatesWithoutNames.is_made() {
             return self.on_change(&Change::Everything);
@@ -293,7 +297,8 @@ impl Member {
     }
 }
 
-/// A guard that makes the node follow the changed keys for as long as it exists.
+/// A guard that tells the node that some client needs invalidations. While any such guard exists,
+/// the node collects the keys that each entry changes.
 pub(crate) struct Demand(Arc<Caches>);
 
 impl Drop for Demand {

@@ -1,5 +1,6 @@
-//! A group's change feed: what its recent entries mean for blocked clients, subscribers and client-side
-//! caches, in whichever process those are.
+//! A group's change feed: the events of its recent log entries (written keys and pub/sub messages).
+//! Nodes and gateways read the feed to wake blocked clients, deliver messages and invalidate
+//! client-side caches.
 //!
 //! Each replica keeps the feed of the last minute, up to 16 MiB. All replicas produce the same feed, so a reader can
 //! continue at another replica from the log index that it has reached. A replica keeps no state for its readers. It
@@ -44,8 +45,8 @@ pub struct EntryEvents {
     pub index: Index,
     /// The pub/sub messages that the entry published, in order.
     pub messages: Vec<Arc<[Message]>>,
-    /// The positions of the written keys on which clients may be blocked. A position identifies a key by number, but
-    /// several keys may share one.
+    /// The positions of the written keys on which clients may be blocked. A *position* is a 64-bit
+    /// number that is derived from the key, like a hash, so several keys may share one.
     pub(crate) positions: Vec<u64>,
     pub has_flushed: bool,
     /// The changes that concern client-side caches, or `None` if the replica did not record them. They are encoded
@@ -64,16 +65,18 @@ pub struct EntryEvents {
 /// all polls.
 #[derive(Debug)]
 pub(crate) struct FilterSummary {
-    /// The filter marks of the entry's keys and channels, without duplicates.
+    /// The Bloom filter elements (`Mark`s) for the entry's keys and channels, without duplicates.
     marks: Box<[Mark]>,
     bytes: usize,
 }
 
 impl EntryEvents {
-    /// Creates the signal that tells a gateway that messages up to the entry `index` were withheld from it.
+    /// Creates the signal that tells a gateway that messages up to the entry `index` were withheld
+    /// from it, because its user may not receive them.
     ///
-    /// The signal is an empty message list, which no real entry has. It also works for a gateway of release 0.4.0,
-    /// which waits for the batch's ACL version before it passes any message list, even an empty one.
+    /// The signal is an empty message list, which no real entry has. A gateway of release 0.4.0
+    /// reacts correctly too: before it delivers any message list, even an empty one, it waits until
+    /// its copy of the ACL has the version that the batch names.
     pub(super) fn withheld_messages(index: Index) -> Self {
         Self { index, messages: vec![Arc::default()], ..Self::default() }
     }
@@ -123,8 +126,9 @@ fn bytes_of(messages: &[Message]) -> usize {
 
 /// The length of the longest payload in `messages` if it exceeds `VALUE_BYTES_MAX`, and otherwise 0.
 ///
-/// Only machines with much memory accept such a message, and it may fill a queue by itself. So it is exempt from the
-/// queue's limit. Otherwise the next message would overflow the queue, and all subscribers would miss messages.
+/// Only machines with much memory accept such a large message, and one of them may fill a message
+/// queue by itself. So the returned length is not counted towards the queue's size limit. Otherwise
+/// the next message would overflow the queue, and all subscribers would miss messages.
 pub(crate) fn exempt_bytes_of(messages: &[Message]) -> usize {
     let lens = messages.iter().map(|it| it.payload.len());
     lens.filter(|len| *len > oarlock_keyspace::VALUE_BYTES_MAX).max().unwrap_or(0)
@@ -146,7 +150,8 @@ pub struct FeedBatch {
     pub changes_after: Index,
     /// The version of the group's settings at the last entry in `events`, or 0 if the sender does not report it.
     ///
-    /// In a reply to a gateway, it is the ACL version by which messages were withheld, or 0 if none were.
+    /// In a reply to a gateway, the field has another meaning. If the node has withheld messages,
+    /// it is the version of the ACL that forbade them. Otherwise it is 0.
     #[serde(skip)]
     pub settings_changes: u64,
 }
@@ -227,7 +232,8 @@ struct State {
     /// `events` is complete for the entries after this one, up to `applied`.
     after: Index,
     applied: Index,
-    /// The index of the last entry without a command. A poll from a lower index gets its reply at once; see `pass`.
+    /// The index of the last entry that has no command, such as a new leader's first entry. A poll
+    /// whose cursor is below this index gets its reply at once; `pass` explains why.
     passed: Index,
     events: VecDeque<(Instant, Arc<EntryEvents>)>,
     bytes: usize,
@@ -246,9 +252,12 @@ struct Poll {
     after: Index,
     /// The entries up to this index have no events in the `selection`, so the feed need not retain them for this poll.
     skips_to: Index,
-    /// The size of the skipped events. Above `BATCH_BYTES`, the poll gets a reply only to advance the reader's cursor.
+    /// The total size of the events that this poll has skipped because they are outside its
+    /// selection.
     ///
-    /// The reader may continue at another replica, which must still have the entries after that cursor.
+    /// Above `BATCH_BYTES`, the poll gets a reply although there is nothing to deliver, which
+    /// advances the reader's cursor. The reader may have to continue at another replica, and that
+    /// replica's feed must still reach back to the cursor.
     skipped_bytes: usize,
     selection: Option<Arc<Selection>>,
     since: Instant,
@@ -346,7 +355,8 @@ impl ChangeFeed {
 
     /// The long poll: like [`read`](Self::read), but waits for events in the `selection`, for at most [`HOLD`].
     ///
-    /// A gateway's poll replaces the one that is already waiting for the same connection.
+    /// If an earlier poll from the same gateway connection is still waiting, the new poll replaces
+    /// it.
     pub fn follow(&self, after: Option<Index>, selection: Option<Arc<Selection>>, reader: Reader) {
         let mut state = self.state.lock();
         let Some(after) = after.filter(|after| state.after <= *after) else {

@@ -21,7 +21,8 @@ pub enum Broadcast {
 /// The feeds of one node.
 #[derive(Default)]
 pub struct Feeds {
-    /// Receivers are called under this lock, so they all see the messages in the same order, even with several groups.
+    /// The open feeds. Their callbacks run under this lock, so all feeds see the messages in the
+    /// same order, even if several Raft groups publish concurrently.
     feeds: Mutex<BTreeMap<usize, Feed>>,
     /// Lets the appliers skip the lock while there is no feed.
     are_open: AtomicBool,

@@ -4,8 +4,9 @@
 //! An [`Interest`] is a Bloom filter of the gateway's awaited keys, channels and patterns. It is sent with each poll of
 //! a change feed, so replicas still keep no state for their readers.
 //!
-//! False positives are harmless, but a false negative would lose an event. So a gateway accepts a reply only if its
-//! filter has not grown since it sent the poll. Otherwise it polls again from the same log index.
+//! False positives are harmless, but a false negative would lose an event. So a gateway accepts a
+//! reply only if no key, channel or pattern was added to its filter since it sent the poll.
+//! Otherwise it polls again from the same log index.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -17,8 +18,8 @@ use siphasher::sip::SipHasher13;
 
 const BUCKETS: u64 = 4096;
 
-/// A pattern is represented by its literal prefix, truncated to this many bytes. It matches every channel with that
-/// prefix.
+/// The filter represents a pattern by its literal prefix (the bytes before the first wildcard),
+/// truncated to this length. Every channel that starts with that prefix passes the filter.
 const PREFIX_BYTES_MAX: usize = 31;
 
 /// A Bloom filter of the keys and channels whose events a gateway needs.
@@ -125,8 +126,9 @@ impl InterestRegistry {
         self.state.lock().version
     }
 
-    /// Adds the keys at these `positions`. They stay in the filter until the next [`renew`](Self::renew), because a
-    /// queue worker waits for the same keys again after each job.
+    /// Adds the keys at these `positions` to the filter, because a client is blocked on them. The
+    /// keys stay in the filter until the next [`renew`](Self::renew), even if the client stops
+    /// waiting, because a queue worker blocks on the same keys again after each job.
     pub(super) fn add_keys(&self, positions: impl Iterator<Item = u64>) {
         if self.on_growth.get().is_some() {
             positions.for_each(|position| self.add(Mark::from_key(position), 0));

@@ -8,21 +8,25 @@
 //!
 //! 1. The blocked client (a *waiter*) joins the queue of each of its keys. It then sends a *probe*: a read that tells
 //!    whether the pop would find anything.
-//! 2. After each entry, the applier wakes as many waiters as the written keys have elements, the oldest first. If the
-//!    node has no current replica, its feed reader wakes the first waiter. A leader announces the commit of such an
-//!    entry at once, instead of with its next message.
-//! 3. Each woken waiter sends its pop through the log. The pop records a lease on its elements, which the event loop
-//!    settles once it knows whether the reply has arrived (`keyspace/src/deliveries`).
+//! 2. After each entry, the applier wakes as many waiters as the written keys have elements, the
+//!    oldest first. If the node has no up-to-date replica, the thread that reads the change feed
+//!    wakes only the first waiter. A leader tells its followers about the commit of such an entry
+//!    at once, instead of with its next message.
+//! 3. Each woken waiter sends its pop through the log. The pop records a lease on its elements. The
+//!    event loop acknowledges the lease if the reply reaches the client, and otherwise returns the
+//!    elements to their key (`keyspace/src/deliveries`).
 //!
-//! At its timeout, a waiter makes one more attempt, and replies nil only if that finds nothing. `waiters` explains why
-//! no wake-up is lost. A Rust program makes the same attempts from its own thread (`kvserver/src/command`), and a node
-//! keeps a clerk's position in the queue (`kvserver/src/service/waits`).
+//! At its timeout, a waiter makes one more attempt, and replies nil only if that finds nothing.
+//! `waiters` explains why no wake-up is lost. A Rust program makes the same attempts from its own
+//! thread (`kvserver/src/command`), and for a remote Rust client (a *clerk*), a node keeps the
+//! client's place in the queue (`kvserver/src/service/waits`).
 //!
 //! # Pub/sub
 //!
-//! `PUBLISH` is a log entry, so its message appears in the feed of every replica of its group. Before a node changes a
-//! subscription, it catches up to a read index, so that the subscriber gets no older message. A subscriber that would
-//! miss a message is disconnected.
+//! `PUBLISH` is a log entry, so its message appears in the feed of every replica of its group.
+//! Before a node changes a subscription, it processes the feed up to the leader's commit index (a
+//! Raft read index). So the subscriber gets no message that was published before it subscribed. A
+//! subscriber that would miss a message is disconnected.
 
 #[doc(hidden)]
 pub mod audience;
@@ -63,7 +67,8 @@ pub struct Listeners {
     waiters: Mutex<Waiters<Waker>>,
     /// Lets the appliers skip the lock while no client is blocked.
     has_waiters: AtomicBool,
-    /// The version (change count) of this node's copy of group 1's settings, which include the ACL.
+    /// The version (change count) of this node's copy of the cluster's settings, which include the
+    /// ACL. The copy comes from the first Raft group.
     settings_changes: AtomicU64,
     /// The total number of blocking calls that have started.
     waits: AtomicU64,
@@ -140,8 +145,9 @@ impl Listeners {
         self.caches.limit_keys(settings.tracked_keys_max());
     }
 
-    /// Compares the ACL version against which the subscribers are checked with the version `settings_changes`. `None`
-    /// if there is no subscriber.
+    /// Compares this node's version of the settings, whose ACL its subscribers are checked against,
+    /// with `settings_changes`. Returns `Less` if this node's version is older, and `None` if the
+    /// node has no subscriber.
     #[doc(hidden)]
     pub fn compare_users_with(&self, settings_changes: u64) -> Option<cmp::Ordering> {
         let own = self.settings_changes.load(Ordering::SeqCst);

@@ -1,17 +1,21 @@
 //! The part of a change feed that a node sends to a gateway, and how the node reports what it has withheld.
 //!
-//! A node filters the feed by the permissions that the gateway's user has when the reply is sent. A client of the
-//! gateway may have subscribed to a channel or cached a key under other permissions, and the gateway's copy of its user
-//! may skip a revocation that is soon undone. So the filter must never be silent towards such a client. The node keeps
-//! no state for that, because the gateway may continue at another node.
+//! A node filters the feed by the permissions that the gateway's user has when the reply is sent.
+//! But a client of the gateway may have subscribed to a channel or cached a key earlier, under
+//! wider permissions. The gateway cannot be relied on to notice the change itself, because its copy
+//! of the ACL may never show a revocation that is soon undone. So the node must signal that it
+//! withholds events, or such a client would miss them without knowing. The node keeps no state for
+//! this, because the gateway may continue at another node.
 //!
-//! - **Caches.** The entry that changes a user's permissions has a [marker](permissions_marker) in the feed. A reply
-//!   that passes the marker of the gateway's user makes the gateway invalidate all cached keys. So does a reply that
-//!   withholds a key by newer users than the group had at that entry, since the marker is then still to come. After the
-//!   marker, the group refuses to read a withheld key, so no client can cache it again.
-//! - **Subscribers.** A reply that withholds a message says so, and names the version of the users that it was filtered
-//!   by. The gateway accepts the reply only while its own copy has that version. It then disconnects exactly those
-//!   subscribers whose channels that copy forbids, as a node does. With any other version it asks again.
+//! - **Caches.** The entry that changes a user's permissions has a [marker](permissions_marker) in
+//!   the feed. When a reply covers a marker for the gateway's user, the gateway invalidates all
+//!   cached keys. It does the same if the node has withheld a key under an ACL that is newer than
+//!   the group's ACL at that entry, since the marker is then still to come. After the marker, the
+//!   group refuses reads of a withheld key, so no client can cache that key again.
+//! - **Subscribers.** A reply that withholds a message says so, and names the version of the ACL
+//!   that the node has used. The gateway accepts the reply only while its own copy of the ACL has
+//!   that version, and otherwise polls again. On accepting it, the gateway disconnects exactly
+//!   those subscribers whose channels the ACL forbids, as a node does.
 //!
 //! Neither signal names a key or a channel. Both use fields that gateways of release 0.4.0 decode and act on.
 
@@ -28,9 +32,9 @@ const MARKER_TRACKER: TrackerId = TrackerId::MAX;
 
 /// The change feed marker for an entry that has changed the permissions of the user `name`.
 ///
-/// It is encoded as a read by a reserved tracker, because nodes of release 0.4.0 cannot decode an additional kind of
-/// [`Change`], but ignore reads by unknown trackers. They may forward it to a gateway, so it contains only a hash of
-/// the name.
+/// The marker is encoded as a key read by a reserved tracker id. Nodes of release 0.4.0 cannot
+/// decode an additional kind of [`Change`], but they ignore reads by unknown trackers. Those nodes
+/// may forward the marker to any gateway, so it contains only a hash of the user's name.
 pub(super) fn permissions_marker(name: &str) -> Change {
     let hash = SipHasher13::new_with_keys(2, 0).hash(name.as_bytes());
     Change::Read(hash.to_le_bytes()[..].into(), MARKER_TRACKER)
@@ -65,8 +69,10 @@ impl Selection {
     pub(crate) fn apply(&self, batch: &FeedBatch, permissions: &impl FeedPermissions) -> FeedBatch {
         let own_marker = permissions_marker(permissions.user_name());
         let shows_changes = self.wants_changes && permissions.may_track();
-        // If the changed keys are omitted, the reply must say so. A client may have started caching after the poll was
-        // sent, or before its user lost the permission to track keys.
+        // If the reply omits the changed keys, it must say so through `changes_after`, which makes
+        // the gateway invalidate its clients' caches. A client may have such a cache: it may have
+        // started caching after the poll was sent, or before its user lost the permission to track
+        // keys.
         let mut changes_after = if shows_changes { batch.changes_after } else { batch.through };
         let is_marker_pending = permissions.settings_changes() > batch.settings_changes;
         let mut withholds_messages = false;

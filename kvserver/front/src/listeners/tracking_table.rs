@@ -11,7 +11,8 @@ use oarlock_sync::threads::Thread;
 const NAME_BYTES: usize = 192;
 const ITEM_BYTES: usize = 16;
 
-/// The most names that an applier or an event loop removes at once. Larger tables are left to a background thread.
+/// The largest number of names that an applier or an event loop removes from the table in one go. A
+/// larger table is cleared by a background thread, so that those threads do not stall.
 pub(super) const REMOVALS_MAX: usize = 4096;
 
 #[derive(Default)]

@@ -8,7 +8,8 @@
 //! called, or this node has yet to learn of a write to the key. These rules maintain it:
 //! - A node that receives no entries learns of the writes from another replica's change feed, and calls the first
 //!   waiter.
-//! - A pop that cannot record its lease for lack of capacity sleeps. New capacity counts as a write to all its keys.
+//! - A pop sleeps if the store has no space to record a lease on the popped elements. When space
+//!   becomes available, that counts as a write to all keys of the pop.
 //! - A waiter joins its lines before its first attempt, so it is called for every write that the attempt misses.
 //! - A waiter that is called during an attempt makes another attempt before it sleeps.
 //! - A waiter that leaves while it is awake or called passes the call on to the next waiter.
@@ -19,8 +20,9 @@ use std::sync::Arc;
 
 use oarlock_keyspace::commands::{Attempt, AwaitedKey, WaitingCall};
 
-/// A reference that a waiter keeps until it has made its attempt, so that a barrier can wait for that attempt. Dropping
-/// it must not block.
+/// A reference-counted guard that a waiter keeps until it has made its attempt. The creator of the
+/// guard waits for all clones to be dropped, and so learns that the woken waiters have made their
+/// attempts. Dropping it must not block.
 pub(crate) type Hold = Arc<dyn Debug + Send + Sync>;
 
 /// Identifies a waiter. An older waiter has a lower id.
@@ -64,7 +66,8 @@ struct Waiter<B> {
     is_asleep: bool,
     /// The attempt that the waiter has been called to make, but has not started yet.
     call: Option<Attempt>,
-    /// Whether the current attempt results from a call. The waiter may then pop even if it is not first in line.
+    /// Whether the waiter makes its current attempt because it was called, that is, woken for a
+    /// write to its key. It may then pop even if it is not first in line.
     has_turn: bool,
     holds: Vec<Hold>,
 }
@@ -79,8 +82,9 @@ impl<B> Default for Waiters<B> {
 impl<B> Waiters<B> {
     /// Adds a waiter, initially awake, and returns its first attempt.
     ///
-    /// `expects_data` means that the client's previous call did not have to wait. The key then probably has data, and a
-    /// probe would only add latency.
+    /// `expects_data` means that the client's previous call did not have to wait. The key then
+    /// probably has data, so the waiter may pop at once. A *probe*, the read that first checks for
+    /// data, would only add latency.
     pub(super) fn join(
         &mut self,
         call: &WaitingCall,
@@ -122,15 +126,16 @@ impl<B> Waiters<B> {
     /// Handles an attempt that found nothing. Returns the waiter's next attempt, or `None` if it goes to sleep.
     pub(super) fn on_nothing(&mut self, id: WaiterId) -> Option<Attempt> {
         let waiter = self.waiter(id);
-        // If the waiter was called during the attempt, that attempt has probably seen the write already. So retry with
-        // a probe, which is only a read.
+        // If a write has called the waiter while this attempt was in flight, the waiter must try
+        // again. But the attempt has probably seen that write already. So retry with a probe, which
+        // is a cheap read, instead of a pop, which needs a log entry.
         waiter.call = waiter.call.map(|_| Attempt::Probe);
         waiter.is_asleep = true;
         self.take_call(id)
     }
 
-    /// Handles a probe that found data. Returns the waiter's next attempt, or `None` if it goes to sleep because older
-    /// waiters have priority.
+    /// Handles the result of a probe (a read-only check) that found data. Returns the waiter's next
+    /// attempt, or `None` if the waiter goes to sleep because older waiters have priority.
     pub(super) fn on_ready(&mut self, id: WaiterId) -> Option<Attempt> {
         let is_first = self.lines_of(id).any(|line| line.waiters.keys().next() == Some(&id));
         let waiter = self.waiter(id);
@@ -156,8 +161,9 @@ impl<B> Waiters<B> {
     /// Removes a waiter. `has_taken` says whether it got data or gave up.
     pub(super) fn leave(&mut self, id: WaiterId, has_taken: bool, mut ring: impl FnMut(&B)) {
         let waiter = self.by_id.remove(&id).expect("a waiter leaves once");
-        // A successful pop is a write to the key, which calls the next waiters by itself. That can be relied on only if
-        // the waiter had a single key, and that key is not a stream.
+        // A waiter that leaves must make sure that the next one in line is woken. After a
+        // successful pop that happens by itself, because the pop is a write to the key. We can rely
+        // on this only if the waiter had a single key, and that key is not a stream.
         let has_written_key = has_taken && waiter.positions.len() == 1;
 
         for position in waiter.positions {
@@ -210,7 +216,8 @@ impl<B> Waiters<B> {
     /// Gives `hold` to each waiter for the key at `position` that is awake or called. Returns the number of sleeping
     /// waiters that would pop an additional element.
     pub(super) fn hold(&mut self, position: u64, hold: &Hold) -> usize {
-        /// A waiter with this many holds is considered stuck. It gets no more, so later barriers do not wait for it.
+        /// A waiter that has accumulated this many holds is considered stuck. It gets no more, so
+        /// that the creators of later holds do not wait for it.
         const HOLDS_MAX: usize = 64;
 
         let mut sleepers = 0;
@@ -246,8 +253,9 @@ impl<B> Waiters<B> {
         }
     }
 
-    /// Handles a write to the key at `position` when this node cannot count the key's elements. Calls only the first
-    /// waiter, for a probe. If that one pops data, the next is called.
+    /// Handles a write to the key at `position` that this node has learned of from a change feed,
+    /// so that it cannot count the key's elements. Wakes only the first waiter, which checks for
+    /// data with a read. If that waiter pops data, the next one is woken.
     pub(super) fn on_remote_write(&mut self, position: u64, mut ring: impl FnMut(&B)) {
         for line in self.lines.get_mut(&position).into_iter().flatten() {
             line.supply = 0;
@@ -262,8 +270,9 @@ impl<B> Waiters<B> {
 
     /// Calls every waiter for a probe, because the node may have missed writes.
     pub(super) fn call_all(&mut self, mut ring: impl FnMut(&B)) {
-        // Reset the hints. With a stale one, each new waiter for an empty key would start with a needless write instead
-        // of a probe.
+        // Reset each line's remembered element count. If a stale count said that an empty key has
+        // data, each new waiter would start with a needless pop, which is a write, instead of a
+        // read-only probe.
         self.lines.values_mut().flatten().for_each(|line| line.supply = 0);
 
         let mut waiters: Vec<_> = self.by_id.iter_mut().collect();

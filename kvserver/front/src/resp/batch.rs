@@ -1,11 +1,14 @@
 //! Combines the commands of many connections into one request to the store.
 //!
-//! A request costs one log entry, one sync on a majority of disks and one message to each follower, however many
-//! commands it holds. Each event loop has three queues, one for each *kind* of request: reads, writes, and `Repeats`.
-//! The last holds postponed commands, and also first attempts that would hold up others: those above 16 MiB, and those
-//! for a group without a leader. A command is *postponed* if it has come back unexecuted and must be sent again, for
-//! example because it needs the slow-command slot or was late. Within a queue, each destination has a *lane*, whose
-//! commands may share a request. A destination is the only group, one of several groups, or "several groups".
+//! A request costs one log entry, one sync on a majority of disks and one message to each follower,
+//! however many commands it holds. Each event loop has three queues, one for each *kind* of
+//! request: reads, writes, and `Repeats`. The `Repeats` queue holds *postponed* commands: those
+//! that have come back unexecuted and must be sent again. That happens, for example, if a command
+//! is too slow to run without the slow-command slot (the permission to run a long command), or if
+//! it was delayed for too long. `Repeats` also holds first attempts that would hold up other
+//! commands: those above 16 MiB, and those for a group without a leader.  Within a queue, each
+//! destination has a *lane*, and only commands in the same lane may share a request. There is a
+//! lane for each Raft group, and one more for pipelines that need several groups.
 //!
 //! # Waits
 //!
@@ -16,19 +19,24 @@
 //! | while 256 requests of its kind are in flight | one of them completes; there is no time limit |
 //! | while the results of the requests in flight could [fill their memory budget](result_budget) | one of them completes. If it has timed out, the commands of its lane that waited behind it get `TRYAGAIN` |
 //!
-//! In the lane for several groups, the threshold of the second row is 1,024 commands instead of 512.
+//! In the lane for pipelines that need several groups, the threshold in the table's second row is
+//! 1,024 commands instead of 512.
 //!
-//! The first two waits make requests larger, and a single client has neither. With several groups, the other groups'
-//! requests already keep the nodes busy, so a small second request would add cost without adding throughput.
+//! The first two waits in the table serve to make requests larger. Neither applies if there is only
+//! one client. With several groups, the other groups' requests already keep the nodes busy, so a
+//! small second request would add cost without adding throughput.
 //!
-//! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command stays in its batch if
-//! its client disconnects. The time here counts towards the lateness threshold (2 s), after which the sender returns a
-//! write for a check of its connection. It does not count towards the sender's request deadline.
+//! While more than 64 MiB are queued, a new command gets `TRYAGAIN` instead of waiting. A command
+//! stays in its batch if its client disconnects. The time in the queue counts towards the 2 s after
+//! which a write is *late*: the store's sender then returns the write unsent, so that the front end
+//! can check that its client is still connected. The time in the queue does not count towards the
+//! request's deadline.
 //!
 //! # Failures
 //!
-//! An operation that fails does so alone, and a group that fails does so only for its own clients. But pipelines that
-//! need several groups share their requests, so each also waits for the slowest group of the other clients' pipelines.
+//! A failed operation does not affect the other operations of its request, and a failed group
+//! affects only the clients that use that group. But pipelines that need several groups share their
+//! requests, so each also waits for the slowest group of the other clients' pipelines.
 
 pub(super) mod closed_loop;
 pub(super) mod result_budget;
@@ -65,10 +73,12 @@ const GATHER_MAX: Duration = Duration::from_millis(1);
 const ENOUGH_CLIENTS: usize = 32;
 const ENOUGH_COMMANDS: usize = 512;
 
-/// A new request reserves memory for at most this many commands: not all waiting commands may fit.
+/// The vectors of a new request are preallocated for at most this many waiting entries, because not
+/// all waiting commands may fit into the request.
 const RESERVED_COMMANDS_MAX: usize = 64;
 
-/// The operations that the store adds to a request: the batch, the callers, and the leader's stamp.
+/// The number of metadata operations that the store may add to a request: the batch layout, the
+/// callers' identities, and the leader's timestamp.
 const NOTES_MAX: usize = 3;
 
 /// With this many requests of one kind in flight, no more are sent, however long commands wait.
@@ -77,7 +87,8 @@ const IN_FLIGHT_MAX: usize = 256;
 /// While the waiting commands of one kind exceed this size, further commands are rejected.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// One client's commands count at most this much, so that they alone get no other client's rejected.
+/// One client's commands count at most this much towards `WAITING_BYTES_MAX`. So a single client
+/// with a huge command cannot cause other clients' commands to be rejected.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 /// The commands that one event loop's connections have for the store.
@@ -103,8 +114,9 @@ impl Batches {
         now: Instant,
     ) -> Result<(), ExecuteError> {
         let is_read = request.ops.iter().all(Op::is_read);
-        // A very large request uses up its queue's memory budget. Among the ordinary writes, it would delay short ones
-        // that are urgent, such as an application's renewal of a lock.
+        // Slow requests go to the `Repeats` queue. A very large request uses up the memory budget
+        // of its queue. In the `Writes` queue, it would delay short writes that are urgent, such as
+        // an application's renewal of a lock.
         let is_slow = request.bytes > COUNTED_BYTES_MAX || self.store.must_wait(&request.ops);
         let kind = match (is_slow, is_read) {
             (true, _) => RequestKind::Repeats,
@@ -122,8 +134,9 @@ impl Batches {
         forecast: Forecast,
         now: Instant,
     ) -> Result<(), ExecuteError> {
-        // The leader limits how long a request waits for the slow-command slot. Waiting in `Repeats` first would add a
-        // delay that it cannot see, so the request is queued like a new one.
+        // A request that needs the slow-command slot (the permission to run a long command) waits
+        // for it at the leader, which limits that wait. Time spent in the `Repeats` queue would not
+        // count towards the leader's limit, so such a request is queued like a new one.
         if request.sharing == Sharing::Turn {
             return self.push(token, request, forecast, now);
         }
@@ -145,7 +158,8 @@ impl Batches {
 
         queue.bytes += request.bytes.min(COUNTED_BYTES_MAX);
         let group = match self.store.destination_of(&request.ops) {
-            // The wait for a turn must not hold up the group's other commands.
+            // A request that waits for the slow-command slot uses another lane, so that it does not
+            // hold up the group's other commands.
             Destination::Group(_) if request.sharing == Sharing::Turn => Destination::SeveralGroups,
             group => group,
         };
@@ -275,11 +289,14 @@ struct DueRequest {
     /// When the oldest of them was queued.
     since: Instant,
     ops: Vec<Op>,
-    /// Which operations belong together: once for the store, and once for the event loop.
+    /// Which operations belong to which client. `batch` tells that to the store, and `parts` lets
+    /// the event loop hand each client its results.
     batch: Batch,
     parts: Vec<BatchPart>,
     callers: Callers,
-    /// The memory that is reserved for it. `None` if it has waited for the result budget without success, and fails.
+    /// The memory that is reserved for the request's results. `None` if the result budget stayed
+    /// full until an earlier request timed out, in which case this request fails without being
+    /// sent.
     charge: Option<Charge>,
 }
 
@@ -301,7 +318,8 @@ impl CommandQueue {
     }
 
     fn deadline_of(&self, group: Destination, lane: &Lane) -> Option<Instant> {
-        // The other groups keep the nodes busy, so a group's second request must be a full one.
+        // In a sharded cluster, the other groups' requests keep the nodes busy. So a second request
+        // is sent to the same group only if enough commands are waiting to fill it.
         let in_flight_target = if matches!(group, Destination::Group(_)) && !lane.has_enough() {
             1
         } else {
@@ -311,7 +329,8 @@ impl CommandQueue {
         if self.in_flight >= IN_FLIGHT_MAX {
             None
         } else if self.budget.is_full() {
-            // The commands that have waited behind a request share its time-out.
+            // The result budget is full. If a request of this lane has timed out, the commands that
+            // were already waiting behind it are due now, so that they fail too.
             lane.timed_out_at.filter(|at| oldest <= *at)
         } else if lane.in_flight >= in_flight_target {
             Some(oldest + HOLD_MAX)

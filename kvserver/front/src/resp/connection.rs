@@ -42,7 +42,8 @@ use super::server_state::subscriptions::BACKLOG_BYTES_MAX;
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 
-/// A client that reads no replies restarts its write time-out each time it sends this many bytes.
+/// The write timeout restarts each time the client has sent this many bytes, even if it reads no
+/// replies. Such a client may still be sending a long pipeline.
 const PROGRESS_BYTES: usize = 16 << 10;
 
 /// While a client waits for the store, reading pauses at about this many unparsed bytes.
@@ -54,12 +55,14 @@ const CLOSING_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// TCP keep-alive probes begin after this idle time, so that the node notices a vanished client.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
 
-/// A lingering connection is closed once the client has been silent for this long. The time allows
-/// for lost packets on a slow network.
+/// After its last reply, a closing connection *lingers*: it reads and discards further input. It is
+/// closed once the client has been silent for this long. The time allows for lost packets on a slow
+/// network.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The parts of one pipeline arrive less than this apart. A sender may hold back the second part
-/// until the first is acknowledged (Nagle's algorithm), and a delayed acknowledgement takes 40 ms.
+/// The longest pause that is expected between two TCP segments of one pipeline. A sender may hold
+/// back a segment until the previous one is acknowledged (Nagle's algorithm), and a delayed
+/// acknowledgement takes 40 ms.
 const PIPELINE_GAP: Duration = Duration::from_millis(50);
 
 /// The phases of a connection, in their order.
@@ -122,8 +125,9 @@ pub(super) struct Arrival {
     pub(super) login_deadline: Option<Instant>,
 }
 
-/// The steps of client eviction, which applies to the client that holds the most memory. Each step
-/// is taken only if the previous one has not freed enough.
+/// The steps of *client eviction*, which frees memory when all clients together exceed their limit.
+/// It applies to the client that holds the most memory. Each step is taken only if the previous one
+/// has not freed enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EvictionStep {
     /// The commands that have not been executed get an error.
@@ -145,7 +149,8 @@ pub(super) struct ClientSocket {
     /// The client's address. It is stored because it cannot be queried from a broken socket.
     pub(super) addr: String,
     pub(super) registered: Registration,
-    /// When the protocol detection or the lingering ends, or an evicted client has its next time slice.
+    /// The connection's general timer. Depending on the phase, it ends protocol detection, ends the
+    /// lingering before a close, or lets an evicted client continue.
     pub(super) deadline: Option<Instant>,
     /// When the write time-out ends.
     pub(super) write_deadline: Option<Instant>,
@@ -288,7 +293,8 @@ impl ClientSocket {
             return true;
         }
         let command_bytes = processor.parser.parsed_bytes() - self.input.unanswered_from;
-        // A part of the backlog counts too, so that one long reply does not stop a bulk load.
+        // A quarter of the input that is still waiting to be parsed counts too, so that one long
+        // reply does not stop a bulk load.
         let credit = command_bytes + self.input.backlog.len() as u64 / 4;
         2 * self.out.appended_bytes() as u64 <= credit
             && self.out.kept_bytes() < front.memory.bytes_max() / 2
@@ -321,9 +327,10 @@ impl ClientSocket {
             self.unconfirmed.locate(self.written_bytes, self.wire_bytes);
         }
 
-        // After an error that clients retry, the rest of the pipeline is rejected too. If the
-        // client has been silent for a while, its pipeline is complete, and its next command is a
-        // reaction to the error. Otherwise more of the pipeline may be about to arrive.
+        // After an error that makes clients retry, the rest of the pipeline is rejected too, so we
+        // must estimate where the pipeline ends. If the client has been silent for `PIPELINE_GAP`,
+        // its pipeline is complete, and its next command is a reaction to the error. Otherwise more
+        // of the pipeline may be about to arrive.
         if result.is_err_and(is_retried_by_clients) {
             let unread = unread_bytes(&self.stream);
             let was_reading = unread == 0 && self.registered.interest.read;
@@ -336,7 +343,8 @@ impl ClientSocket {
         retry
     }
 
-    /// Extends a rejected pipeline over the backlog, and over the `unread` bytes in the socket.
+    /// If the current pipeline is being rejected, includes in the rejection all input that has
+    /// arrived but is not parsed yet: the buffered backlog, and the `unread` bytes in the socket.
     fn extend_rejection(&mut self, mut unread: u64, last_arrival: Instant, now: Instant) {
         let Phase::Active(processor) = &mut self.phase else { return };
         if let Some(tls) = &mut self.tls {
@@ -508,8 +516,9 @@ impl ClientSocket {
             _ if self.is_evicted() => self.input.backlog.is_empty(),
             _ if self.lateness.is_draining() => true,
             Phase::Active(processor) if write || processor.is_in_flight() || is_sleeping => {
-                // Only the client can end this wait, and it might not read until it has sent its
-                // whole pipeline. So reading must continue, or both sides would wait forever.
+                // If replies are unsent, the connection is waiting for the client to read them. But
+                // the client might not read until it has sent its whole pipeline. So we must keep
+                // reading, or both sides would wait forever.
                 let waits_for_client = self.has_replies() && !self.is_waiting_for_store();
                 (waits_for_client && processor.state.is_authenticated())
                     || self.unparsed_bytes() < READ_AHEAD_BYTES

@@ -25,8 +25,9 @@ use super::serving::deliveries::Deliveries;
 use super::serving::fan_out::{FanOut, Step};
 use super::serving::{Disposition, Driver, PortState};
 
-/// This many connections beyond the limit on clients are kept until their first byte arrives. They
-/// may belong to the other protocol, for which that limit does not apply.
+/// How many connections beyond the client limit are kept open until their first byte arrives. That
+/// byte may show that a connection uses the port's other, non-Redis protocol, to which the limit
+/// does not apply.
 pub(super) const DETECTING_MAX: usize = 64;
 
 /// In one round, messages are passed on for about this long.
@@ -185,7 +186,8 @@ impl EventLoop {
         for token in events.to_disconnect {
             self.drive(token, |driver, socket| driver.on_disconnect(token, socket));
         }
-        // A node that has lost a thread closes its port before `shutdown` is called.
+        // The shutdown can be requested twice, and only the first request counts: if one of the
+        // node's threads has failed, the port starts closing before `shutdown` is called.
         if let Some(deadline) = events.shutdown_deadline
             && self.shutdown_deadline.is_none()
         {
@@ -193,8 +195,10 @@ impl EventLoop {
         }
     }
 
-    /// Disconnects queue workers and blocked clients. Other clients are disconnected in the same
-    /// round, or after a delay if the port has ever served workers.
+    /// Starts the shutdown by disconnecting queue workers and blocked clients. The other clients
+    /// are disconnected in the same round, unless the port has ever served queue workers. In that
+    /// case they get a short delay, because a worker may need a second connection to record its
+    /// last job.
     fn begin_shutdown(&mut self, deadline: Instant) {
         let now = self.driver.now;
         let has_workers = self.driver.port.has_workers.load(Ordering::Relaxed);
@@ -415,7 +419,8 @@ impl EventLoop {
         }
         self.uncount_connections(1);
 
-        // Closing the socket would remove it from the poller, but the other protocol keeps it open.
+        // Remove the socket from the poller explicitly. Closing it would do that too, but a socket
+        // that is handed to the port's other protocol stays open.
         if let Err(error) = self.events.poller.remove(&socket.stream) {
             log::error!(target: "CLNT", "a connection cannot be removed from the poller: {error}");
         }

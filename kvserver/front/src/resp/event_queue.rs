@@ -36,7 +36,8 @@ pub(super) struct Events {
     pub(super) woken: Vec<u64>,
     /// The tokens of connections to close, once the commands received by now are answered.
     pub(super) to_disconnect: Vec<u64>,
-    /// The tokens of connections that `CLIENT KILL` has named, each with the hold of its kill.
+    /// The tokens of the connections that `CLIENT KILL` has matched. Each comes with a guard, which
+    /// delays the reply to `CLIENT KILL` until it is dropped.
     pub(super) to_kill: Vec<(u64, Hold)>,
     /// The tokens of subscribers, each with an event that it may want to hear of.
     pub(super) announced: Vec<(u64, SentinelEvent)>,
@@ -72,7 +73,8 @@ impl AddressKind {
 pub(super) enum SentinelEvent {
     /// Another master is named.
     Switch { from: PeerId, to: PeerId },
-    /// This node has become fit. Lettuce then subscribes there, and asks for the master again.
+    /// This node is able to serve clients again. On this event, the Lettuce client subscribes at
+    /// the node, and asks for the master again.
     Up(PeerId),
 }
 
@@ -87,7 +89,9 @@ pub(super) struct Published {
     pub(super) exempt_bytes: usize,
     /// Why messages are missing after these, if they are.
     pub(super) gap: Option<&'static str>,
-    /// The completed catch-ups. They are handled after `entries`, the messages that the node had to catch up with.
+    /// The results of `Store::catch_up` calls that have completed. They are handled after
+    /// `entries`, so that a new subscriber does not get the messages that were published before it
+    /// subscribed.
     pub(super) caught_up: Vec<CatchUpResult>,
 }
 
@@ -173,7 +177,8 @@ pub(super) enum RequestKind {
     /// Commands that did not fit in an earlier request, and commands that must wait for their group
     /// to have a leader.
     ///
-    /// The former have large results, so other commands must not queue behind them.
+    /// They have their own queue so that other commands do not wait behind them. Commands that did
+    /// not fit have large results.
     Repeats,
 }
 

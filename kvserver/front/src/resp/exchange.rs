@@ -137,7 +137,9 @@ impl Exchange {
         }
     }
 
-    /// The widest `Counting` whose queries reach only one node in the current cluster
+    /// Decides which subscribers are announced to the other nodes. Some cluster clients add up the
+    /// subscriber counts of several nodes, and would count an announced subscriber twice. This
+    /// returns the widest `Counting` that still reaches only one node in the current cluster
     /// configuration.
     fn widest_counting(&self) -> Counting {
         match (self.front.store.settings().is_cluster_enabled(), self.front.slot_masters()) {
@@ -166,8 +168,8 @@ impl Exchange {
                     warn_of_omission();
                 }
             });
-            // An inquiry may be delivered twice, so it is used only for questions without side
-            // effects.
+            // The transport may deliver an inquiry (a call that waits for a reconnection) twice. So
+            // only queries without side effects are sent as inquiries.
             if query.questions.iter().any(Question::has_effect) {
                 end.start(CLUSTER_QUERY, args.clone(), done);
             } else {
@@ -176,8 +178,9 @@ impl Exchange {
         }
     }
 
-    /// Answers the queued cluster queries whose deadlines have not passed. Workers that start together send
-    /// identical cluster queries, which share one result unless they have side effects.
+    /// Answers the queued cluster queries whose deadlines have not passed. Identical queries share
+    /// one result, unless they have side effects. That saves work when many queue workers start
+    /// together and all send the same query.
     fn answer(&self, first: Asked) {
         let later = self.unanswered.try_iter().take(self.unanswered.len());
         let mut waiting: BTreeMap<Vec<Question>, Vec<_>> = BTreeMap::new();

@@ -10,11 +10,11 @@ use super::commands::acl::setuser::{check_names, is_password};
 use super::commands::table::COMMANDS;
 use super::server_state::FrontEnd;
 
-/// A hash that matches no known password. The default user has it while the users are created one
-/// at a time.
+/// A placeholder password hash that matches no known password. The default user has it while the
+/// initial users are being created one at a time.
 ///
-/// So the cluster requires a password from the first step on, and after a crash any node can tell
-/// that steps are missing.
+/// This has two effects. The cluster requires a password from the first step on. And after a crash,
+/// any node can tell from the hash that the creation is unfinished.
 const UNFINISHED: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// The prefix of the error for a change that the first group has applied, and that another group
@@ -42,7 +42,8 @@ impl FirstUsers {
         let own_password = own_password.as_deref();
         let mut users: Vec<(String, &str, Vec<&str>)> = Vec::new();
         for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
-            // Only a lone `#` begins a comment after a rule. Another word may be a hash that was cut short.
+            // After a rule, only a lone `#` begins a comment. A longer word that starts with `#`
+            // may be a truncated password hash, which must not be ignored silently.
             let words: Vec<_> = line.split_whitespace().take_while(|word| *word != "#").collect();
             match words[..] {
                 [] => {}
@@ -131,8 +132,8 @@ impl FirstUsers {
 
     /// Creates the users, and returns whether that succeeded. It is safe to repeat.
     ///
-    /// All users are created in one step, unless the store `has_groups`, in which case it is not
-    /// new.
+    /// A new store gets all users in one atomic request. If the store already has several Raft
+    /// groups (`has_groups`), the users are created one at a time.
     pub fn make(&self, front: &FrontEnd, has_groups: bool) -> bool {
         if front.store.check_level(Level::TWO).is_err() {
             return false;

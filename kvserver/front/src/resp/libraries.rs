@@ -1,11 +1,13 @@
 //! The front end's special cases for particular client libraries.
 //!
-//! The rules in other modules are correct for an unknown client. Each row here preserves a behaviour that the users of
-//! one library rely on, and says why that library needs it. Other modules of the front end apply these rows without
-//! naming a library in their code; `processor::failover` is one of them.
+//! The behaviour in other modules is correct for an unknown client. Each entry of the tables here
+//! preserves a behaviour that the users of one library rely on, and says why that library needs it.
+//! Other modules of the front end, such as `processor::failover`, consult these tables, and do not
+//! name a library in their own code.
 //!
-//! The state machine also has knowledge of libraries, which is part of a feature level: the keys that job queue workers
-//! may write in a full store. See `keyspace/src/reserve_keys.rs` and `keyspace/src/level/three/bookkeeping.rs`.
+//! The state machine knows about libraries too: it has a list of the keys that job queue workers
+//! may still write when the store is full. That list is part of a feature level. See
+//! `keyspace/src/reserve_keys.rs` and `keyspace/src/level/three/bookkeeping.rs`.
 
 use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{Group, Spec};
@@ -18,7 +20,7 @@ pub(super) enum Need {
     /// The client is disconnected instead of getting `CLUSTERDOWN`, if a Sentinel may have sent it
     /// here.
     HangUpInPlaceOfError,
-    /// No write begins just before another master is named.
+    /// The client's writes are delayed just before the Sentinels switch to another master.
     WritesWithheldAtSwitch,
     /// A master that is shutting down keeps serving for five more seconds.
     LongDeparture,
@@ -28,9 +30,10 @@ pub(super) enum Need {
     NoClusterNodes,
     /// `PUBSUB` counts the subscribers of one node.
     CountsOfOneNode,
-    /// Its subscribers count only at their own node, if there are several masters.
+    /// The client's subscriptions are counted only at its own node, if the cluster shows several
+    /// masters.
     NotAnnouncedToMasters,
-    /// Its subscribers count only at their own node.
+    /// The client's subscriptions are always counted only at its own node.
     NotAnnounced,
 }
 
@@ -62,14 +65,15 @@ const NEEDS: &[(Need, &[NamePrefix])] = &[
     // go-redis closes its connections when a switch is announced, and resends the commands that had
     // no reply.
     (Need::WritesWithheldAtSwitch, &[Library("go-redis")]),
-    // It follows an announcement only after five seconds.
+    // Lettuce follows the announcement of a new master only after five seconds.
     (Need::LongDeparture, &[Library("Lettuce")]),
-    // It remembers a node's role for a minute, unless its connection closes.
+    // StackExchange.Redis remembers a node's role for a minute, unless its connection closes.
     (Need::HangUpAtPromotion, &[Library("SE.Redis")]),
-    // If that command succeeds, it switches to its cluster mode, and refuses commands on keys of several slots.
+    // If `CLUSTER NODES` succeeds, StackExchange.Redis switches to its cluster mode, and then
+    // refuses commands whose keys are in several slots.
     (Need::NoClusterNodes, &[Library("SE.Redis")]),
-    // Their cluster clients query every node and add up the replies, and cannot be distinguished
-    // from their standalone clients.
+    // The cluster clients of these libraries query every node and add up the replies. Their
+    // standalone clients report the same library name, so both kinds get the counts of one node.
     (Need::CountsOfOneNode, &[Library("Glide"), Library("redis-rs")]),
     // Socket.IO adds up the counts of all masters when it uses node-redis, and of all nodes when it
     // uses ioredis.
@@ -83,11 +87,12 @@ pub(super) const ROLE_CHANGE_CHANNEL: &[u8] = b"__Booksleeve_MasterChanged";
 /// Tests whether a row applies to a key or channel name.
 type KeyTest = fn(&[u8]) -> bool;
 
-/// The writes of RQ and Celery workers. These workers exit on an error, so they are disconnected
-/// instead.
+/// The write commands by which RQ and Celery workers are recognised. These workers exit when they
+/// get an error reply, so the node disconnects them instead.
 ///
-/// They then repeat these commands. That enqueues no job twice, and a worker that got an error
-/// would also fetch the next job.
+/// After reconnecting, a worker repeats the command. That is acceptable for the commands listed
+/// here: none of them enqueues a job twice, and a worker that got an error instead would go on to
+/// fetch the next job too.
 const WRITES_OF_WORKERS: &[(&[&str], KeyTest)] = &[
     // RQ fetches a job.
     (&["blmove", "lmove", "lpop"], |key| key.starts_with(b"rq:queue:")),

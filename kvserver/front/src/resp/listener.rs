@@ -53,8 +53,9 @@ impl RespTls {
 
 /// A port that Redis clients connect to. Dropping it calls [`RespListener::shutdown`].
 ///
-/// If a thread of the port fails, the port closes. A store of this crate or of `oarlock-shards` then
-/// stops too, with a reason that names the thread. The port also closes if such a store loses a thread.
+/// If one of the port's threads fails, the port closes. A store of this crate or of
+/// `oarlock-shards` then stops too, with a reason that names the thread. Conversely, the port
+/// closes if a thread of such a store fails.
 pub struct RespListener {
     acceptors: Arc<Acceptors>,
     local_addr: SocketAddr,
@@ -187,7 +188,8 @@ impl RespListener {
     /// Closes the port: stops accepting, answers the commands that have already arrived, closes all
     /// connections, and joins all threads. A second call does nothing.
     ///
-    /// If clients have popped jobs, their connections are closed first, and the others a second later.
+    /// If any clients have popped jobs, their connections are closed first. The other connections
+    /// stay open for one more second, so that a worker can still record its last job.
     ///
     /// Must not be called from one of the port's own threads.
     pub fn shutdown(&self) {

@@ -127,9 +127,10 @@ pub trait Store: Send + Sync + 'static {
     /// front end calls this method, and sends an operation again if its answer says that it
     /// [is postponed](Answer::is_postponed). By default no operation is.
     ///
-    /// Most commands arrive here as [`Op::Command`]. The default turns the commands on strings in
-    /// database 0 into typed operations, so the two methods above see `DEL` as [`Op::Del`] and `INCR` as
-    /// [`Op::IncrBy`]. A store that overrides this method saves that work, and sees the words.
+    /// Most commands arrive here as [`Op::Command`]. The default implementation converts the string
+    /// commands for database 0 into typed operations, so `execute_with` and `execute_batch` see
+    /// `DEL` as [`Op::Del`] and `INCR` as [`Op::IncrBy`]. A store that overrides this method avoids
+    /// the conversion, and sees the commands' original arguments.
     fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
         let forms: Vec<_> = ops.iter_mut().map(make_typed).collect();
         let reply = move |answers: Answers| {
@@ -142,11 +143,12 @@ pub trait Store: Send + Sync + 'static {
         self.execute_batch(ops, batch.transactions().collect(), done);
     }
 
-    /// Like [`execute_shared`](Self::execute_shared), with the users on whose behalf the front end
-    /// has admitted the operations.
+    /// Like [`execute_shared`](Self::execute_shared), but `callers` also names the ACL user of each
+    /// operation. `admitted_at` is when the front end accepted the operations.
     ///
-    /// A store whose nodes [may lag](Self::may_lag) checks their permissions again. It starts no
-    /// write if a [process pause](Self::last_pause_end) has ended after `admitted_at`.
+    /// If the nodes' copies of the ACL [may lag](Self::may_lag), the store checks the users'
+    /// permissions again. The store starts no write if a [process pause](Self::last_pause_end) has
+    /// ended after `admitted_at`, because the client may have given up meanwhile.
     #[doc(hidden)]
     fn execute_for(
         &self,
@@ -167,8 +169,9 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// False while this node knows that the store makes progress without it, for example because
-    /// its disk is full. A replica that merely applies its entries late is still in step.
+    /// Whether this node's replica keeps up with the cluster. It is false while the node knows that
+    /// the store makes progress without it, for example because its disk is full. A replica that
+    /// merely applies its entries late is still in step.
     ///
     /// The front end calls this before each command, so it should take no lock. By default a node
     /// is always in step.
@@ -184,8 +187,9 @@ pub trait Store: Send + Sync + 'static {
         true
     }
 
-    /// When this process last woke from a pause of seconds, if it ever did. The front end asks in each round, so this
-    /// should take no lock. By default no pause is noticed.
+    /// When this process last resumed after being suspended for seconds, for example in a frozen
+    /// virtual machine. The front end calls this in each round of an event loop, so it should take
+    /// no lock. By default no pause is detected.
     #[doc(hidden)]
     fn last_pause_end(&self, _now: Instant) -> Option<Instant> {
         None
@@ -197,9 +201,9 @@ pub trait Store: Send + Sync + 'static {
         self.status().leader.is_some()
     }
 
-    /// Whether `ops` would wait for a part of the store that has no leader, while other parts work. A
-    /// request fails as a whole, so the front end keeps them apart from the operations of other clients.
-    /// Must not block. By default the store has no such parts.
+    /// Whether `ops` need a Raft group that has no leader, while other groups work. A request fails
+    /// as a whole, so the front end does not put such operations in one request with those of other
+    /// clients. Must not block. The default is false.
     fn must_wait(&self, ops: &[Op]) -> bool {
         let _ = ops;
         false
@@ -243,25 +247,28 @@ pub trait Store: Send + Sync + 'static {
         self.settings().slow_log_threshold()
     }
 
-    /// The [changes](Settings::changes) of these settings. The front end asks before each command.
+    /// The version of the settings, which is the number of their [changes](Settings::changes). The
+    /// front end calls this before each command, to find out whether it must read the settings
+    /// again.
     fn settings_changes(&self) -> u64 {
         self.settings().changes()
     }
 
-    /// The limits by which the front end takes commands. It asks again when the settings change.
+    /// The size limits that the front end enforces on commands. It calls this again whenever the
+    /// settings change.
     fn size_limits(&self) -> SizeLimits {
         self.settings().size_limits()
     }
 
-    /// Whether results are delayed because a slow command is running. The front end then lets no
-    /// wait time out. Must not block.
+    /// Whether results are delayed because a slow command is running. While this is true, the front
+    /// end suspends the timeouts of its own waits. Must not block.
     #[doc(hidden)]
     fn is_working_long(&self) -> bool {
         false
     }
 
-    /// The time until which a write that adds data to `slot` must wait for key eviction before it
-    /// checks again.
+    /// Back-pressure for writes that add data to `slot`. If key eviction is not keeping up, returns
+    /// the time at which the write should check again. Returns `None` if it may proceed.
     ///
     /// The `writer`, which is a client's id and waker, may be woken earlier. Must not block.
     #[doc(hidden)]
@@ -293,13 +300,15 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
-    /// A level that all parts of the store are known to have. Must not block. By default the lowest.
+    /// A feature level that all Raft groups of the store are known to have reached. Must not block.
+    /// The default is the lowest level.
     #[doc(hidden)]
     fn known_level(&self) -> Level {
         Level::ONE
     }
 
-    /// Who executes `ops`. The front end makes separate requests for each group. Must not block.
+    /// The Raft group that executes `ops`. The front end makes separate requests for each group.
+    /// Must not block.
     #[doc(hidden)]
     fn destination_of(&self, ops: &[Op]) -> Destination {
         let _ = ops;
@@ -316,8 +325,9 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The listeners of this node's state machines. The front end asks
-    /// once. By default there are none, and the commands that wait or subscribe are refused.
+    /// The registry of blocked clients, subscribers and client-side caches that this node's state
+    /// machines notify. The front end calls this once. By default there is none, and commands that
+    /// block or subscribe are refused.
     fn listeners(&self) -> Option<Arc<Listeners>> {
         None
     }

@@ -1,8 +1,9 @@
 //! The calls with which the nodes agree on the master that they report to Sentinel clients.
 //!
-//! This *named master* need not be a Raft leader. The leader of group 1 chooses it. In each regular heartbeat (a
-//! *round*), that leader sends every node a notice, and each node replies with its candidacy. A new leader keeps the
-//! current master, because every change disturbs clients.
+//! This *named master* need not be a Raft leader. The leader of the first Raft group chooses it. In
+//! each regular heartbeat (a *round*), that leader sends every node a *notice* with its current
+//! choice. Each node replies with its *candidacy*, which says whether the node is able to be the
+//! master. A new leader keeps the current master, because every change disturbs clients.
 
 mod chooser;
 #[cfg(test)]
@@ -31,14 +32,16 @@ const NOTICE: Method = Method::urgent("Master.Bulletin");
 /// service.
 const UNNAMED_ROUNDS_MAX: u32 = 8;
 
-/// How many rounds a node may be cut off before it disconnects its subscribers. A node appears cut
-/// off briefly whenever it learns of a new leader from the other nodes.
+/// How many heartbeat rounds a node may be *cut off* before it disconnects its subscribers. A node
+/// is cut off if it cannot reach a leader that other nodes reach. The delay is needed because a
+/// node appears cut off briefly whenever it first hears of a new leader from the other nodes.
 const CUT_OFF_ROUNDS_MAX: u32 = 20;
 
-/// How long a master that is shutting down waits for a successor, which takes two or three rounds.
+/// How long a Sentinel master that is shutting down waits for a successor to be chosen, which takes
+/// two or three heartbeat rounds.
 ///
-/// The longer timeout applies once clients have asked for the master, since they may depend on the
-/// announcement.
+/// The longer timeout applies once any client has asked for the master, since such a client may
+/// depend on the announcement of the switch.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 const WATCHED_HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -57,8 +60,8 @@ pub struct MasterNaming {
     round_counts: Mutex<RoundCounts>,
 }
 
-/// The number of consecutive rounds without a named master, and of those in which this node was cut
-/// off.
+/// Two counts of consecutive heartbeat rounds: those in which the leader has named no master, and
+/// those in which this node could not reach a leader that other nodes reach.
 #[derive(Default)]
 struct RoundCounts {
     unnamed: u32,
@@ -84,9 +87,12 @@ impl MasterNaming {
         self.front.master.retire(Instant::now());
     }
 
-    /// Like [`withdraw`](Self::withdraw). If this node is the master, waits a moment until another node is.
+    /// Like [`withdraw`](Self::withdraw), but if this node is the Sentinel master, also waits
+    /// briefly until a successor has been chosen.
     ///
-    /// Returns how long Sentinel clients then need to leave this node, if there may be any.
+    /// Returns how long the node should keep serving so that Sentinel clients can switch to the
+    /// successor. Returns `None` if there was no handover, or if no client has asked for the
+    /// master.
     pub fn hand_over(&self) -> Option<Duration> {
         let master = &self.front.master;
         let is_watched = !master.candidacy().names.is_empty();
@@ -137,8 +143,9 @@ impl MasterNaming {
         }
     }
 
-    /// Names this node as the master if the leader names none. Nodes of that leader's release also
-    /// name themselves.
+    /// Makes this node report itself as the master if the leader has chosen none for several
+    /// rounds. Such a leader runs an earlier release, and the nodes of that release also report
+    /// themselves.
     fn name_self_under_silent_leader(&self, status: &NodeStatus, unnamed_rounds: &mut u32) {
         let master = &self.front.master;
         let is_named = master.candidacy().naming.is_some_and(|it| it.term >= status.term);
@@ -209,8 +216,9 @@ impl Section for MasterNaming {
 
         for (&node, end) in &beat.others {
             let Some((term, decision)) = self.due_for(node) else { continue };
-            // An inquiry fails only if the node is down, but it tries to connect to such a node
-            // each time. So it is used only for a node that may be the master.
+            // An inquiry is a call that fails only if the node is down, so it detects a dead master
+            // quickly. But it costs a connection attempt each time that the node is down. So it is
+            // used only for a node that may be the master.
             let may_be_master = decision.naming.is_none_or(|naming| naming.node == node);
             let topic = if may_be_master { Topic::inquiry(NOTICE) } else { Topic::call(NOTICE) };
 

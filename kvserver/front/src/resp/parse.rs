@@ -161,8 +161,9 @@ impl PartialCommand {
         mean_bytes.saturating_mul(self.missing - arriving)
     }
 
-    /// By how much the next argument may exceed the limit. Only the payload of `RESTORE` may, so that
-    /// it can hold the longest value.
+    /// How many bytes the next argument may have beyond the size limit. This is 0 except for the
+    /// payload of `RESTORE`, which must be able to hold the longest value plus the overhead of
+    /// `DUMP`.
     fn extra_bytes_allowed(&self) -> usize {
         match &*self.arguments {
             [name, _key, _time]
@@ -273,8 +274,9 @@ impl Parser {
         Some((self.fed - self.unread_bytes() as u64, len))
     }
 
-    /// From now on keeps no argument, and returns every array as too large. Returns true if a
-    /// command has begun that [`next`](Self::next) will not return.
+    /// Switches to a mode that only finds the ends of commands: no argument is kept, and every RESP
+    /// array is returned as too large. Returns true if a partly parsed command was dropped, which
+    /// [`next`](Self::next) will therefore not return.
     pub(super) fn skip_all(&mut self) -> bool {
         self.limits = ParseLimits { word_bytes_max: 0, command_bytes_max: 0, ..self.limits };
         let Some(partial) = &mut self.partial else { return false };

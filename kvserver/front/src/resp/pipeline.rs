@@ -1,9 +1,10 @@
 //! One client's pipeline: the data commands that arrived together become one request to the store.
 //!
-//! The commands are executed and replied to in order, and each fails independently. The client does
-//! not see the limits of a request, because commands that the store postpones are sent again. Some
-//! of the commands may form transactions. A transaction has one reply, and fails or is postponed as
-//! a whole.
+//! The commands are executed and replied to in order, and each fails independently. If a request
+//! runs out of space or time, the store *postpones* its remaining commands: it returns them
+//! unexecuted. The pipeline sends them again, so the client does not notice those limits. Some of
+//! the commands may form transactions. A transaction has one reply, and fails or is postponed as a
+//! whole.
 //!
 //! At feature level 1, the store postpones nothing. So a request that writes takes only as many
 //! commands as are certain to fit, and a read-only request is sent again from the first result that
@@ -39,7 +40,8 @@ pub(super) const COMMANDS_MAX: usize = 1024;
 /// The most bytes of a request that combines several commands.
 pub(super) const BYTES_MAX: usize = 1 << 20;
 
-/// If this many reads precede a write, they become a request of their own, and so stay out of the log.
+/// If a write follows at least this many reads in a pipeline, the reads are sent as a separate
+/// request. A request without writes is not appended to the log.
 const READS_WORTH_A_REQUEST: usize = 8;
 
 /// The minimum size of a portion in which postponed commands are sent again.
@@ -79,8 +81,8 @@ pub(super) enum Sharing {
     Writes,
     /// With no others.
     None,
-    /// With no others, in a batch that uses the slow-command slot (a *turn*) and so may run for
-    /// long.
+    /// With no others. The request uses the slow-command slot, the leader's permission to run one
+    /// long command at a time. The code calls one use of that slot a *turn*.
     Turn,
 }
 
@@ -133,7 +135,8 @@ impl Pipeline {
         if self.ops.is_empty() {
             return true;
         }
-        // Only a transaction can follow the held reply to a `CLIENT CACHING`.
+        // The pipeline ends with a reply that is being held back, such as that to `CLIENT CACHING`.
+        // Only a transaction can be appended after such a reply.
         if self.transactions.open.count > 0 {
             return false;
         }
@@ -183,8 +186,8 @@ impl Pipeline {
         self.transactions.joined.push(Joined { positions, before });
     }
 
-    /// Records the user for which the first command was admitted. Later commands are checked
-    /// against the same ACL or a newer one.
+    /// Records the ACL user that the request is sent for, as it was when the pipeline's first
+    /// command was checked. Later commands are checked against the same ACL or a newer one.
     pub(super) fn set_caller(&mut self, caller: Option<Caller>) {
         self.caller = caller;
     }
@@ -258,8 +261,10 @@ pub(super) struct SentPipeline {
     /// For each command, the result that it got in an earlier request. Empty if there is no such
     /// result.
     ///
-    /// With several groups, one group may execute a command while another postpones an earlier one.
-    /// A command that waits for a later request keeps its "postponed" result here.
+    /// In a sharded cluster, one group may execute a command while another group postpones an
+    /// earlier one. The later command's result is then kept here until the earlier one has its
+    /// reply. A postponed command that is not part of the request in flight keeps its "postponed"
+    /// result here.
     early: Vec<Option<Answer>>,
     /// The sharing mode of the request in flight.
     sharing: Sharing,
@@ -283,7 +288,8 @@ impl SentPipeline {
         self.again.only_reads()
     }
 
-    /// Whether a write that follows a command in flight has been executed, by another group.
+    /// Whether a later write of this pipeline has already been executed, while an earlier command
+    /// is still in flight. That can happen if the two commands belong to different Raft groups.
     pub(super) fn has_executed_later_write(&self) -> bool {
         let is_executed =
             |early: &Option<Answer>| early.as_ref().is_some_and(|it| !it.is_postponed());
@@ -377,9 +383,11 @@ impl SentPipeline {
 
         // All later reads are sent again, so that none sees an older state than an earlier one.
         let only_reads = self.again.sharing == Sharing::Reads;
-        // Writes are resent in portions. Otherwise the whole remainder would be logged again each
-        // time that a few commands fit. A slow command is sent alone, because the commands of a
-        // request share one timestamp, which would be stale for those after it.
+        // Postponed writes are resent a limited number at a time. Otherwise all remaining writes
+        // would be appended to the log again each time, although only a few of them fit.
+        //
+        // A slow command is sent alone, because all commands of a request share one timestamp,
+        // which would be stale for those after the slow one.
         let is_long = sharing == Sharing::Turn && !NodeMistake::SharesTurnWithPipeline.is_made();
         let portion_len = if is_long { 1 } else { REPEATED_MIN.max(2 * finals.len()) };
         let portion_end = self.transactions.end_at_or_after(portion_len);
@@ -393,10 +401,12 @@ impl SentPipeline {
         Some((StoreRequest { sharing, ..self.request_for(ops) }, self))
     }
 
-    /// The number of leading results that are final.
+    /// The number of results at the start of `answers` that are final, so that their commands need
+    /// not be sent again.
     ///
-    /// A read whose result did not fit may fit in a request with fewer operations before it. So
-    /// that error is final only for the first read of an unshared request, which had all the space.
+    /// A read that failed with `AnswerTooLarge` may succeed in a request with fewer operations
+    /// before it. So that error is final only for the first read of a request that no other client
+    /// shares, because that read had all the space.
     fn count_final(&self, answers: &[Answer]) -> usize {
         let may_fit_later = |nth: usize, answer: &Answer| {
             let had_all_room = matches!(self.sharing, Sharing::None | Sharing::Turn) && nth == 0;
@@ -442,8 +452,10 @@ impl Replier<'_> {
         }
     }
 
-    /// Writes what precedes the answers of a transaction, of which the first command has this `result`.
-    /// Returns false if its `EXEC` has got an error instead.
+    /// Writes the start of a transaction's replies: those to `MULTI` and the queued commands, and
+    /// then the array header of the `EXEC` reply. `result` is the result of the first command. If
+    /// it shows that the whole transaction has failed, writes an error instead of the header, and
+    /// returns false.
     fn begin_transaction(
         &mut self,
         transaction: &Joined,

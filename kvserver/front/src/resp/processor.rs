@@ -12,8 +12,9 @@
 //!    through the whole list again.
 //! 3. It is executed: it joins the [pipeline](pipelining), [blocks](blocked), or is handled by the front end itself.
 //!
-//! This file has that path. [`suspension`] has what interrupts it: a wait, or a request to the store. Each other module
-//! has one feature, with its own state.
+//! This file implements those three steps. [`suspension`] implements the two things that interrupt
+//! them: a wait, and a request to the store. Each other submodule implements one feature, and has
+//! its own state.
 
 mod admission;
 mod back_pressure;
@@ -227,7 +228,8 @@ impl CommandProcessor {
         mut command: ParsedCommand,
         slice: &mut TimeSlice<'_>,
     ) -> Option<StoreRequest> {
-        // This is read first, so that the login is at least as recent as the users that it calls current.
+        // Read this flag before reviewing the login. If the flag says that the ACL is current, the
+        // login is then checked against that ACL or a newer one.
         let are_users_current = self.front.users.are_current();
         self.review_login();
         if self.state.is_closing {
@@ -311,7 +313,9 @@ impl CommandProcessor {
         request
     }
 
-    /// Adds `EXEC` to the pipeline with its queued commands. An earlier step of the transaction adds only its reply.
+    /// Handles one command of a transaction that joins the pipeline. For `EXEC`, adds all queued
+    /// commands to the pipeline. For `MULTI` or a queued command, adds only its reply (`OK` or
+    /// `QUEUED`).
     fn add_transaction_step(
         &mut self,
         row: &'static Command,
@@ -417,8 +421,9 @@ impl CommandProcessor {
         took
     }
 
-    /// Returns the request for `WATCH`, `EXEC` or `CONFIG GET`. If the step needs no request, or belongs to a rejected
-    /// pipeline, it is answered at once instead.
+    /// Returns the store request for `WATCH`, `EXEC` or `CONFIG GET`. Instead replies at once and
+    /// returns `None` if the command needs no request, or if it is part of a pipeline that is being
+    /// rejected after an earlier error.
     fn send_transaction(
         &mut self,
         step: TransactionStep,
@@ -456,7 +461,8 @@ impl CommandProcessor {
     fn step_blocked(&mut self, slice: &mut TimeSlice<'_>) -> Option<Next> {
         let Self { front, state, failover, pending, .. } = self;
         let blocked = pending.as_mut()?.as_blocked_mut()?;
-        // A client that was told to leave during an attempt may have lost the permission for the next one.
+        // The connection may have been marked for closing during the last attempt, because its user
+        // lost a permission. It must not make another attempt then.
         let step = if state.is_closing || failover.must_block_elsewhere(front, &state.client) {
             Step::Closes
         } else {
@@ -481,7 +487,9 @@ impl CommandProcessor {
                 let id = self.unblock()?;
                 replies::write_for_call(&self.front, &mut self.state, id, result, slice.out);
             }
-            // Many workers exit at an error. Those that use Sentinels reconnect after a disconnection.
+            // Reply with the error, unless a disconnection is better for this client. Many queue
+            // workers exit on an error, whereas those that use Sentinels reconnect after a
+            // disconnection.
             Step::IsRefused(error) if !failover.prefers_disconnection(front, &state.client) => {
                 let id = self.unblock()?;
                 replies::write_for_call(
@@ -539,9 +547,12 @@ impl CommandProcessor {
         if !invalidations::may_be_due(&self.state) || self.holds_pushes() {
             return;
         }
-        // A sleeping processor advances even if its client does not read. The queues are bounded, but `out` is not.
+        // A processor whose command is waiting still advances, even if its client does not read. So
+        // leave the invalidations in their queues while the output is backlogged: those queues are
+        // bounded, but `out` is not.
         let has_room = !self.state.socket.is_backlogged || !self.is_sleeping();
-        // On another connection, an invalidation would overtake the replies that are withheld.
+        // Pass nothing on while this client's replies are withheld. An invalidation that is
+        // redirected to another connection would overtake those replies.
         if (has_room || invalidations::are_redirected(&self.state)) && !self.withholds_output() {
             invalidations::pass_on_own(&self.front, &mut self.state, out);
         }
@@ -592,8 +603,10 @@ impl CommandProcessor {
 impl CommandProcessor {
     /// Applies the changes of the client's user, which may close the connection.
     pub(super) fn review_login(&mut self) {
-        // The request in flight confirms a new login, and may itself be the change that would end it. But no request
-        // checks a subscriber's messages.
+        // Do not review an unconfirmed login while its request is in flight. The store's result
+        // will confirm the login, and the request may itself be the ACL change that would
+        // invalidate it. A subscriber is reviewed anyway, because the store does not check its
+        // messages.
         let is_new = self.state.login.as_ref().is_some_and(|it| !it.is_confirmed());
         if is_new && self.is_in_flight() && self.state.subscriber.is_none() {
             return;
@@ -609,7 +622,8 @@ impl CommandProcessor {
         }
     }
 
-    /// Confirms a new login by users that this node has learned after it.
+    /// Reviews a new login and marks it as confirmed. Call this once the node has received an ACL
+    /// that is more recent than the login.
     fn confirm_login(&mut self) {
         self.review_login();
         login::confirm(&mut self.state);
@@ -638,7 +652,9 @@ impl CommandProcessor {
         self.pipeline.is_rejecting(self.parser.next_begins(), now)
     }
 
-    /// If a pipeline is rejected, extends it over all bytes fed so far and over `in_socket` more.
+    /// If the current pipeline is being rejected after an error, extends the rejection to all input
+    /// that has been fed so far, and to the `in_socket` bytes that have arrived but have not been
+    /// fed.
     pub(super) fn extend_rejection(&mut self, in_socket: u64, last_arrival: Instant, now: Instant) {
         self.pipeline.extend_rejection(self.parser.fed() + in_socket, last_arrival, now);
     }

@@ -5,15 +5,18 @@
 
 use std::time::{Duration, Instant};
 
-/// A command is *prompt* if it follows the previous reply within this time, or within the time that
-/// the previous command took, whichever is longer.
+/// A command is *prompt* if the client sends it soon after the reply to its previous command. The
+/// limit is this duration, or the latency of the previous command if that is longer.
 pub(super) const PROMPT: Duration = Duration::from_millis(1);
 
-/// The next command of a client with at least this score is expected to be prompt.
+/// The score from which a client is predicted to send its next command right after its reply.
+///
+/// Each client has a score. It goes up by one for each command that the client sends promptly (see
+/// `PROMPT`), and down by one for each other command.
 const SCORE_EXPECTED: u8 = 2;
 
-/// With this maximum, the client stops being expected after two late commands in a row, but not
-/// after one.
+/// The upper limit of a client's score. It is one above `SCORE_EXPECTED`, so a client at the limit
+/// is still predicted to be prompt after one late command, but not after two in a row.
 const SCORE_MAX: u8 = 3;
 
 /// The recent timing of one client.

@@ -5,20 +5,22 @@
 //! commands wait while the charges exceed the budget.
 //!
 //! The reply of a script or of a command on a collection is bounded only by the limit for a whole
-//! request, but is nearly always short. So a few such requests are *trusted*: instead of the worst
-//! case, they are charged their usual size or the size of recent results, whichever is larger.
+//! request, but is nearly always short. So a few such requests at a time are *trusted*: they do not
+//! reserve the worst case, but only their usual size or the size of recent results, whichever is
+//! larger.
 
-/// A store ends a batch after 8 MiB of results, and the last command may add one more value.
+/// The initial and smallest estimate of the worst-case size of a request's results. The store ends
+/// a batch after 8 MiB of results, and the last command may add one more value.
 ///
-/// If a request returns more, as it can at feature level 1, that size is expected instead.
+/// If a request returns more, as it can at feature level 1, its size becomes the estimate.
 const EXPECTED_BYTES_MIN: usize = 12 << 20;
 
-/// The maximum number of requests with unbounded results that may be in flight without the full
-/// charge.
+/// The maximum number of *trusted* requests in flight. Their results have no size bound, but they
+/// reserve only their usual size instead of the worst case.
 const TRUSTED_MAX: usize = 4;
 
-/// A request's commands are also charged, multiplied by this factor, because the log and the
-/// messages copy them.
+/// A request also reserves the size of its commands, multiplied by this factor, because the log and
+/// the messages between nodes hold copies of them.
 const COMMAND_COPIES: usize = 4;
 
 /// What is known of the size of a request's answers.
@@ -27,8 +29,9 @@ pub(super) enum AnswerSize {
     AtMost(usize),
     /// Unbounded, but usually at most this many bytes.
     OpenEnded(usize),
-    /// A slow command. The leader executes only one at a time, and those that wait for the
-    /// slow-command slot must not block short commands.
+    /// A slow command. It reserves only the size of recent results, because the leader executes one
+    /// slow command at a time, and those that are waiting must not use up the budget of short
+    /// commands.
     SlowCommand,
 }
 

@@ -399,7 +399,8 @@ fn await_kills(Context { front, state, .. }: &mut Context<'_>) {
     front.kills.await_all(hold);
 }
 
-/// The question excludes the caller, whose connection is closed separately.
+/// Builds the query that makes each node disconnect the matching clients. The query excludes the
+/// caller, whose connection is closed separately.
 fn kill_question(front: &FrontEnd, caller: &Client, args: Args<'_>) -> CommandResult<Question> {
     let mut conditions = KillFilter::parse(front, args)?.conditions;
     conditions.push(Condition::IdIsNot(caller.id));

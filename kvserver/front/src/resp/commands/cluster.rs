@@ -1,8 +1,8 @@
 //! `CLUSTER`: describes the members as a Redis Cluster, so that cluster clients can use them.
 //!
-//! With one group, or if configured to show one master, the leader is the master of all slots, and
-//! the other members are its replicas. With several groups, each node is a master without replicas,
-//! and owns the slots of the groups that it leads.
+//! If the cluster has one Raft group, or is configured to show one master, the leader is the master
+//! of all slots, and the other members are its replicas. With several groups, each node is a master
+//! without replicas, and owns the slots of the groups that it leads.
 //!
 //! Every node accepts every command. A client that follows this description only avoids a
 //! forwarding hop.
@@ -183,7 +183,8 @@ impl<'a> Shard<'a> {
         iter::once(&self.master).chain(&self.replicas)
     }
 
-    /// The line of one of these nodes in `CLUSTER NODES`. A lost node cannot become a master.
+    /// Formats the `CLUSTER NODES` line for `node`, which belongs to this shard. A node whose
+    /// health is `Lost` gets the flag `nofailover`, because it cannot become a master.
     fn line_of(&self, node: &Node<'_>, status: &NodeStatus, health: &HealthSummary) -> String {
         let Node { id, host, port } = node;
         let is_master = *id == self.master.id;
@@ -434,12 +435,13 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
     shards
 }
 
-/// The position among `nodes` of the node that is reported as the master of all slots, if there is
-/// only one master or no group has a leader.
+/// The index in `nodes` of the node that is reported as the master of all slots. It is used if the
+/// cluster shows only one master, or if no group has a leader.
 ///
-/// Clients ask for the slot map just when the leader has failed, and give up if it has no slots. A
-/// node without a leader may be partitioned, and cannot tell which of the other nodes work. So it
-/// reports each of them in turn, for one second each.
+/// Clients ask for the slot map just when the leader has failed, and give up if the map is empty,
+/// so some node must be reported. A node that knows no leader may be partitioned, and cannot tell
+/// which of the other nodes work. So it reports each of the other nodes in turn, for one second
+/// each.
 fn position_of_master(
     context: &Context<'_>,
     status: &NodeStatus,

@@ -1,4 +1,5 @@
-//! `COMMAND`, and the subcommand `HELP` of every command: they show clients the rows of the table.
+//! `COMMAND`, and the `HELP` subcommand of every command. Both describe the commands to clients,
+//! using the entries (*rows*) of the command table.
 
 use std::iter;
 
@@ -253,8 +254,8 @@ fn top_level(table: &Table<Handler>) -> impl Iterator<Item = &Command> {
     table.rows().iter().filter(|command| !command.is_subcommand())
 }
 
-/// The row for each name. The number of names is limited, because a description is much longer than
-/// its name: a short command could otherwise ask for a huge reply.
+/// Looks up each of the `names` in the command table. The number of names is limited, because a
+/// description is much longer than its name: a short command could otherwise ask for a huge reply.
 fn find_all<'a>(
     table: &'a Table<Handler>,
     names: &[Bytes],
@@ -313,7 +314,8 @@ impl KeyPositions {
     }
 }
 
-/// One key specification, or two if the command uses its first key in another way than the others.
+/// The key specifications of `command` for `COMMAND INFO`. There are two if the first key has other
+/// access flags than the remaining keys, and otherwise one.
 fn key_specs(command: &Command, all: KeyPositions) -> Vec<Reply> {
     if command.later_key_flags.is_empty() || all.first == all.last {
         return vec![key_spec(key_flags(command, 0), all)];
@@ -326,7 +328,8 @@ fn key_specs(command: &Command, all: KeyPositions) -> Vec<Reply> {
 
 /// The *key specification*, with which Redis 7 tells where a command's keys are and how it uses them.
 fn key_spec(flags: Reply, KeyPositions { first, last, step }: KeyPositions) -> Reply {
-    // Here the last key counts from the first key, unless it counts from the end.
+    // In a key specification, `lastkey` is relative to the first key. A negative value counts from
+    // the end of the arguments, and stays as it is.
     let last = if last < 0 { last } else { last - first };
     let begin = Reply::map([("index", Reply::Integer(first))]);
     let range = Reply::map([

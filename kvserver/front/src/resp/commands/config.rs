@@ -1,8 +1,8 @@
 //! `CONFIG`: the settings of the store, and the fixed parameters of this node.
 //!
-//! `CONFIG SET` is a command on data, which the store executes. `CONFIG GET` reads the settings from
-//! the store too, so that it sees every change that was answered before. If the store cannot answer,
-//! it shows the settings that this node has applied.
+//! `CONFIG SET` is sent to the store and replicated like any write. `CONFIG GET` reads the settings
+//! from the store too, so that it sees every change that was acknowledged before. If the store is
+//! unavailable, `CONFIG GET` shows this node's local copy of the settings.
 
 use std::collections::BTreeMap;
 
@@ -71,8 +71,9 @@ fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     parameters(context.front, args.rest(), None)
 }
 
-/// The operation that reads the settings for a `CONFIG GET`. `None` if the `patterns` match no
-/// setting, or if the store is known to have no answer.
+/// Builds the operation that reads the settings from the store for a `CONFIG GET`. Returns `None`
+/// if the `patterns` match no stored setting, or if the store cannot serve the read because it has
+/// no leader or its feature level is too low.
 pub(super) fn read_of_settings(front: &FrontEnd, patterns: &[Bytes]) -> Option<Op> {
     let store = &front.store;
     let is_wanted = parameter_filter(patterns).ok()?;

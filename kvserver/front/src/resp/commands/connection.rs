@@ -127,7 +127,9 @@ fn select(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let default_user = DEFAULT_USER.as_bytes();
     match args.rest() {
-        // A gateway's client may still have the password that it had for a node.
+        // A password for a default user that has none is an error, as in Redis. A gateway skips
+        // this check, because its client may still be configured with the password that it used for
+        // a node.
         [_] if context.front.role.shares_default_password()
             && context.front.users.get(default_user).is_some_and(|it| it.passwords().is_none()) =>
         {

@@ -29,7 +29,8 @@ use crate::resp::server_state::subscriptions::{Subscriber, Topic};
 use crate::resp::server_state::tracker::Tracker;
 use crate::resp::server_state::users::Login;
 
-/// A client is a consumer for this long after it has taken elements.
+/// How long a client counts as a queue consumer after it has popped elements. A consumer may still
+/// write when the store is full; see `ClientState::consumes_until`.
 const CONSUMER_FOR: Duration = Duration::from_secs(60);
 
 /// The row of a command in the front end's table.
@@ -38,8 +39,8 @@ pub(crate) type Command = Spec<Handler>;
 /// The function of a command that the front end answers itself.
 pub(crate) type LocalHandler = fn(&mut Context<'_>, Args<'_>) -> CommandResult;
 
-/// The function that turns a client's command into the question that a fan-out query sends to each
-/// node.
+/// The function that turns a client's command, such as `CLIENT LIST`, into the `Question` that is
+/// sent to every node.
 pub(crate) type QuestionOf = fn(&FrontEnd, &Client, Args<'_>) -> CommandResult<Question>;
 
 /// How the front end executes a command.
@@ -65,10 +66,10 @@ pub(crate) enum Handler {
     ClusterQuery(QuestionOf, LocalHandler),
 }
 
-/// The default values for a row of the command table.
+/// The default field values for an entry (*row*) of the command table.
 ///
-/// A row without a handler is only a container of subcommands. Its default handler is reached when
-/// the subcommand is missing, and returns an arity error.
+/// A row that sets no handler, such as `CLIENT`, only groups its subcommands. The default handler
+/// runs if the client omits the subcommand, and returns an arity error.
 pub(crate) const DEFAULTS: Command =
     Spec::defaults(Handler::Local(|_, args| Err(CommandError::WrongArity(args.command()))));
 
@@ -128,8 +129,9 @@ impl Context<'_> {
             return Some(findings);
         }
 
-        // Inside a transaction, the cluster query only counted the affected targets (a *rehearsal*). The
-        // action is sent now, without waiting for its result.
+        // Inside a transaction, the other nodes were only asked to count the clients that the
+        // command would affect (a *rehearsal*). Now that `EXEC` runs the command, send the real
+        // action without waiting for its result, and reply with the earlier count.
         let rehearsed = cluster_query.findings(&question.clone().rehearsal())?;
         if rehearsed.count > 0 {
             self.front.cluster_queries.begin([question].into(), Waker::noop().clone());
@@ -138,13 +140,14 @@ impl Context<'_> {
     }
 }
 
-/// What the owner of a connection knows about its socket. It is updated before each time slice.
+/// The state of a connection's socket, as far as commands need it. The connection's owner updates
+/// it each time before it lets the connection execute commands.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SocketStatus {
     /// Whether the client has closed its side, or the node has stopped reading.
     pub(crate) is_ending: bool,
-    /// Whether the client has disconnected while its commands were delayed past the lateness
-    /// threshold.
+    /// Whether the client has disconnected while its commands were delayed for longer than
+    /// `LATE_AFTER` (2 s).
     pub(crate) is_abandoned: bool,
     /// Whether the unsent replies exceed the output buffer limit for subscribers.
     pub(crate) is_backlogged: bool,
@@ -156,8 +159,8 @@ pub(crate) struct ClientState {
     /// Whether the client has [`Need::WritesWithheldAtSwitch`](crate::resp::libraries::Need). It is
     /// cached because every write checks it.
     pub(in crate::resp) resends_at_switch: bool,
-    /// Present while the reply to `CLIENT KILL` is delayed, which is until this hold has been
-    /// dropped.
+    /// Present while the reply to `CLIENT KILL` waits for the killed clients' requests in flight to
+    /// finish. The wait is over when the last strong reference has been dropped.
     pub(in crate::resp) awaited_kills: Option<Weak<dyn Send + Sync>>,
     /// The connection's entry in the client list.
     pub(in crate::resp) client: Arc<Client>,
@@ -186,9 +189,10 @@ pub(crate) struct ClientState {
     pub(crate) has_sent_readonly: bool,
     /// Whether the client's reads do not count as accesses for key eviction.
     pub(crate) touches_no_keys: bool,
-    /// Until when the client is a *consumer*, which may use the reserve of a full store because it has recently taken
-    /// elements. So a scheduler may push the job that it has just removed, and a worker may record the job that it has
-    /// just popped.
+    /// Until when the client counts as a *consumer*, because it has recently popped elements. A
+    /// consumer may use the *reserve*, which is extra space above the memory limit of a full store.
+    /// So even when the store is full, a scheduler can push the job that it has just removed, and a
+    /// worker can record the job that it has just popped.
     consumes_until: Option<Instant>,
     /// The cluster query for the present command.
     pub(in crate::resp) cluster_query: Option<Arc<ClusterQuery>>,
@@ -273,8 +277,9 @@ impl ClientState {
         flags
     }
 
-    /// Records whether the client has popped elements. For a script, only the store knows that.
-    /// Returns the `answers` without the store's markers for it.
+    /// Marks the client as a queue consumer if the `answers` show that it has popped elements. Only
+    /// the store knows whether a script has popped any, and it signals that with `Answer::Taken`.
+    /// Returns the `answers` with each `Taken` turned into a plain reply.
     pub(crate) fn note_takes<'a>(&mut self, answers: &'a [Answer]) -> Cow<'a, [Answer]> {
         let is_marked = |answer: &Answer| matches!(answer, Answer::Taken(_));
         if !answers.iter().any(|it| is_marked(it) || matches!(it, Answer::Delivered(_))) {
@@ -310,7 +315,8 @@ impl ClientState {
             || self.client.redirected.has_any()
     }
 
-    /// The caller to attach to a request for the commands that are admitted now.
+    /// The identity to attach to a request for this client's commands, so that the store can check
+    /// its permissions.
     ///
     /// The store checks no permissions if the caller is `None`, so this must never return `None`
     /// for a client without a login.

@@ -270,7 +270,8 @@ fn errorstats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     errors.map(|(code, n)| (format!("errorstat_{code}"), format!("count={n}"))).collect()
 }
 
-/// Metrics exporters for Redis forward only numeric fields, and only under names of this form.
+/// The `Cluster` section. It also has the figures on Raft and health, because metrics exporters for
+/// Redis forward only numeric fields, and only under names of this form (`cluster_…`).
 fn cluster_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
     let health = context.front.health();
     let has_room = status.has_room && !health.as_ref().is_some_and(|it| it.is_own_disk_full);

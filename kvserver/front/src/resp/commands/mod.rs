@@ -1,7 +1,9 @@
 //! The commands that the front end answers itself: those about connections, transactions and the node.
 //!
-//! Like the commands on data in `oarlock-keyspace`, each is one row and one function in one file.
-//! `context` has the state that these functions see, and `table` joins the rows of both kinds.
+//! Each command consists of an entry (*row*) in the command table and a handler function, both in
+//! the same file. The data commands in `oarlock-keyspace` are organised in the same way. The module
+//! `context` has the state that the handlers see, and `table` merges the front end's rows with
+//! those of the data commands.
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, and some may fail")]
 
 pub(super) mod acl;

@@ -34,8 +34,8 @@ fn monitor(Context { front, state, .. }: &mut Context<'_>, _: Args<'_>) -> Comma
     Ok(Reply::ok())
 }
 
-/// The first fan-out query makes the other nodes start recording commands for this monitor (it
-/// opens their buffers).
+/// Builds the query that `MONITOR` sends to every node. The first such query makes a node open a
+/// buffer for this monitor, and start recording commands in it.
 fn question(_: &FrontEnd, client: &Client, _: Args<'_>) -> CommandResult<Question> {
     Ok(Question::Commands { monitor: client.id })
 }

@@ -225,8 +225,9 @@ fn channels_question(_: &FrontEnd, _: &Client, args: Args<'_>) -> CommandResult<
 
 /// `PUBSUB NUMSUB | SHARDNUMSUB [channel …]`
 fn numsub(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> CommandResult {
-    // If the client adds up the counts of all nodes, only the leader includes the subscribers of
-    // gateways, so that they are counted once.
+    // A cluster client asks every node and adds up the counts, so it gets only this node's own
+    // subscribers. Only the leader includes the subscribers of gateways, so that they are counted
+    // once.
     let front = context.front;
     let leads =
         adds_up_counts(context).then(|| front.store.status()).map(|it| it.leader == Some(it.id));
@@ -265,8 +266,9 @@ pub(in crate::resp) fn channel_of<'a>(command: &Command, op: &'a Op) -> Option<&
     }
 }
 
-/// The number of receivers, which is the reply to a `command` that publishes on `channel`. The
-/// store does not know this number. Pattern matching consumes the budget `work`.
+/// Counts the subscribers that receive a message on `channel`. That number is the reply to a
+/// publishing `command`, and the store does not know it. `work` is the remaining CPU budget for
+/// pattern matching, and is reduced by this call.
 pub(in crate::resp) fn receivers(
     front: &FrontEnd,
     command: &Command,

@@ -1,7 +1,7 @@
 //! `SENTINEL`: every node acts as a Sentinel, and all report the same master.
 //!
-//! A node reports no master if it has no leader, if its replica is not in step, or if it is cut off
-//! from the leader of any group. The client then asks the next Sentinel.
+//! A node reports no master if it knows no leader, if its replica lags or is quarantined, or if it
+//! is cut off from the leader of any Raft group. The client then asks the next Sentinel.
 
 use oarlock_keyspace::Bytes;
 
@@ -143,8 +143,8 @@ pub(in crate::resp) fn check_is_served(command: &Command) -> CommandResult<()> {
 
 /// The channel on which `client` is notified of `event`.
 ///
-/// At the client address, channels belong to the applications, so only the event that every
-/// Sentinel client needs is published there.
+/// On the ordinary client port, unlike the Sentinel port, the channel names belong to the
+/// applications. So only `+switch-master`, which every Sentinel client needs, is published there.
 pub(in crate::resp) fn channel_of(event: SentinelEvent, client: &Client) -> Option<&'static [u8]> {
     match event {
         SentinelEvent::Switch { .. } => Some(b"+switch-master"),
@@ -243,7 +243,8 @@ fn master(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(describe_master(view.refer()?, name, "master", &view))
 }
 
-/// `SENTINEL MASTERS`. redis-py asks the next Sentinel after a master that is down, but not after an error.
+/// `SENTINEL MASTERS`. A node that cannot name a working master reports the master as down instead
+/// of returning an error, because only that makes redis-py try the next Sentinel.
 fn masters(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let usual_name = Bytes::from(MASTER_NAME);
     context.front.master.note_name(&usual_name);

@@ -132,7 +132,8 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-/// `DEBUG ERROR text`. Clients look for the beginning of the error for any other subcommand.
+/// `DEBUG ERROR text`. Any other subcommand gets an error that starts with "unknown command",
+/// because clients check for those words.
 fn debug(_: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     match args.rest() {
         [name, text] if name.eq_ignore_ascii_case(b"ERROR") => {
@@ -200,7 +201,8 @@ fn wait(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::integer(context.front.store.status().majority() - 1))
 }
 
-/// `WAITAOF local replicas timeout`. One disk of the majority that has synced the writes counts as the local one.
+/// `WAITAOF local replicas timeout`. Acknowledged writes are already synced on a majority of the
+/// nodes. The reply counts one of those nodes as the local one, and the others as replicas.
 fn waitaof(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     if !matches!(args.take_integer()?, 0 | 1) {
         return Err(CommandError::new("value is out of range, value must between 0 and 1"));

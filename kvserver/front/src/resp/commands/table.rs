@@ -60,8 +60,8 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     table
 });
 
-/// The fallback row that serves `command` while the store is below that command's feature level, if
-/// there is one.
+/// The command table entry to use instead of `command` while the store's feature level is too low
+/// for it. Only `FUNCTION FLUSH` has such a fallback, which does nothing.
 pub(crate) fn stand_in_for(command: &Command) -> Option<&'static Command> {
     static FLUSH: OnceLock<Command> = OnceLock::new();
     (command.name == FUNCTION_FLUSH)

@@ -53,7 +53,8 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-/// The most prefixes of one client, and the most bytes in them. Each new one is compared with all.
+/// The limits on the number and the total size of one client's `BCAST` prefixes. They bound the
+/// cost of comparing each new prefix with all existing ones.
 const PREFIXES_MAX: usize = 1024;
 const PREFIXES_BYTES_MAX: usize = 64 << 10;
 
@@ -95,7 +96,8 @@ impl Options {
         Ok(options)
     }
 
-    /// The mode of a client that has had the mode `earlier`, if it was tracking.
+    /// The tracking mode that these options select. `earlier` is the client's current mode, if it
+    /// is already tracking. Fails if the options conflict with each other or with that mode.
     fn mode_after(&self, earlier: Option<Mode>) -> CommandResult<Mode> {
         let cannot_switch = |what| {
             CommandError::new(format!(

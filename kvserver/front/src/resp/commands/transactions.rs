@@ -1,9 +1,10 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
-//! The commands between `MULTI` and `EXEC` are queued, and then sent to the store as one request, which
-//! is one entry of the log. If the client watches keys, the request begins with an operation that
-//! checks them, and the store skips the rest if one has changed. A plain transaction may instead join
-//! the client's pipeline (`processor::pipelining`).
+//! The commands between `MULTI` and `EXEC` are queued, and then sent to the store as one request,
+//! which is one entry of the log. If the client watches keys, the request begins with an operation
+//! that checks them, and the store skips the rest if one has changed. A transaction that has only
+//! data commands and watches no key may instead share a request with the client's other pipelined
+//! commands (`processor::pipelining`).
 
 use std::time::Duration;
 use std::{iter, mem};
@@ -84,10 +85,11 @@ pub(super) static COMMANDS: &[Command] = &[
 /// The most bytes of keys that a client may watch. They are part of its next transaction's request.
 const WATCHED_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum bytes of replies to the local commands of one transaction.
+/// The size limit of the replies to one transaction's *local* commands, which the front end
+/// executes itself.
 ///
-/// The store limits the size of its own results, but these replies are additional, and all are
-/// written at once.
+/// The store limits the size of its own results, but does not see these replies, and they are all
+/// buffered at once.
 const LOCAL_REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// An argument takes at most this many bytes in a request besides its content.
@@ -187,8 +189,9 @@ pub(in crate::resp) fn exec(
     let Some((transaction, watching)) = end_transaction(state) else {
         return Err(CommandError::new("EXEC without MULTI"));
     };
-    // Some clients show only the error of `EXEC`, so it repeats the cause. Feature level 1 keeps
-    // its released error text.
+    // If the transaction was aborted because it is too large, `EXEC` repeats that cause, because
+    // some clients show only the error of `EXEC`. At feature level 1, the error text stays as it
+    // was released.
     if transaction.request_bytes > state.limits.request_bytes
         && front.store.check_level(Level::TWO).is_ok()
     {
@@ -271,8 +274,8 @@ fn queue_in(
             }
             Err(error) => Queued::Failed(command.id, error),
         },
-        // This command is sure to fail, so it fails now. Otherwise `EXEC` would execute the rest of
-        // the transaction without it.
+        // This build has no scripting, so the command is sure to fail. Reject it now and abort the
+        // transaction. Otherwise `EXEC` would execute the rest of the transaction without it.
         _ if command.group == Group::Scripting && !cfg!(feature = "scripts") => {
             transaction.is_aborted = true;
             return Err(scripting_unsupported());
@@ -350,7 +353,8 @@ impl SentTransaction {
     }
 }
 
-/// Keeps the token of each newly watched key, for the guard of the next transaction.
+/// Stores the version token that the store has returned for each newly watched key. The next `EXEC`
+/// sends the tokens back, so that the store can check whether a key has changed.
 fn keep_tokens(state: &mut ClientState, keys: Vec<Bytes>, answers: &[Answer]) {
     let watching = &mut state.watching;
     for (key, answer) in keys.into_iter().zip(answers) {
@@ -403,8 +407,9 @@ fn write_replies(
                 let (result, _) = context.run(command, &arguments);
                 if let Some(tracker) = &mut context.state.tracker {
                     tracker.has_opted = false;
-                    // The store has already executed the transaction's later reads, possibly
-                    // without tracking them. So the client's whole cache is invalidated.
+                    // This `CLIENT TRACKING` takes effect only now, but the store has already
+                    // executed the reads that follow it in the transaction, possibly without
+                    // tracking their keys. So invalidate the client's whole cache.
                     if command.name == "client|tracking" && answers.len() > 0 {
                         tracker.cache.invalidations.push(Invalidation::All);
                     }

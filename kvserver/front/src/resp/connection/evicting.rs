@@ -6,7 +6,8 @@ use std::time::Instant;
 use super::eviction::Eviction;
 use super::{ClientSocket, EvictionStep, Phase};
 
-/// In one time slice, the commands in this many pieces of an evicted client's backlog are counted.
+/// The number of 64 KiB pieces of an evicted client's buffered input that are scanned in one time
+/// slice. The scan counts the commands, because each must get an error reply.
 const COUNTED_PIECES_MAX: usize = 8;
 
 impl ClientSocket {

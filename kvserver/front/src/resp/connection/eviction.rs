@@ -29,11 +29,13 @@ const ERRORS_PER_WRITE: usize = 16;
 /// The connection is closed once the client has all replies, and has been silent for this long.
 const SILENCE_MAX: Duration = Duration::from_millis(250);
 
-/// A client that reads each error and sends its next command is disconnected after this long.
+/// How long an evicted client may keep its connection by reading each error and sending another
+/// command.
 const ANSWERING_MAX: Duration = Duration::from_secs(1);
 
-/// A client that sends this many bytes at once may be in the middle of a pipeline. It gets more
-/// time, up to [`PIPELINE_MAX`] from its first error.
+/// An evicted client that sends this many bytes at once may be in the middle of a pipeline. Its
+/// connection then stays open for longer, but at most for [`PIPELINE_MAX`] after its first error
+/// reply.
 const PIPELINE_BYTES_MIN: usize = 16 << 10;
 const PIPELINE_MAX: Duration = Duration::from_secs(30);
 
@@ -120,8 +122,9 @@ impl Eviction {
         true
     }
 
-    /// When to close the connection, given that no error is owed. A client that has got no error
-    /// yet keeps its connection until its next command.
+    /// When to close the connection, once all errors have been written. Returns `None` if the
+    /// client has received no error yet, because it keeps its connection until its next command
+    /// gets one.
     pub(super) fn closes_at(&self, last_input: Instant) -> Option<Instant> {
         let latest = (self.first_error_at? + PIPELINE_MAX).min(self.busy_at + ANSWERING_MAX);
         Some(latest.min(last_input + SILENCE_MAX))

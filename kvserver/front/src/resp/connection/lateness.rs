@@ -7,12 +7,14 @@ use std::time::Instant;
 pub(in crate::resp) struct Lateness {
     /// When a command was last parsed or executed. `None` while the connection waits for its client to send or read.
     pub(in crate::resp) waits_since: Option<Instant>,
-    /// Whether commands have waited past the lateness threshold, and the client has not been
-    /// confirmed as connected since.
+    /// Whether commands have waited for longer than `LATE_AFTER` (2 s), and the node has not
+    /// verified since then that the client is still connected.
     pub(in crate::resp) is_late: bool,
-    /// Present if the socket was full while the connection was late, until the drain has ended.
+    /// Set if the socket's receive buffer was full while the commands were late. A disconnection
+    /// could then be hidden behind the unread input, so the socket must be drained first.
     pub(in crate::resp) drain: Option<Drain>,
-    /// Whether the client counts as gone, because a write was refused or the input has ended during a drain.
+    /// Whether the client is considered disconnected: one of its late writes has been refused, or
+    /// its input has ended while the socket was being drained.
     pub(in crate::resp) is_gone: bool,
     /// The end of the most recent process pause after which this socket has been examined.
     pub(in crate::resp) examined_after: Option<Instant>,

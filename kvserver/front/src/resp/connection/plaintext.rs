@@ -33,7 +33,8 @@ impl PlaintextRefusal {
             }
         };
 
-        // A tool's opening message is not a Redis command, but must get an error too.
+        // Send at least one error, even if no command was parsed. Oarlock's own tools open with a
+        // message that is not a Redis command, and they must get the error too.
         let due = self.commands.clamp(1, ERRORS_MAX);
         out.extend(TLS_REQUIRED.repeat(due - self.errors).bytes());
         self.errors = due;

@@ -50,7 +50,8 @@ impl ClientSocket {
             return false;
         }
 
-        // A message that must wait for a reply is kept in one piece.
+        // If the message must be held back until an earlier reply has been written, its payload is
+        // copied instead of being shared.
         let shared = shared.filter(|_| !processor.holds_pushes());
         processor.push_message(message, pattern, shared.is_none(), &mut self.out.open);
         match shared {

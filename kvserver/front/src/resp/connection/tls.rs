@@ -40,8 +40,9 @@ pub(in crate::resp) struct Tls {
     _charge: SessionCharge,
 }
 
-/// Accounts for [`SESSION_BYTES`] separately from the connection's own memory, so that this fixed
-/// cost never causes an idle client to be evicted.
+/// Charges [`SESSION_BYTES`] to the memory account of all clients while it exists. The charge is
+/// not attributed to the connection, so that this fixed cost never causes an idle client to be
+/// evicted.
 struct SessionCharge(Arc<MemoryAccount>);
 
 impl Drop for SessionCharge {
@@ -161,8 +162,9 @@ impl Tls {
         input + self.sealed_bytes
     }
 
-    /// Records that a rejected pipeline continues in the `unread` bytes of the socket, and in a
-    /// partly received record. Their plaintext length is not known yet.
+    /// Records that the pipeline that is being rejected also covers input that is not decrypted
+    /// yet: the `unread` bytes in the socket, and a partly received record. The rejection is
+    /// tracked in encrypted bytes here, because the plaintext length is not known yet.
     pub(super) fn reject_input(&mut self, unread: u64) {
         let pending = unread.max(self.records.is_within_record().into());
         self.rejected_through = if pending > 0 { self.received_bytes + pending } else { 0 };

@@ -1,16 +1,20 @@
-//! The unconfirmed leases (*deliveries*) of the elements that one connection has popped.
+//! Tracks the leases (*deliveries*) on the elements that one connection has popped. The node
+//! *confirms* a lease once the reply with the element has reached the client. If a lease is not
+//! confirmed, the element returns to its key.
 //!
 //! A reply has arrived once TCP has acknowledged its last byte. With TLS, that is the last byte of the record in which
 //! the reply ends, because the client cannot read any part of an incomplete record.
 //!
-//! Arrival is not quite enough. Celery records a job that it has received on a second connection, and drops the job if
-//! the node has crashed by then. So a lease is *held* until its client sends more input, or has had enough time to
-//! record the job. Input that had already arrived when the reply was created is not a reaction to it, and does not
-//! count.
+//! Arrival is not quite enough. When Celery has received a job, it uses a second connection to
+//! record the job as in progress, and it drops the job if the node has crashed by then. So a lease
+//! is *held*, which means that it is not confirmed yet, until its client sends more input, or has
+//! had enough time to record the job. Input that had already arrived when the reply was created is
+//! not a reaction to it, and does not count.
 //!
-//! A proxy acknowledges a reply on behalf of its worker. So with [`Confirmation::NextCommand`], a lease also *awaits* a
-//! command: new input that is read after the reply was acknowledged. A worker may take hours to send one, so the node
-//! keeps extending the lease meanwhile.
+//! If a proxy sits between the node and the worker, the TCP acknowledgement comes from the proxy,
+//! and does not show that the worker has the reply. So with [`Confirmation::NextCommand`], a lease
+//! also *awaits* a command: new input that is read after the reply was acknowledged. A worker may
+//! take hours to send one, so the node keeps extending the lease meanwhile.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
@@ -28,12 +32,13 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 /// The longest time for which a lease is held after its reply has arrived.
 pub(in crate::resp) const HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// With more held leases than this, any input ends the holds, even input that predates the reply. A
-/// long pipeline of pops would otherwise exhaust its group's capacity for leases.
+/// If a connection has more held (not yet confirmable) leases than this, any input releases them
+/// all, even input that was sent before the reply. A long pipeline of pops would otherwise use up
+/// its Raft group's capacity for leases.
 const HELD_MAX: usize = 256;
 
-/// A lease that awaits a command is extended this long after its pop or its last extension. Two
-/// extensions in a row may fail before the lease expires.
+/// The interval at which a lease is extended while the node waits for the client's next command. It
+/// is short enough that two extensions in a row may fail without the lease expiring.
 const PROLONG_AFTER: Duration = Duration::from_millis(2500);
 
 /// Marks an offset that is not known yet, for example because the reply waits behind a postponed
@@ -66,15 +71,16 @@ struct AwaitedCommand {
 /// The unconfirmed leases of one connection.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct Unconfirmed {
-    /// Ordered by offset. The held leases form a suffix of the queue, and so do the leases that
-    /// await a command. The binary searches below rely on this.
+    /// The leases, ordered by the offset of their replies. Those that are held form a suffix of the
+    /// queue, and so do those that await a command. The binary searches below rely on this.
     deliveries: VecDeque<Delivery>,
     /// When the leases that await a command are next extended.
     prolong_at: Option<Instant>,
     /// Whether the other end has reset the connection without closing it first.
     is_reset: bool,
-    /// The checksum of all replies with a lease since the queue was last empty. At feature level 2,
-    /// it identifies jobs after a TCP reset.
+    /// The checksum of all replies that have carried a lease since the queue was last empty. At
+    /// feature level 2, the node uses it to recognise jobs that it has already redelivered after a
+    /// TCP reset.
     pub(in crate::resp) checksum: u32,
     /// Whether TLS is in use, so that offsets on the wire differ from offsets in the replies.
     pub(in crate::resp) is_encrypted: bool,
@@ -169,8 +175,9 @@ impl Unconfirmed {
 
     /// Whether any lease is held.
     ///
-    /// A hold does not end when its time passes, but at the first check of the socket after that. A
-    /// node that was paused cannot tell when a reset arrived.
+    /// A hold does not end as soon as its time has passed, but at the next check of the socket. If
+    /// the node was paused, that check may find a TCP reset, and the node cannot tell whether the
+    /// reset arrived before the hold ran out.
     pub(in crate::resp) fn is_held(&self) -> bool {
         self.first_held() < self.deliveries.len()
     }
@@ -234,8 +241,9 @@ impl Unconfirmed {
         self.is_reset
     }
 
-    /// Whether a job that is being redelivered after a TCP reset is in a reply that is not
-    /// completely written. The socket has accepted `wire_bytes` so far.
+    /// Whether a reply that is not completely written yet carries a job that is being redelivered
+    /// after a TCP reset. Such a reply is written through `LastByteApart`, so that TCP acknowledges
+    /// it promptly. `wire_bytes` is the number of bytes that the socket has accepted so far.
     pub(in crate::resp) fn needs_prompt_acknowledgement(&self, wire_bytes: u64) -> bool {
         let mut unwritten = self.deliveries.iter().rev().take_while(|it| it.wire_end > wire_bytes);
         unwritten.any(|it| it.receipt.terms().is_some_and(|terms| terms.follows_reset))

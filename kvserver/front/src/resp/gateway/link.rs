@@ -97,8 +97,8 @@ impl GatewayLink {
 
     /// Handles a heartbeat from the gateway. Returns whether a `CLIENT KILL` has matched the gateway.
     ///
-    /// That command gets its reply only after a later heartbeat without `is_killing`, which shows that the gateway has
-    /// disconnected its clients.
+    /// `is_killing` says that the gateway is still disconnecting its clients. The `CLIENT KILL`
+    /// gets its reply only after a later heartbeat in which that flag is false.
     pub fn on_beat(&self, user: &GatewayUser, profile: GatewayProfile, is_killing: bool) -> bool {
         let mut presence = self.presence.lock();
         if presence.strong_count() == 0 {
@@ -120,8 +120,8 @@ impl GatewayLink {
         reply.complete(codec::encode(&is_taken).ok());
     }
 
-    /// Executes a cluster-wide command for which this node is the gateway's coordinator. The reply is in the
-    /// Redis protocol.
+    /// Executes a cluster-wide command, such as `CLIENT PAUSE` or `PUBSUB`, that the gateway has
+    /// forwarded to this node. The reply is encoded in the Redis protocol.
     pub fn execute(&self, user: GatewayUser, args: &[u8], reply: ReplySlot) {
         let Ok(command) = codec::decode::<ForwardedCommand>(args) else { return };
         if command.words.is_empty()

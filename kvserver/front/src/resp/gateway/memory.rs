@@ -1,14 +1,17 @@
 //! Keeps the calls and replies of gateways within the node's memory budget for clients.
 //!
-//! The transport charges each connection's buffers to the account. No eviction frees them, so the node applies
-//! back-pressure instead: it discards the long reply to a read that does not fit, and the gateway repeats that read.
-//! Until such a reply would fit, the node is *backlogged*. It then discards every other long reply to a read too, or a
-//! stream of smaller ones could keep the large one out for ever. It also executes no write whose reply may be long,
-//! because that reply could not be discarded.
+//! The transport charges each gateway connection's buffers to that budget. Client eviction cannot
+//! free them, so the node applies back-pressure instead. If the long reply to a read does not fit,
+//! the node discards the reply, and the gateway repeats the read.
 //!
-//! A gateway that has met one of these rules is *throttled* until the backlog ends: the node executes none of its
-//! requests whose reply may be long, and stops its request deadlines while the leader can serve. Other gateways are
-//! not affected, so one slow gateway does not delay their short replies, and they keep their time-outs.
+//! Until a reply of that size would fit, the node is *backlogged*. It then discards all long
+//! replies to reads, because a stream of smaller ones could otherwise starve the large one. It also
+//! executes no write whose reply may be long, because the reply to a write cannot be discarded.
+//!
+//! A gateway whose reply was discarded or whose write was refused is *throttled* until the backlog
+//! ends. The node executes none of its requests whose reply may be long. The deadlines of its
+//! requests are suspended meanwhile, as long as the leader is available. Other gateways are not
+//! affected, so one slow gateway does not delay their short replies, and they keep their time-outs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

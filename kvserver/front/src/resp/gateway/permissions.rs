@@ -36,7 +36,8 @@ pub struct Checked {
     pub callers: Callers,
     /// Set if an operation was denied: the version of the settings by which this node denied it.
     ///
-    /// The state machine produces the error, based on `callers`. With an older ACL it might execute the operation
+    /// The node does not produce the error itself. It forwards the operation, and the state machine
+    /// denies it, based on `callers`. A group with an older ACL might execute the operation
     /// instead, so the request may go only to a group that has at least this version.
     pub needed_changes: Option<u64>,
     /// Whether `CLIENT PAUSE` blocks the request.
@@ -55,7 +56,8 @@ impl GatewayUser {
         self.login.user.is_unrestricted()
     }
 
-    /// Whether the user may call a script by its hash. That also permits copying a script to another group.
+    /// Whether the user may run `EVALSHA` or `EVALSHA_RO`. Such a user may also copy a cached
+    /// script from one Raft group to another.
     pub fn may_call_scripts(&self) -> bool {
         ["evalsha", "evalsha_ro"].into_iter().any(|name| may_run(&self.login, name))
     }
@@ -151,8 +153,9 @@ impl GatewayUser {
 
     /// Checks the user's permission for `op`.
     ///
-    /// `WATCH` is checked separately, because the store's command table has no row for it. Without this check, a
-    /// transaction could find out whether any key has changed.
+    /// `WATCH` is checked separately, because only the front end's command table has an entry for
+    /// it. Without this check, a user could watch a key that it may not read, and find out whether
+    /// that key has changed.
     fn authorize(&self, op: &mut Op) -> Result<(), Denial> {
         if self.is_unrestricted() || !is_watch(op) {
             return self.login.user.authorize(op);

@@ -10,8 +10,8 @@ use oarlock_raft::{PeerId, Term};
 
 use crate::resp::server_state::master::{Candidacy, Decision, Fitness, Naming};
 
-/// A master is replaced when it has been silent or unfit for this many rounds. A leader that is itself cut
-/// off steps down sooner.
+/// The master is replaced when it has not reported itself able to serve for this many rounds. If
+/// the cause is that the leader itself is partitioned, the leader steps down before that time.
 pub(super) const UNFIT_ROUNDS_MAX: u64 = 15;
 
 /// The leader waits this many rounds for a reply, and trusts a reply for this many rounds.
@@ -120,7 +120,8 @@ impl Chooser {
     }
 
     fn decide(&mut self) {
-        // Another node may know a later naming than this one does.
+        // Before its first decision, a new leader waits briefly for all nodes to reply, because one
+        // of them may know a more recent choice of master.
         let has_heard_all = self.nodes.values().all(|it| it.is_down || it.answered_in > 0);
         if !self.has_decided && !has_heard_all && self.round <= ANSWER_ROUNDS {
             return;
@@ -147,8 +148,9 @@ impl Chooser {
     }
 
     fn must_be_replaced(&self, master: &Progress) -> bool {
-        // A partitioned leader also sees the master as down. So the master counts as dead only if a
-        // majority of nodes has replied more recently than it.
+        // A failed call does not prove that the master is dead, because the leader itself may be
+        // partitioned. So the master counts as dead only if a majority of the nodes have replied
+        // more recently than the master.
         let is_witness = |it: &&Progress| !it.is_down && it.answered_in > master.answered_in;
         let is_dead =
             master.is_down && self.nodes.values().filter(is_witness).count() >= self.majority;

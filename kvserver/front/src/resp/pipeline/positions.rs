@@ -6,7 +6,8 @@ use smallvec::SmallVec;
 
 type Ranges = SmallVec<[Range<usize>; 1]>;
 
-/// A list of ranges that takes one word, because each request is moved several times and few have a transaction.
+/// A list of ranges with the size of one pointer. It is boxed because each request is moved several
+/// times, and few requests contain a transaction.
 #[derive(Clone, Debug, Default)]
 pub(in crate::resp) struct Positions(Option<Box<Ranges>>);
 

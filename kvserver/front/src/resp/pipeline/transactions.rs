@@ -84,7 +84,8 @@ pub(in crate::resp) fn refusal_of(first: &Answer, limits: &SizeLimits) -> Option
     }
 }
 
-/// While a slot moves, a router may answer some commands of a pipeline, and mark the others as unknown.
+/// The `UNKNOWNRESULT` error in `answer`, if it is one. While a slot migrates, the shard router may
+/// return results for some commands of a pipeline, and this error for the others.
 fn unknown_result_in(answer: &Answer) -> Option<CommandError> {
     let Answer::Reply(reply) = answer else { return None };
     let message = reply.strip_prefix(b"-UNKNOWNRESULT ")?.trim_ascii_end();

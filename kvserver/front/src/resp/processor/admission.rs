@@ -41,7 +41,8 @@ pub(super) enum NotAdmitted {
 /// Tracks which of a connection's commands are covered by a read of the ACL from the leader.
 #[derive(Default)]
 pub(super) struct UserCheck {
-    /// The commands that end at this offset in the input, or before it, need no further read of the users.
+    /// The input offset that the last read of the ACL from the leader covers. Commands that end at
+    /// or before this offset need no further read.
     read_up_to: Option<u64>,
     /// Why that read has failed, if it has.
     read_error: Option<CommandError>,
@@ -108,7 +109,8 @@ impl UserCheck {
         let error = self.read_error.clone().filter(|_| self.has_tried(context.parser))?;
 
         if context.reaches_store(command) {
-            // A request of a rejected pipeline gets the error by itself, and is not sent.
+            // If the command is part of a pipeline that is being rejected, no error is needed here.
+            // Its request will get the pipeline's error, and will not be sent.
             let makes_request = match (command.handler, &context.state.transaction) {
                 (Handler::Exec, Some(transaction)) => !transaction.ops.is_empty(),
                 (handler, _) => matches!(handler, Handler::Data(_) | Handler::Watch),
@@ -137,8 +139,9 @@ impl UserCheck {
             ops: [op].into(),
             bytes: READ_BYTES,
             flags: ClientFlags::default(),
-            // After a slow command, reads of overdue keys wait until locks have been renewed. A client may need to
-            // log in before it renews its lock, so this read must not share a request with those.
+            // After a slow command, the store delays reads of keys that are due to expire, so that
+            // clients can renew their locks first. A client may need to log in before it can renew
+            // its lock, so this read of the ACL must not share a request with those delayed reads.
             sharing: if front.store.is_working_long() || !front.role.batches_reads_of_users() {
                 Sharing::None
             } else {
@@ -151,7 +154,8 @@ impl UserCheck {
         UsersRead { read, request }
     }
 
-    /// Takes the result of that read. Returns the error for the client's commands if this node cannot check them.
+    /// Handles the result of a read of the ACL from the leader. If the read has failed and the
+    /// local copy of the ACL cannot be used instead, returns the error for the client's commands.
     pub(super) fn end_read(
         &mut self,
         front: &FrontEnd,
@@ -173,8 +177,9 @@ impl UserCheck {
         self.has_tried(parser) && self.read_error.is_none()
     }
 
-    /// Called when the store has given these `answers` to commands. If the commands changed users, or
-    /// the store has denied one, no later command at this node may be checked against the old ACL.
+    /// Handles the store's `answers` to this client's commands. If the commands have changed users,
+    /// or the store has denied one of them, this node's copy of the ACL may be stale. The copy is
+    /// then marked, so that no later command at this node is checked against it.
     pub(super) fn on_answered(&mut self, front: &FrontEnd, answers: &[Answer]) {
         let is_denial = |answer: &Answer| matches!(answer, Answer::Error(it) if it.is_denial());
         if self.changes_users || answers.iter().any(is_denial) {
@@ -183,13 +188,16 @@ impl UserCheck {
         }
     }
 
-    /// Called when those commands have their replies. A change of users may still be in `pipeline`.
+    /// Called once the replies to a request have been written. Clears `changes_users`, unless
+    /// `pipeline` has unsent commands, which may include a change of users.
     pub(super) fn on_replied(&mut self, pipeline: &Pipeline) {
         self.changes_users &= !pipeline.is_empty();
     }
 }
 
-/// Whether `command` reveals keys and values without a request, so that the store cannot check the permissions itself.
+/// Whether `command` reveals keys and values without sending a request to the store. The store
+/// cannot check the permissions for such a command, so the front end's check must use a current
+/// ACL.
 fn reveals_data(command: &Command) -> bool {
     matches!(command.name, "monitor" | "sync")
 }

@@ -1,8 +1,9 @@
 //! Makes a command that may add data wait while key eviction is behind.
 //!
-//! The command waits before it joins a request, so the reads and deletions of other clients are not delayed. Each
-//! connection also has a small *allowance* of bytes per second that it may write without waiting. A client that writes
-//! little, such as one that renews a lock, is therefore not delayed either.
+//! The command waits before it is batched with other clients' commands, so the reads and deletions
+//! of other clients are not delayed. Each connection also has a small *allowance* of bytes per
+//! second that it may write without waiting. A client that writes little, such as one that renews a
+//! lock, is therefore not delayed either.
 
 use std::time::{Duration, Instant};
 
@@ -50,8 +51,9 @@ impl WriteAllowance {
         Some(renewal.min(until))
     }
 
-    /// Reserves `bytes` for the next command, or returns when to ask again. A command that exceeds the allowance of
-    /// one period saves up those of the periods in which it asks.
+    /// Reserves `bytes` of the allowance for the next command, or returns when to ask again. A
+    /// command that is larger than one period's allowance accumulates allowance over the periods in
+    /// which it asks.
     fn reserve(&mut self, bytes: usize, now: Instant) -> Result<(), Instant> {
         let bytes = bytes.max(WRITE_BYTES_MIN);
         self.period_end.take_if(|end| *end <= now);
@@ -106,8 +108,9 @@ pub(super) fn write_bytes(state: &ClientState, command: &ParsedCommand) -> usize
     }
 }
 
-/// Under an eviction policy, the expected size of the command or transaction that is arriving, if it is known to have
-/// at least `bytes_min`.
+/// Estimates the total size of the command or transaction that is still being received. Returns
+/// `None` if no key eviction policy is set, or if fewer than `bytes_min` bytes of it are known so
+/// far.
 pub(in crate::resp) fn expected_write_bytes(
     state: &ClientState,
     parser: &Parser,
@@ -139,13 +142,14 @@ pub(in crate::resp) fn would_await_eviction(
     slot.and_then(|slot| holds_slot_until(front, state, slot)).is_some()
 }
 
-/// The slot of a command that may add data. The owner of slot 0 executes commands without a key.
+/// The hash slot to which `command` may add data, or `None` if it adds none. A command without a
+/// key counts for slot 0, because that slot's group executes it.
 fn slot_grown_by(command: &Command, arguments: &[Bytes]) -> Option<u16> {
     may_add_data(command, arguments)
         .then(|| command.keys_in(arguments).next().map_or(0, |key| key_slot(key)))
 }
 
-/// The same for a transaction.
+/// Like `slot_grown_by`, for a transaction.
 fn growing_slot(transaction: &Transaction) -> Option<u16> {
     let slot = transaction.ops.iter().find_map(|op| match scope_of(op) {
         Ok(Scope::Slot(slot)) => Some(slot),

@@ -64,14 +64,17 @@ pub(super) struct Blocked {
     next: Option<Attempt>,
     /// The attempt that was sent last.
     last: Option<Attempt>,
-    /// When `next` repeats an attempt that has failed. Until then the command sleeps, even beyond its time-out.
+    /// Set if `next` retries a failed attempt: the time of the retry. The command sleeps until
+    /// then, even beyond its timeout.
     repeats_at: Option<Instant>,
-    /// Whether `next` is made even after the time-out: it is the first attempt, or follows a probe
-    /// that has found data.
+    /// Whether the attempt `next` must be made even after the timeout. That is so for the first
+    /// attempt, for the pop that follows a read which has found data, and for the retry of a failed
+    /// attempt.
     is_next_owed: bool,
     /// What the last attempt has found.
     finding: Finding,
-    /// Whether the command has slept or refreshed its consumer since it last examined its keys.
+    /// Whether `finding` may be outdated, because the command has slept or has refreshed its stream
+    /// consumer since it last examined its keys.
     is_finding_old: bool,
     deadline: Option<Instant>,
     has_slept: bool,
@@ -134,9 +137,11 @@ impl Blocked {
             return Step::Closes;
         }
 
-        // During a pause the command takes nothing, and times out only if it has found nothing.
+        // During `CLIENT PAUSE`, the command pops nothing. It can time out only if it has found no
+        // data.
         let paused_until = front.pause.holds_until(|| self.call.takes() > 0);
-        // During a switch of the master it makes no attempt, unless it times out.
+        // While the Sentinels switch to another master, the command makes no attempt, unless it
+        // times out.
         let withheld_until = failover::jobs_withheld_until(front, now);
         self.repeats_at.take_if(|at| *at <= now);
         let has_timed_out = self.deadline.is_some_and(|deadline| deadline <= now);

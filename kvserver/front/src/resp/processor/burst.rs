@@ -9,7 +9,8 @@ use oarlock_keyspace::commands::Flag;
 use crate::error::ExecuteError;
 use crate::resp::commands::context::{Command, Handler};
 
-/// Libraries send a long pipeline in pieces, of which only the last is shorter than this.
+/// Input of at least this size suggests that more of the same pipeline follows. Libraries send a
+/// long pipeline in several writes, of which only the last is shorter than this.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
 #[derive(Default)]
@@ -32,7 +33,8 @@ enum Writes {
 }
 
 impl Burst {
-    /// Returns whether `command` is the first write that must not be repeated since the connection was idle.
+    /// Records `command` as part of the burst. Returns true if it is the first write that is unsafe
+    /// to repeat since the connection was last idle.
     pub(super) fn on_command(
         &mut self,
         command: &Command,
@@ -52,7 +54,8 @@ impl Burst {
 
     /// Takes the result of a request with commands: its error, if it has failed.
     pub(super) fn on_result(&mut self, error: Option<&ExecuteError>) {
-        // A request fails after seconds, in which the rest of its burst has arrived.
+        // A request takes seconds to fail. The rest of its burst has arrived by then, so no more is
+        // expected.
         if error.is_some() {
             self.piece_bytes = 0;
             self.may_go_on = false;

@@ -66,7 +66,8 @@ fn wait_if_some(deadline: Option<Instant>, reason: Reason) -> Verdict {
     if deadline.is_some() { Err(Stop::Wait(Wait { reason, deadline })) } else { Ok(()) }
 }
 
-/// Makes the command wait if `must_wait`, for a reason whose wait brings its own deadline.
+/// Makes the command wait if `must_wait` is true. No deadline is passed, so this is for the kinds
+/// of wait that have their own time limit.
 fn wait_if(must_wait: bool, reason: Reason) -> Verdict {
     if must_wait { Err(Stop::Wait(Wait { reason, deadline: None })) } else { Ok(()) }
 }
@@ -136,7 +137,8 @@ impl Checks<'_> {
         }
     }
 
-    /// Shows the command, once, to the two features that follow the sequence of a client's commands.
+    /// Reports a new command to `Failover` and `Precedence`, which both track the sequence of a
+    /// client's commands. It does so only once, although the checks may run several times.
     fn note_if_new(&mut self, command: &mut ParsedCommand) {
         if std::mem::take(&mut command.is_new) {
             if self.failover.on_command(command.row, &command.arguments) {
@@ -169,7 +171,8 @@ impl Checks<'_> {
         match self.users.admit(&context, command.row, &mut command.arguments) {
             Ok(()) => Ok(()),
             Err(NotAdmitted::Yet) => wait_if(true, Reason::Users),
-            // The read has failed for an earlier command. If it fails for this one too, the connection is closed.
+            // The read of the ACL has failed for an earlier command. A subscription tries that read
+            // again instead of getting the error. If it fails again, the connection is closed.
             Err(NotAdmitted::WithoutUsers(_))
                 if is_subscription
                     && !refuses_subscription
@@ -181,7 +184,8 @@ impl Checks<'_> {
         }
     }
 
-    /// Fails if the cluster's feature level is too low for the command, unless another row can stand in for it.
+    /// Fails if the cluster's feature level is too low for the command. If the command has a
+    /// fallback for lower levels (see `stand_in_for`), switches to that instead.
     fn check_feature_level(&self, command: &mut ParsedCommand) -> Verdict {
         let store = &self.front.store;
         let is_alone = self.state.transaction.is_none();
@@ -190,7 +194,8 @@ impl Checks<'_> {
         {
             let name = command.row.name.replace('|', " ").to_uppercase();
             let error = CommandError::new(format!("{name} is not available: {why}"));
-            // A node that is cut off may have missed the rise of the level.
+            // Use the fallback only if this node is up to date. A partitioned node may not know
+            // that the cluster has reached the required level.
             let is_sure = store.has_leader() && store.is_in_step();
             command.row = stand_in_for(command.row).filter(|_| is_alone && is_sure).ok_or(error)?;
         } else if is_alone
@@ -254,7 +259,8 @@ impl Checks<'_> {
         if joins { Route::PipelinedTransaction } else { Route::Alone }
     }
 
-    /// The rule against late writes, for the commands that act on other clients instead of the store.
+    /// Rejects a command that acts on other clients if it was delayed and its own client has
+    /// disconnected meanwhile. `serving::late_writes` applies the same rule to writes to the store.
     fn check_is_not_abandoned(&self, command: &ParsedCommand) -> Verdict {
         const ACTING: [&str; 5] = [
             "client|kill",
@@ -297,8 +303,8 @@ impl Checks<'_> {
     }
 }
 
-/// What the other nodes must be asked before `command` is executed. A command with wrong arguments has no question,
-/// and gets its error when it is executed.
+/// The queries that must be sent to the other nodes before `command` is executed, as for `CLIENT
+/// LIST`. A command with invalid arguments has no query, and gets its error when it is executed.
 pub(super) fn questions_for_nodes(
     front: &FrontEnd,
     state: &ClientState,
@@ -309,7 +315,8 @@ pub(super) fn questions_for_nodes(
         let question = ask(front, &state.client, Args::new(row, arguments));
         question.ok().filter(|it| !it.is_only_about(&front.clients))
     };
-    // The transaction may yet fail, so its cluster query must have no effect.
+    // The transaction may still fail, so its queries must have no side effects yet. Each is
+    // replaced by a *rehearsal*, which only counts the clients that it would affect.
     let rehearsal_of = |queued: &Queued| {
         let Queued::Local(id, arguments) = queued else { return None };
         question_of(&COMMANDS.rows()[usize::from(*id)], arguments).map(Question::rehearsal)

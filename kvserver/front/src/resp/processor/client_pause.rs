@@ -13,7 +13,8 @@ use crate::resp::server_state::FrontEnd;
 /// A shebang line with all flags is far shorter.
 const SHEBANG_BYTES_MAX: usize = 256;
 
-/// Until when the pause holds a command. An operator can always log in and end the pause.
+/// If `CLIENT PAUSE` blocks the command, returns when the pause ends. Logging in and `CLIENT
+/// UNPAUSE` are exempt, so that an operator can always end the pause.
 pub(super) fn holds_until(
     front: &FrontEnd,
     state: &ClientState,
@@ -29,8 +30,9 @@ pub(super) fn holds_until(
     (!is_exempt).then_some(until)
 }
 
-/// A tracked script goes through the log even if it only reads, so this examines the command and not only its
-/// operation.
+/// Whether the transaction contains a write. Examining the operations is not enough: with client
+/// tracking, even a read-only script is sent as a write operation. So this also examines the
+/// commands.
 fn has_write(transaction: &Transaction) -> bool {
     transaction.ops.iter().filter(|op| !op.is_read()).any(|op| match op {
         Op::Command { words, .. } | Op::Restricted { words, .. } => {
@@ -40,7 +42,8 @@ fn has_write(transaction: &Transaction) -> bool {
     })
 }
 
-/// Only the store knows the flags of a function, or of a script that is named by its hash.
+/// Whether the command may write. An `EVAL` with the flag `no-writes` does not. `EVALSHA` and
+/// `FCALL` always count as writes, because only the store knows their flags.
 fn may_write(command: &Command, arguments: &[Bytes]) -> bool {
     match (command.name, arguments) {
         ("eval", [_, script, ..]) => !has_no_writes_flag(script),
@@ -48,8 +51,10 @@ fn may_write(command: &Command, arguments: &[Bytes]) -> bool {
     }
 }
 
-/// Whether the shebang line contains `no-writes`. If the word is not among the flags, the script is invalid, and so
-/// writes nothing either.
+/// Whether the script's shebang line (`#!lua flags=…`) contains the word `no-writes`.
+///
+/// This does not check that the word is inside `flags=`. Anywhere else in that line, it makes the
+/// script invalid, so the script cannot write in that case either.
 fn has_no_writes_flag(script: &[u8]) -> bool {
     let line_len = script.iter().take(SHEBANG_BYTES_MAX).position(|byte| *byte == b'\n');
     let line = &script[..line_len.unwrap_or(0)];

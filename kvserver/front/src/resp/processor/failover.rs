@@ -2,7 +2,8 @@
 //!
 //! These rules apply to a client of which nothing is known:
 //! 1. A command gets the error that says whether it was executed. A subscription gets no error, but waits.
-//! 2. If the client may find a better node, its connection is then closed, because most clients look for one only then.
+//! 2. If the client may be able to find a better node, its connection is closed after the error.
+//!    Most clients look for another node only after a disconnection.
 //! 3. No connection is closed while the client could repeat a write that may have been executed.
 //!
 //! Some [libraries](crate::resp::libraries) are disconnected in place of the error. If the clients have
@@ -25,8 +26,9 @@ use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::subscriptions::Topic;
 
-/// For how long an outgoing master hands out no job. Redisson asks for the master once per second, and then closes
-/// its connections without reading them.
+/// For how long a node that is being replaced as the Sentinel master lets no blocked client pop a
+/// job. Redisson asks for the master once per second, and then closes its old connections without
+/// reading them, so a job that was sent there would be lost.
 const JOBS_WITHHELD: Duration = Duration::from_millis(1500);
 
 /// For how long an outgoing master delays the writes of a client with [`Need::WritesWithheldAtSwitch`].
@@ -84,8 +86,12 @@ impl Failover {
         }
     }
 
-    /// Whether a disconnection serves the client better than an error. A client that has not come by a Sentinel
-    /// reconnects to a node that is no longer named, and gets the error then.
+    /// Whether the client should be disconnected instead of getting an error. That helps Sentinel
+    /// clients and queue workers that exit on errors, provided that they can safely repeat their
+    /// commands.
+    ///
+    /// A client that is mistaken for a Sentinel client reconnects to the same node. That node is no
+    /// longer reported as the master by then, so the client gets the error on its new connection.
     pub(super) fn prefers_disconnection(&self, front: &FrontEnd, client: &Client) -> bool {
         let may_follow_sentinel = front.master.may_have_referred(client.connected)
             && (self.follows_master || client.needs(Need::HangUpInPlaceOfError));
@@ -94,8 +100,9 @@ impl Failover {
             && (may_follow_sentinel || self.exits_at_errors)
     }
 
-    /// Notes that the client gets the reply `error`. A Sentinel client is disconnected after it, so that it asks the
-    /// Sentinels again. It may have reconnected by itself to a node that they no longer name.
+    /// Records that the client gets `error` as its reply. If it may be a Sentinel client, it is
+    /// disconnected afterwards, so that it asks the Sentinels for the master again. This is needed
+    /// because it may have reconnected, without asking, to a node that is no longer the master.
     pub(super) fn on_error_reply(
         &mut self,
         error: &ExecuteError,
@@ -117,15 +124,17 @@ impl Failover {
         self.burst.on_idle() && self.closes_after_burst
     }
 
-    /// Whether a blocked client is disconnected, because this node stops and has a successor. A client that
-    /// reconnects has no other address, and stays.
+    /// Whether a blocked client should be disconnected, because this node is shutting down and
+    /// another node has become the Sentinel master. A client that has connected after the switch
+    /// evidently knows no other address, so it stays.
     pub(super) fn must_block_elsewhere(&self, front: &FrontEnd, client: &Client) -> bool {
         front.master.has_handed_over()
             && front.master.ousted_at().is_some_and(|at| client.connected <= at)
             && self.burst.may_be_repeated()
     }
 
-    /// Whether a subscriber that waits for this node should be disconnected, so that it tries another.
+    /// Whether a client whose subscription is waiting for this node should be disconnected, so that
+    /// it tries another node.
     pub(super) fn may_find_better_node(&self, front: &FrontEnd) -> bool {
         self.burst.may_be_repeated() && !is_fit(front)
     }
@@ -135,7 +144,9 @@ fn is_fit(front: &FrontEnd) -> bool {
     front.is_fit(&front.store.status())
 }
 
-/// Whether a command without a time limit tries again after `error`. `blocked` is the command if it has begun to block.
+/// Whether a command is retried after `error` instead of failing. This applies to commands without
+/// a time limit, if the client has no other address to try. `blocked` is the blocking command, if
+/// the failed request was one of its attempts.
 pub(super) fn waits_through(
     error: &ExecuteError,
     blocked: Option<&WaitingCall>,
@@ -150,12 +161,15 @@ pub(super) fn waits_through(
     may_repeat && !front.role.has_alternatives() && front.store.is_current()
 }
 
-/// Until when a blocked command must not pop an element, because its client may be leaving for the next master.
+/// Until when blocked commands must not pop elements. This applies just after this node was
+/// replaced as the Sentinel master, when clients may close their connections without reading the
+/// replies.
 pub(super) fn jobs_withheld_until(front: &FrontEnd, now: Instant) -> Option<Instant> {
     Some(front.master.ousted_at()? + JOBS_WITHHELD).filter(|until| now < *until)
 }
 
-/// The same for the first write of a burst.
+/// Until when the client's next write is delayed, because this node was just replaced as the
+/// Sentinel master. This applies only to clients that resend unanswered commands at a switch.
 pub(super) fn writes_withheld_until(front: &FrontEnd, state: &ClientState) -> Option<Instant> {
     let ousted_at = state.resends_at_switch.then(|| front.master.ousted_at())??;
     Some(ousted_at + WRITES_WITHHELD).filter(|until| Instant::now() < *until)
@@ -171,8 +185,12 @@ pub(super) fn is_naming_settled(front: &FrontEnd, state: &ClientState, now: Inst
     front.master.is_settled(&front.store.status(), (state.client.id, state.waker()), now)
 }
 
-/// Whether the connection is closed at `command`, so that the client tries the next Sentinel. Lettuce does so only if
-/// its handshake fails. No reply to the query for the address makes both redis-rb and Redisson do so.
+/// Whether to close the connection instead of replying to `command`, because this node cannot name
+/// a working master. Closing makes the client try the next Sentinel.
+///
+/// Two commands are affected. One is `HELLO`, because Lettuce moves on only if its handshake fails.
+/// The other is `SENTINEL GET-MASTER-ADDR-BY-NAME`, because there is no reply to it that makes both
+/// redis-rb and Redisson move on.
 pub(super) fn closes_sentinel_connection(
     front: &FrontEnd,
     state: &ClientState,

@@ -23,12 +23,14 @@ use crate::resp::server_state::announcer::PATIENCE;
 /// Where a fence stands.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FencePoint {
-    /// Before a tracked read, so that the writes which the read sees do not invalidate its value.
+    /// Before a read whose keys will be tracked. Otherwise, earlier writes that the read already
+    /// sees could arrive later, and needlessly invalidate the value.
     BeforeRead,
     /// Before a command such as `PING`, whose reply proves that the cache is current.
     BeforeCheck,
-    /// Before the replies to a write of a key that a client of this node caches, so that the invalidations come no
-    /// later. A program may write on one connection, and read from the cache of another.
+    /// After a write to a key that a client of this node caches, and before the write's reply. The
+    /// invalidations are then sent no later than the reply. This matters because a program may
+    /// write on one connection, and then read from the cache of another.
     AfterWrite,
 }
 
@@ -50,9 +52,11 @@ pub(super) struct Fences {
     reads_up_to: u64,
     /// The same for the other commands.
     checks_up_to: u64,
-    /// Set if the request in flight needs a fence after it. It has the written slots, or none if any may be written.
+    /// Set if the replies to the request in flight must wait for a fence. It lists the hash slots
+    /// that the request writes. An empty list means that it may write any slot.
     written_slots: Option<Vec<u16>>,
-    /// Kept from the fence before `CLIENT TRACKING` until that command has been executed.
+    /// Makes the node collect changed keys from the start of the fence before `CLIENT TRACKING`
+    /// until that command has been executed.
     pub(super) demand: Option<Demand>,
 }
 
@@ -130,7 +134,8 @@ impl Fences {
     /// Begins a fence for the keys in `slots`, or for all keys if there is no slot.
     fn begin(&mut self, slots: &[u16], front: &FrontEnd, state: &ClientState) {
         let waker = state.waker();
-        // Only this node's replica of the first group knows which groups there are.
+        // A fence for all keys must cover every Raft group, and only this node's replica of the
+        // first group knows which groups exist. If that replica lags, the fence fails at once.
         if slots.is_empty() && !front.store.is_in_step() {
             self.outcome = Arc::new(false.into());
             return waker.wake();
@@ -154,7 +159,8 @@ impl Fences {
         self.outcome.get().copied()
     }
 
-    /// Ends a fence. If the node has not caught up, no command fails, but the caches are invalidated.
+    /// Ends a fence. If the node has failed to catch up, the command still proceeds. Where a client
+    /// could otherwise keep a stale value, all client-side caches are invalidated instead.
     pub(super) fn end(&self, point: FencePoint, front: &FrontEnd, state: &ClientState) {
         let protects_cache = match point {
             FencePoint::BeforeRead => return,

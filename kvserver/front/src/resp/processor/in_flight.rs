@@ -40,8 +40,9 @@ pub(super) struct TransactionCopy {
 }
 
 impl Sent {
-    /// The request to send again, if the store has postponed a command that is not in a pipeline. A pipeline may have
-    /// been executed in part, and makes its next request itself.
+    /// If the store has postponed the request, returns the copy to send again. Always returns
+    /// `None` for a pipeline, which may have been executed in part, and builds its next request
+    /// itself.
     pub(super) fn request_after_postponement(
         &mut self,
         answers: &[Answer],
@@ -103,14 +104,16 @@ pub(super) fn error_reply(
     }
 }
 
-/// The reply to a command that the rule against late writes has refused.
+/// The reply to a command that was not executed because it was delayed and its client has
+/// disconnected meanwhile (see `serving::late_writes`).
 pub(super) fn abandoned_reply() -> CommandError {
     let message = "the command has waited too long, and its client has closed its side of the connection; \
                    nothing was done. Keep the connection open until all replies have arrived";
     CommandError::with_code("TRYAGAIN", message)
 }
 
-/// Replaces a `refusal` after which clients would repeat a pipeline that has partly been executed.
+/// Turns `refusal` into an `UNKNOWNRESULT` error. The original error would make clients repeat the
+/// whole pipeline, although another Raft group has already executed a part of it.
 pub(super) fn forbidding_a_repeat(refusal: &CommandError) -> CommandError {
     let message = format!(
         "another group has executed a write of this pipeline, so do not repeat all of it. This command \

@@ -5,7 +5,8 @@
 //!
 //! - A script calls such a command.
 //! - The payload of `RESTORE` has a type of level 2.
-//! - The key belongs to a group that has not reached level 2 yet. Each group rises shortly after the first one.
+//! - The key belongs to a group that has not reached level 2 yet. Each Raft group raises its level
+//!   shortly after the first group does.
 //!
 //! This module appends the explanation to those errors.
 
@@ -22,7 +23,8 @@ const ERRORS: [&str; 3] = [
     UNKNOWN_TO_GROUP,
 ];
 
-/// The front end passes on no command that it does not know.
+/// The start of the store's error for an unknown command. The front end forwards only commands that
+/// it knows, so this error means that the key's group is at too low a feature level.
 const UNKNOWN_TO_GROUP: &str = "unknown command '";
 
 /// A copy of `answers` in which each such error has the note. `None` if no answer needs one.

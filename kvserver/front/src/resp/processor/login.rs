@@ -88,9 +88,12 @@ fn dismiss(
     LoginVerdict::MustLeave
 }
 
-/// Confirms a new login if the store has executed one of its commands, and so has accepted it. An error
-/// among the `answers` may be that of a command which has never reached a store. The store gets no password,
-/// so it cannot confirm one.
+/// Marks a new login as confirmed if the store has executed one of its commands, which shows that
+/// the store accepts the user.
+///
+/// An error among the `answers` proves nothing, because its command may never have reached the
+/// store. A login whose password still has to be checked against the leader's ACL is not confirmed
+/// here, because the store does not see passwords.
 pub(super) fn confirm_by(answers: &[Answer], state: &mut ClientState) {
     if let Some(login) = state.login.as_mut().filter(|login| !login.is_confirmed())
         && !login.awaits_read()

@@ -11,7 +11,9 @@ use crate::resp::commands::context::{ClientState, Command, Handler};
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::subscriptions::queue_bytes_max;
 
-/// A longer transaction is shown while it is queued. All its lines at once would overflow a monitor's queue.
+/// The size limit of the `MONITOR` lines that are held back until a transaction's `EXEC`. A longer
+/// transaction is shown while it is being queued, because all its lines at once would overflow a
+/// monitor's buffer.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// Shows one client's commands to the monitors. As in Redis, they see no administrative command, and see the commands

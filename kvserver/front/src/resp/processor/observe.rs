@@ -19,7 +19,8 @@ use crate::resp::pipeline::error_code_of;
 use crate::resp::server_state::FrontEnd;
 
 /// At most this many commands of one request enter the slow log, so that a long pipeline does not
-/// displace all other entries. A slow command is never cut off, because it is the first of its request.
+/// displace all other entries. The limit never hides a long-running command, because such a command
+/// is always the first of its request.
 const SLOW_COMMANDS_MAX: usize = 8;
 
 /// What is kept between a client's commands for the client list and for `MONITOR`.

@@ -30,9 +30,11 @@ pub(super) struct ParsedCommand {
     pub(super) arguments: Arguments,
     /// Whether the checks have not seen the command before.
     pub(super) is_new: bool,
-    /// Until when the command waits for a switch of the Sentinels' master, if it has yet to.
+    /// If set, the command is delayed until this time, because the Sentinels are switching to
+    /// another master.
     pub(super) withheld_until: Option<Instant>,
-    /// Whether it has not yet waited for the naming of a master.
+    /// Whether the command may still wait for the leader to choose a Sentinel master. It waits for
+    /// that at most once.
     pub(super) may_wait_for_naming: bool,
 }
 

@@ -1,7 +1,9 @@
 //! Collects a client's consecutive commands on data, so that they become one request to the store.
 //!
-//! A *plain* transaction joins the pipeline too: it has only commands on data, and watches no key. Fifty of them in a
-//! row then cost one log entry instead of fifty. Offsets count the bytes of the client's input.
+//! A *plain* transaction joins the pipeline too: it has only commands on data, and watches no key.
+//! Fifty of them in a row then cost one log entry instead of fifty.
+//!
+//! An *offset* in this module is a byte position in the client's input stream.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +39,8 @@ impl PipelineBuilder {
         planned: &Planned,
         bytes: usize,
     ) -> bool {
-        // A command that came after a rejected pipeline must not be rejected together with it.
+        // A command that is not part of a rejected pipeline must not be grouped with commands that
+        // are, or it would get their error.
         let follows_rejected = self.rejection_at(self.offset, state).is_some()
             && self.rejection_at(offset, state).is_none();
         !follows_rejected && self.commands.has_room_for(planned, bytes, &*front.store)

@@ -1,13 +1,15 @@
 //! Serves the clients that are blocked on a key before the producer's next command on that key, as Redis does.
 //!
-//! A blocked client (a *waiter*) pops its element with a separate request. Without this module, a producer that sends
-//! `RPUSH` and then `DEL` would always be faster than that request. So a connection remembers each key that has waiters
-//! and to which it has added elements; such an addition is called a *feed*. A later command that could remove or see
-//! the new elements waits at a [`Barrier`] until the waiters at all nodes have made their attempts. Commands that only
-//! add more elements do not wait.
+//! A blocked client (a *waiter*) pops its element with a separate request. Without this module, a
+//! producer that sends `RPUSH` and then `DEL` would always be faster than that request. So when a
+//! connection adds elements to a key that has waiters, it remembers that key. Such an addition is
+//! called a *feed* in this module. A later command that could remove or see the new elements waits
+//! at a [`Barrier`] until the waiters at all nodes have made their attempts. Commands that only add
+//! more elements do not wait.
 //!
-//! Redis executes a pipeline without interruption, and so serves only the clients that were blocked when it began. To
-//! match that, a pipeline waits at most as often for one key as that key had waiters.
+//! Redis executes a pipeline without interruption, and so serves only the clients that were blocked
+//! when it began. To match that, the number of barriers that one pipeline waits at for a key is
+//! limited to the number of waiters that the key had.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -27,15 +29,18 @@ const KEYS_MAX: usize = 128;
 
 #[derive(Default)]
 pub(super) struct Precedence {
-    /// By the position of their key: the feeds since the key's last barrier.
+    /// The keys to which this connection has added elements since their last barrier. They are
+    /// identified by their positions (hashes).
     fed: BTreeMap<u64, Fed>,
-    /// The same for the transaction that is being queued.
+    /// Like `fed`, for the commands of the transaction that is being queued.
     queued: BTreeMap<u64, Fed>,
     /// The number of the present pipeline.
     pipeline: u64,
-    /// How many more barriers the present pipeline passes for each key that has had one.
+    /// For each key that has had a barrier in the current pipeline: how many more barriers the
+    /// pipeline may wait at for that key.
     barriers_left: BTreeMap<u64, usize>,
-    /// The keys of the barrier that is due or under way and, once it has passed, how many waiters remain blocked.
+    /// The barrier that is due or in progress: the positions of its keys, and a cell for its
+    /// result. The result is the number of waiters that are still blocked after the barrier.
     barrier: Option<(Vec<u64>, Arc<OnceLock<usize>>)>,
 }
 
@@ -93,7 +98,8 @@ impl Precedence {
         self.barrier.is_some()
     }
 
-    /// Whether `command` needs a barrier for the key at `position`, whose feeds are then forgotten.
+    /// Whether `command` must wait at a barrier for the key at `position`. If so, the additions
+    /// that were recorded for that key are cleared, because the barrier covers them.
     fn take_due(&mut self, position: u64, command: &Command, arguments: &[Bytes]) -> bool {
         let Some(&fed) = self.fed.get(&position) else { return false };
         if !overtakes(command, arguments, fed) || self.barriers_left.get(&position) == Some(&0) {
@@ -107,7 +113,8 @@ impl Precedence {
         true
     }
 
-    /// Begins the barrier that is due, now that the feeds have been answered. Its end wakes the `waker`.
+    /// Starts the barrier that is due. Call this once the commands that added the elements have
+    /// their results. `waker` is woken when the barrier has passed.
     pub(super) fn begin_barrier(&self, front: &FrontEnd, waker: Waker) {
         let Some((positions, sleepers)) = self.barrier.clone() else { return };
         let nodes: BTreeSet<_> =
@@ -174,10 +181,14 @@ fn may_feed(command: &Command) -> bool {
             ))
 }
 
-/// Whether `command` could remove what was `fed` to one of its keys, or see an element that a waiter should have.
+/// Whether `command` could get ahead of the blocked clients of a key, given the additions (`fed`)
+/// that this connection has made to it. That is so if it could remove the new elements, or see an
+/// element that a blocked client should already have popped.
 fn overtakes(command: &Command, arguments: &[Bytes], fed: Fed) -> bool {
     match (command.group, command.name) {
-        // The scripts of a job queue all name its awaited key. A barrier between any two would halve their speed.
+        // A script does not wait if only other scripts have touched the key. All scripts of a job
+        // queue name the key on which its workers block, so a barrier between any two of them would
+        // halve their throughput.
         (Group::Scripting, _) => fed.is_sure,
         (_, "xadd") => length_kept(arguments).is_some_and(|kept| fed.count >= kept),
         (Group::Stream, name) => matches!(name, "xdel" | "xtrim" | "xreadgroup" | "xgroup|destroy"),

@@ -21,7 +21,9 @@ pub(in crate::resp) fn prepare(
     check_user_is_named(front, arguments)?;
     check_names(table, arguments)?;
 
-    // As with Redis's `requirepass`, a password that is added does not replace that of the node.
+    // The default user may have no stored password, and rely on the one that this node was started
+    // with. Store that password too, so that adding a password does not replace it. Redis treats
+    // `requirepass` in the same way.
     let name = DEFAULT_USER.as_bytes();
     let has_passwords =
         front.users.stored().get(name).is_some_and(|user| user.passwords().is_some());
@@ -37,11 +39,11 @@ pub(in crate::resp) fn is_password(word: &[u8]) -> bool {
     word.starts_with(b">") || word.starts_with(b"<")
 }
 
-/// Fails if the user name seems to be missing, in which case a password would be logged as the
-/// name.
+/// Fails if the client seems to have forgotten the user name, as in `ACL SETUSER >password`. The
+/// password would then be logged as the name.
 ///
 /// A name that looks like a password rule is still accepted if that user exists, or if the command
-/// gives it a way to log in.
+/// gives the user a password or `nopass`.
 fn check_user_is_named(front: &FrontEnd, arguments: &Arguments) -> CommandResult<()> {
     let name = &arguments[2];
     let gets_login = arguments[3..].iter().any(|rule| {
@@ -68,7 +70,8 @@ pub(in crate::resp) fn check_names(
     Ok(())
 }
 
-/// One `word` as the store gets it. It may begin or end a selector.
+/// Validates one `word` of an ACL rule, and returns it in the form that is sent to the store. The
+/// word may include a parenthesis that opens or closes a selector.
 fn checked(table: &Table<Handler>, word: &str) -> CommandResult<String> {
     let given = word.trim_matches(['(', ')']);
     let rule = given.to_lowercase();
@@ -87,7 +90,8 @@ fn checked(table: &Table<Handler>, word: &str) -> CommandResult<String> {
     Ok(word.to_owned())
 }
 
-/// Whether a rule may have this name. The store checks the names of categories.
+/// Whether an ACL rule such as `+name` may refer to `name`. Any category (`@…`) passes here,
+/// because the store checks those.
 fn is_known(table: &Table<Handler>, name: &str) -> bool {
     match name.split('|').next().unwrap_or(name) {
         "oarlock" => name == "oarlock" || AdminRight::ALL.iter().any(|right| right.name() == name),
