@@ -7,12 +7,12 @@
 //!   this process, and [`Clerk`] outside.
 //! - [`KvServer`] is one node, made of all these.
 //! - [`resp`] is the front end for Redis clients, with its [`Listeners`]. It is the crate `oarlock-front-end`.
-//! - [`command`] lets a Rust program send Redis commands through either client, and wait for a list.
+//! - [`command`] lets a Rust program send Redis commands through either client, including blocking pops.
 //!
 //! **Boundary:** `oarlock-raft` does the consensus. This crate never looks at Raft's messages, and reads log entries
 //! only through that crate's interface.
 //!
-//! Names that this documentation hides are for Oarlock's other crates, and not for users.
+//! Items marked `#[doc(hidden)]` are public only for Oarlock's other crates. Applications should not use them.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

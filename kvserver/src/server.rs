@@ -42,16 +42,17 @@ use crate::service::workload::WorkloadWatch;
 pub struct KvOptions {
     /// The options of the node's Raft peer.
     pub raft: Options,
-    /// The node takes a snapshot when the log after the last snapshot is larger than this, and
-    /// larger than four times that snapshot (less on a nearly full disk). With `None` it never takes one. The labs call this
-    /// `maxraftstate`. Default: 8 MiB.
+    /// The log size that triggers a snapshot. The node takes a snapshot when the log since the last snapshot exceeds
+    /// both this size and four times the size of that snapshot. On a nearly full disk it does so earlier. With `None`
+    /// it never takes one. The labs call this `maxraftstate`. Default: 8 MiB.
     pub snapshot_log_bytes: Option<u64>,
     /// See [`ReplicatedOptions::snapshot_log_bytes_max`]. Default: 512 MiB.
     pub snapshot_log_bytes_max: u64,
     /// Whether a follower forwards a `Kv.Request` to the leader. Default: true.
     pub forward: bool,
-    /// How long this node's own client waits for a leader and an answer. Default: 2 s, which is
-    /// well below the time after which Redis clients retry on their own. The time of long commands does not count.
+    /// How long a request of this node's `LocalClient` waits for a leader and a result. Time in which the leader is
+    /// executing a slow command does not count. Default: 2 s, which is well below the time after which Redis clients
+    /// retry on their own.
     pub request_timeout: Duration,
     /// The limits of the session table. All nodes must use the same limits.
     pub limits: Limits,
@@ -74,13 +75,13 @@ impl Default for KvOptions {
 }
 
 impl KvOptions {
-    /// The options that the labs' tests expect: their timing, their limit on the Raft state in
-    /// bytes (`None` forbids snapshots), and followers that reply `NotLeader` instead of
-    /// forwarding.
+    /// The options that the tests of the MIT 6.5840 labs expect. Raft uses the labs' timing, and followers reply
+    /// `NotLeader` instead of forwarding. `maxraftstate` is the log size in bytes that triggers a snapshot, and `None`
+    /// disables snapshots.
     pub fn lab(maxraftstate: Option<u64>) -> Self {
         Self {
-            // A leader serves reads only after it has committed an entry of its own term. The labs'
-            // key-value tests do not check log indexes, so the extra entry does no harm.
+            // Make a new leader append a no-op entry, because it can serve reads only after it has committed an entry
+            // of its own term. The labs' key-value tests do not check log indexes, so the extra entry does no harm.
             raft: Options { no_op_on_election: true, ..Options::lab() },
             snapshot_log_bytes: maxraftstate,
             snapshot_log_bytes_max: 0,
@@ -94,10 +95,11 @@ impl KvOptions {
 #[derive(Default)]
 #[non_exhaustive]
 pub struct KvExtras {
-    /// The node agrees to no higher feature level than this, so that all nodes can still be downgraded to a build that
-    /// supports only this level. A hold never lowers the level of a store. Default: none.
+    /// The highest feature level (version of the log's semantics) that this node agrees to. Set it during an upgrade,
+    /// so that the nodes can still be downgraded to a build that supports only this level. It never lowers the level
+    /// that a store already has. Default: none.
     pub hold_level: Option<Level>,
-    /// While the node leads, it lets the replicas compare their states once in this time: see
+    /// The interval at which the replicas compare digests of their states while this node is the leader: see
     /// [`Replicated::verify_every`]. Default: only on request.
     pub verify_every: Option<Duration>,
     /// The node's memory and disk space: see [`KvServer::set_capacity`]. Default: unknown.
@@ -105,18 +107,20 @@ pub struct KvExtras {
     /// The state that makes the store one of several groups.
     #[doc(hidden)]
     pub shard_state: Option<Box<dyn ShardState>>,
-    /// This node's member of the cluster's first group, whose level the store follows.
+    /// This node's replica of group 1, which holds the cluster's metadata. Set it for every other group. The store then
+    /// adopts the feature level of group 1 instead of negotiating its own.
     #[doc(hidden)]
     pub first_group: Option<KvServer>,
-    /// How many groups were made before this one. Groups whose numbers are close use different
-    /// slow-command slots, as far as the nodes have the cores.
+    /// The number of groups that were created before this one. It selects the group's slow-command slot (the permit to
+    /// run a slow command). A node has one such slot for every two cores, and consecutive numbers use different slots
+    /// if there are enough.
     #[doc(hidden)]
     pub group_number: u64,
     /// Gets the entries that the node applies.
     #[doc(hidden)]
     pub log_tap: Option<Arc<dyn LogTap>>,
-    /// Why the node may not bootstrap, and how to fix that. Its status and its errors show this while it waits for a
-    /// cluster.
+    /// The reason why this node must not bootstrap a new cluster, and how to fix that. The node's status and its errors
+    /// show this text while the node waits to join a cluster.
     #[doc(hidden)]
     pub objection_to_bootstrap: Option<String>,
 }
@@ -145,7 +149,8 @@ struct Inner {
     node: Arc<Node>,
     service: Arc<KvService>,
     client: Arc<LocalClient>,
-    /// The leader watcher, the clock thread, the level thread, and in the first group the heartbeat.
+    /// The node's background threads: the leader watcher, the clock thread and the feature level thread. The replica of
+    /// group 1 also owns the thread of the node heartbeat, which all groups share.
     threads: Mutex<Vec<Thread>>,
     capacity_section: Mutex<Option<Attachment>>,
 }
@@ -165,9 +170,9 @@ impl KvServer {
 
     /// Starts the node `me` of `cluster` from the state in `persister`.
     ///
-    /// The ends to the other members must carry the methods `Raft.…` and, for forwarding, `Kv.…`. A
-    /// member's address in the configuration is its address for peers, optionally followed by a
-    /// slash and its address for clients: `host:port/host:port`.
+    /// The connections (`End`) to the other members must accept the RPC methods `Raft.…` and, for forwarding, `Kv.…`. A
+    /// member's address in the configuration is its address for peers, optionally followed by a slash and its address
+    /// for clients: `host:port/host:port`.
     pub fn open_in(
         me: PeerId,
         cluster: Cluster,
@@ -347,7 +352,7 @@ impl KvServer {
         &self.inner.node.limits.heartbeat
     }
 
-    /// The level of this node's state. The leader's is at least as high.
+    /// The feature level of this node's state. The leader's feature level is at least as high.
     pub fn level(&self) -> Level {
         self.inner.node.level_manager.level.get()
     }
@@ -357,16 +362,17 @@ impl KvServer {
         self.inner.node.level_manager.report()
     }
 
-    /// Like [`LocalClient::check_level`], but asks the members now, and waits up to half a second.
+    /// Like [`LocalClient::check_level`], but queries the members now instead of using their last replies. Waits up to
+    /// half a second for them.
     #[doc(hidden)]
     pub fn check_level_afresh(&self, needed: Level) -> Result<(), String> {
         let node = &self.inner.node;
         node.level_manager.check_afresh(needed, node.replicated.raft())
     }
 
-    /// The level that a new member must [offer](LevelReport::offer): that of this node's state, or
-    /// the one to which this node is raising the store. [`LevelQuestion`](crate::LevelQuestion) asks a
-    /// node for its offer.
+    /// The feature level that a node must [offer](LevelReport::offer) in order to join this cluster. It is the level of
+    /// this node's state, or a higher level if this node has just proposed a raise. Use
+    /// [`LevelQuestion`](crate::LevelQuestion) to ask a node for its offer.
     pub fn required_level(&self) -> Level {
         self.inner.node.level_manager.required()
     }
@@ -377,8 +383,8 @@ impl KvServer {
     }
 
     /// Reports the node's current memory and disk space. Once all members have done so, the store's
-    /// [`SizeLimits`](crate::SizeLimits) follow the member with the least memory. The data grows only as far as the
-    /// disks of a majority allow.
+    /// [`SizeLimits`](crate::SizeLimits) are derived from the member with the least memory. The data may grow only to a
+    /// size that fits on the disks of a majority of the members.
     pub fn set_capacity(&self, capacity: Capacity) {
         *self.inner.node.limits.capacity.host.capacity.lock() = Some(capacity);
     }
@@ -391,7 +397,8 @@ impl KvServer {
         state.disk_limit().filter(|limit| state.state_bytes() > *limit)
     }
 
-    /// The size of the states of all groups at this node, and the largest size that its own disk can hold.
+    /// Returns two sizes in bytes: the total state of all groups on this node, and the largest total that this node's
+    /// disk can hold.
     #[doc(hidden)]
     pub fn disk_usage(&self) -> Option<(u64, u64)> {
         let (state_bytes, capacity) = self.inner.node.limits.capacity.host.usage()?;

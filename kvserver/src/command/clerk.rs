@@ -1,4 +1,5 @@
-//! Commands from a clerk, which waits at a node through the method `Kv.Wait`.
+//! Redis commands from a clerk, the Rust client outside the cluster. For a blocking command, the clerk registers at a
+//! node with the RPC `Kv.Wait`, and the node tells it when to try the command again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,8 +21,8 @@ use crate::service::waits::messages::{HOLD, KV_WAIT, WaitCall, WaitReply, WaitSt
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
 impl Clerk {
-    /// Executes a Redis command on data, and returns its reply: see [`command`](crate::command). Fails
-    /// if no server answers within the [command time-out](Self::with_command_timeout).
+    /// Executes a Redis data command, such as `GET` or `HSET`, and returns its reply: see [`command`](crate::command).
+    /// Fails if no server answers within the [command time-out](Self::with_command_timeout).
     pub fn command(
         &mut self,
         words: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -104,8 +105,8 @@ impl Link for ClerkLink<'_> {
     ) -> Result<Option<Attempt>, Error> {
         let (mut step, hold) = match self.registration {
             Some(_) => (WaitStep::Report { is_ready: finding == Finding::Ready }, HOLD),
-            // Take available data without registering first. Otherwise a node that refuses registrations would keep the
-            // clerk from that data.
+            // The last attempt found data, so pop it without first registering as a blocked client. If the clerk had to
+            // register, a node that refuses registrations would prevent it from getting data that is already there.
             None if finding == Finding::Ready => return Ok(Some(Attempt::Take)),
             None => (WaitStep::Join(call.arguments().to_vec()), Duration::ZERO),
         };
@@ -131,8 +132,8 @@ impl Link for ClerkLink<'_> {
         pause_until(earlier(Instant::now() + self.pause, deadline));
         self.pause = (2 * self.pause).min(HOLD);
 
-        // The clerk may have missed a wake-up, so it checks its keys with a read. That read fails if the store is
-        // unavailable.
+        // The registration is lost, and the clerk may have missed a wake-up. So its next attempt is a read that checks
+        // its keys for data. That read fails if the store is unavailable.
         Ok(deadline.is_none_or(|deadline| Instant::now() < deadline).then_some(Attempt::Probe))
     }
 

@@ -8,8 +8,8 @@ use oarlock_front_end::resp::Store;
 use crate::service::client::LocalClient;
 
 impl LocalClient {
-    /// Executes a Redis command on data, and returns its reply: see [`command`](crate::command). Fails
-    /// if the store gives no answer within the request time-out.
+    /// Executes a Redis data command, such as `GET` or `HSET`, and returns its reply: see [`command`](crate::command).
+    /// Fails if no result arrives within `KvOptions::request_timeout`.
     ///
     /// This client belongs to one group. With several groups, use the [`Store`] of the whole node.
     pub fn command(

@@ -1,8 +1,8 @@
 //! Redis commands from a Rust program, without a Redis client.
 //!
-//! A [`Clerk`](crate::Clerk), a [`LocalClient`](crate::LocalClient) and any
-//! [`Store`](crate::resp::Store) have the same two blocking methods. `command` sends a command on
-//! data, and returns its reply as a [`Value`]. `pop` waits for an element of a list.
+//! A [`Clerk`](crate::Clerk), a [`LocalClient`](crate::LocalClient) and any [`Store`](crate::resp::Store) have the same
+//! two blocking methods. `command` sends a data command (such as `GET` or `HSET`, as opposed to a connection command),
+//! and returns its reply as a [`Value`]. `pop` waits for an element of a list.
 //!
 //! ```
 //! use std::collections::BTreeMap;
@@ -37,20 +37,20 @@
 //! A read is linearizable. A write takes effect once, however often it is resent within the call.
 //! After [`Error::UnknownResult`] it has taken effect once or not at all. Commands work on database 0.
 //!
-//! A command such as `BLPOP`, `BLMOVE` or `XREAD BLOCK` waits for as long as its arguments say, and
-//! then returns [`Value::Null`]. It writes nothing to the log while it waits, and no server keeps a
-//! thread for it. It goes on waiting through elections and moves of slots, and fails only if the store
-//! stays unavailable for longer than any command would wait.
+//! A command such as `BLPOP`, `BLMOVE` or `XREAD BLOCK` waits until data arrives, or returns [`Value::Null`] when its
+//! timeout argument expires. It writes nothing to the log while it waits, and no server keeps a thread for it. It keeps
+//! waiting through elections and slot migrations. It fails only if the store stays unavailable for longer than the
+//! timeout of a non-blocking command.
 //!
-//! What `pop` or a blocking pop (`BLPOP`, `BZPOPMIN` and their like) takes stays in the store until the
-//! caller's process has it and has confirmed that, just before the call returns. Otherwise it returns to
-//! its key after ten seconds. So a failed call loses no element. If only the confirmation fails, the
-//! call succeeds and the element may be popped a second time. The setting `redeliver-pops none`
-//! switches this off.
+//! An element that `pop` or a blocking pop (such as `BLPOP` or `BZPOPMIN`) returns is at first only leased. The store
+//! deletes it when the client acknowledges it, which the client does just before the call returns. Without an
+//! acknowledgement, the element returns to its key after ten seconds. So a failed call loses no element. If only the
+//! acknowledgement fails, the call succeeds and the element may be popped a second time. The setting
+//! `redeliver-pops none` turns leases off.
 //!
-//! Two cases remain. An element is lost if the program dies after the call has returned: use `BLMOVE`
-//! or `XREADGROUP` to keep a job until it is done. And a pop that does not block, such as `LPOP`, may
-//! have lost its element if it fails with [`Error::UnknownResult`].
+//! An element can still be lost in two cases. First, the program may crash after the call has returned: use `BLMOVE` or
+//! `XREADGROUP` to keep a job in the store until it is done. Second, a non-blocking pop such as `LPOP` may have removed
+//! an element even though it fails with [`Error::UnknownResult`].
 
 mod clerk;
 mod local;

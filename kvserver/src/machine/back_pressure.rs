@@ -1,7 +1,8 @@
 //! Tells the front end when writes must wait for key eviction. This is not part of the replicated state.
 //!
-//! Growth above `maxmemory` is a *debt*, which eviction pays off. Writes wait while the debt is high. The excess that
-//! a lowered limit leaves is no debt, so writers do not wait for all of that excess to go.
+//! When writes grow the data beyond `maxmemory`, the growth is counted as *debt*. Bytes that eviction frees reduce the
+//! debt, and writes wait while the debt is high. If an operator lowers `maxmemory` below the current data size, that
+//! excess is not counted as debt. Otherwise writers would be blocked until all of it had been evicted.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -18,8 +19,8 @@ const DEBT_BYTES_MIN: u64 = 1 << 20;
 /// lowered limit even under the heaviest load.
 const GROWTH_FACTOR: u64 = 2;
 
-/// Writes resume when eviction has freed nothing for this long. Without a leader they then get the usual error instead
-/// of waiting forever.
+/// Waiting writes resume when eviction has freed nothing for this long. Eviction needs a leader, so during an outage
+/// the writes would otherwise wait forever instead of failing with the usual error.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// The back-pressure of one replica.
@@ -38,8 +39,8 @@ struct State {
 }
 
 impl BackPressure {
-    /// Updates the debt after an entry. `size_above_limit` is the data size and its limit, or `None` if no eviction is
-    /// needed.
+    /// Updates the debt after a log entry has been applied, and wakes the writers if they may continue.
+    /// `size_above_limit` holds the data size and `maxmemory`, or is `None` if no eviction is needed.
     pub(super) fn update(&self, size_above_limit: Option<(u64, u64)>) {
         let mut state = self.0.lock();
         let writers = match size_above_limit {
@@ -50,8 +51,8 @@ impl BackPressure {
         writers.into_values().for_each(Waker::wake);
     }
 
-    /// If writes must wait, returns until when. The `writer`, a client's id and waker, is woken if the wait ends
-    /// earlier.
+    /// Returns the time until which writes must wait, or `None` if they need not wait. `writer` is the id and the waker
+    /// of a waiting client, which is woken if the wait ends before that time.
     pub(crate) fn holds_until(&self, writer: Option<(u64, Waker)>) -> Option<Instant> {
         let mut state = self.0.lock();
         let until = state.holds_until.filter(|until| Instant::now() < *until)?;

@@ -48,7 +48,8 @@ impl PublishedLevel {
     }
 }
 
-/// The facts about this replica's state that a leader uses to decide when to append maintenance entries.
+/// The values from this replica's state that other threads read without waiting for the applier. A leader uses them to
+/// decide when to append maintenance entries, such as a key eviction or a new disk limit.
 #[derive(Debug, Default)]
 pub(crate) struct PublishedMaintenance {
     state_bytes: AtomicU64,
@@ -56,7 +57,8 @@ pub(crate) struct PublishedMaintenance {
     pub(crate) waste_bytes: AtomicU64,
     /// The disk limit plus one, or 0 if there is no limit.
     disk_limit: AtomicU64,
-    /// Whether the feature level lets the data exceed the disk limit by half.
+    /// Whether the current feature level has the larger reserve. The reserve is space above the disk limit that lets
+    /// queue consumers keep working, and the larger one lets the data exceed the limit by 50%.
     pub(crate) has_wide_reserve: AtomicBool,
     has_pieces: AtomicBool,
     needs_eviction: AtomicBool,
@@ -73,8 +75,8 @@ impl PublishedMaintenance {
         self.disk_limit.load(Ordering::Relaxed).checked_sub(1)
     }
 
-    /// Whether a request of this size would take the state above the disk limit. The space beyond that limit is needed
-    /// to delete data.
+    /// Whether a request of this size would take the state above the disk limit. The disk space above that limit must
+    /// stay free, because deleting data also needs space.
     pub(crate) fn lacks_room_for(&self, bytes: u64) -> bool {
         self.disk_limit().is_some_and(|limit| self.state_bytes() + bytes > limit)
     }
@@ -115,7 +117,8 @@ pub(crate) struct PublishedSettings {
     /// A copy of the slow log threshold, which the front end reads for each request without the lock. `u64::MAX` means
     /// that the slow log is off.
     slow_log_micros: AtomicU64,
-    /// The version (change count) of the settings, which the front end reads for each command without the lock.
+    /// The version of the settings: the number of times they have changed. The front end reads it for each command, so
+    /// it is available without the lock.
     changes: AtomicU64,
 }
 

@@ -1,8 +1,8 @@
 //! Caches the results that are too large for the session table, until their clients acknowledge them.
 //!
 //! If the leader fails before it has replied, the client retries at the next leader. That replica has executed the
-//! request too, so it can return the cached result. The cache is not part of the replicated state: a replica that lacks
-//! a result replies that it is forgotten.
+//! request too, so it can return the cached result. The cache is not part of the replicated state, so a replica may
+//! lack a result. It then refuses the retry with `Refused::Forgotten`.
 
 use std::collections::VecDeque;
 
@@ -12,9 +12,11 @@ use oarlock_sessions::table::ClientId;
 
 use super::kept_answers::cost_bytes;
 
-/// The cache may hold the reply size limit divided by this number, in a sharded store or on a node with minimal memory.
+/// The cache's size limit is the reply size limit divided by this number. That formula applies in a sharded store, and
+/// whenever the reply size limit is at its minimum (`SizeLimits::FLOOR`).
 ///
-/// In an unsharded store, any part of the reply limit above its minimum is added in full.
+/// In an unsharded store, only that minimum is divided. The amount by which the reply size limit exceeds the minimum is
+/// added to the cache's limit in full.
 const REPLY_DIVISOR: usize = 6;
 
 /// The limit on cached requests, which keeps the linear search fast.

@@ -37,8 +37,8 @@ impl KvMachine {
                 if !self.keyspace.add_piece(upload, nth, bytes, Some(&Arc::new(entry.clone()))) {
                     result = Err(Refused::TooEarly);
                 } else if is_last {
-                    // Passing no entry makes the store copy the values. Otherwise a single value could keep the whole
-                    // reassembled request in memory.
+                    // Pass `None` as the log entry, so that the store copies the values instead of referencing the
+                    // request's buffer. Otherwise a single value could keep the whole reassembled request in memory.
                     let request = self.keyspace.take_pieces();
                     return self.apply_request_in(index, &request, None);
                 }

@@ -1,12 +1,16 @@
 //! The replicated state machine: the keyspace, and the session table that makes each request take effect once.
 //!
-//! Its state depends on the log alone. For each request it advances the replicated clock to the entry's timestamp, if
-//! there is one, and looks the request id up in the session table. A duplicate gets the stored result; a new request is
-//! executed. A fast attempt that exceeds its budget stores no result, so the leader can log the request again in a
-//! slow-command slot.
+//! The state depends only on the log. For each request, the machine advances the replicated clock to the entry's
+//! timestamp, if there is one, and looks the request id up in the session table. A duplicate gets the stored result,
+//! and a new request is executed.
 //!
-//! The node that admitted a request may have had a stale ACL. So if the state has a newer ACL than the request names,
-//! the permissions are checked again before execution.
+//! A request that may be slow is first logged as a *fast attempt*, which has a small work budget. If it exceeds the
+//! budget, no result is stored. The leader can therefore log the same request id again as a slow command, with the full
+//! budget.
+//!
+//! The node that received a request has checked its permissions, but that node's copy of the ACL may have been stale.
+//! So the request records the ACL version that was used. If the state has a newer version, the machine checks the
+//! permissions again before it executes the request.
 //!
 //! The keyspace is a log-structured merge tree, so freezing the state for a snapshot copies no records.
 
@@ -64,8 +68,8 @@ use snapshot::Head;
 use tap::LogTap;
 use view::KvView;
 
-/// The applier writes the snapshot of a state of up to this many bytes itself. That takes less time
-/// than handing it to the snapshot thread.
+/// Up to this state size, the applier thread writes snapshots itself. That is faster than handing such a small state to
+/// the snapshot thread.
 const SMALL_STATE_BYTES: u64 = 64 << 10;
 
 /// Each timestamped entry removes up to this many expired keys, plus one for each of its operations. That is about a
@@ -103,8 +107,8 @@ pub struct KvMachine {
     extension: Vec<u8>,
     /// See [`set_keep`](Self::set_keep).
     compaction: Option<Policy>,
-    /// Whether the next published snapshot contains the state that was frozen last, so that the tree can be rebased on
-    /// it.
+    /// Whether a snapshot of the most recently frozen state is being written. If so, `rebase` can switch the tree to
+    /// that snapshot once it is published, and free the frozen memory.
     has_frozen: bool,
     /// The free bytes of the disk, and this peer's share of them.
     free_disk_bytes: Option<(u64, u64)>,
@@ -194,7 +198,8 @@ impl KvMachine {
     /// Creates this replica's change feed, through which pub/sub messages and changed keys reach the listeners from now
     /// on.
     ///
-    /// Every group other than group 1 passes that group's listeners as `of_first_group`, and shares them.
+    /// All Raft groups of a node share one set of listeners (blocked clients, subscribers and tracking clients). Group
+    /// 1, which every node has, owns that set and passes `None`. Every other group passes the set as `of_first_group`.
     pub(crate) fn begin_journal(
         &mut self,
         of_first_group: Option<Arc<Listeners>>,
@@ -233,8 +238,8 @@ impl KvMachine {
         self.apply_request_in(index, entry, Some(&Arc::new(entry.clone())))
     }
 
-    /// Applies the request that is encoded as `bytes`. If they are part of `entry`, long keys and values can reference
-    /// it instead of being copied.
+    /// Applies the request that is encoded as `bytes`. If `bytes` lies within the log entry `entry`, the store can
+    /// reference long keys and values in that entry instead of copying them.
     fn apply_request_in(
         &mut self,
         index: u64,
@@ -249,8 +254,8 @@ impl KvMachine {
         self.apply_request(index, &request, entry)
     }
 
-    /// Applies an owned request. Rechecking the callers' permissions may modify the operations, which is impossible in
-    /// a borrowed one.
+    /// Applies a request that owns its keys and values, after rechecking its callers' permissions. The recheck may
+    /// modify the operations, which is not possible in a request that borrows from its log entry.
     fn apply_owned(&mut self, index: u64, request: Request) -> Result<ApplyResult, CodecError> {
         let mut request = ServiceRequest::from_entry(request);
         request.check_callers(&self.keyspace);
@@ -323,15 +328,16 @@ impl KvMachine {
 
     /// Advances the replicated clock to `stamp`.
     ///
-    /// A timestamp from an earlier term cannot advance the clock. Executing its request anyway would start TTLs at the
-    /// old time, so keys would expire too early. The request is therefore refused, and is retried with a new timestamp.
+    /// A timestamp from an earlier term cannot advance the clock. If its request were executed anyway, the request's
+    /// TTLs would count from the clock's old value, and keys would expire too early. The request is therefore refused,
+    /// and is retried with a new timestamp.
     fn move_clock(&mut self, stamp: &Stamp) -> Result<(), Refused> {
         self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
         Ok(())
     }
 
-    /// Advances the clock to `stamp`, and does a bounded amount of cleanup: removes expired keys and fields, and
-    /// returns elements with expired leases to their keys.
+    /// Advances the clock to `stamp`, and does a bounded amount of cleanup. It removes expired keys and hash fields. It
+    /// also returns popped elements to their keys if their consumers have not acknowledged them in time.
     fn advance_clock(&mut self, index: u64, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
         self.move_clock(stamp)?;
         if NodeMistake::DependsOnTheMachine.is_made() {
@@ -367,8 +373,8 @@ impl KvMachine {
         self.read_work(&Work::from_list(ops), Some(stamp))
     }
 
-    /// Like [`read_at`](Self::read_at), for a request with its metadata. Rechecks the callers' permissions if the ACL
-    /// has changed.
+    /// Like [`read_at`](Self::read_at), but takes a whole request, which also names the users who sent the operations.
+    /// Their permissions are checked again if the ACL has changed since the front end checked them.
     pub(crate) fn read_request(&self, request: &ServiceRequest, stamp: Option<&Stamp>) -> Answers {
         let mut request = Cow::Borrowed(request);
         if request.has_outdated_callers(&self.keyspace) {
@@ -439,8 +445,8 @@ impl KvMachine {
 
     /// Freezes the state, so that another thread can write it while this machine continues to apply entries.
     ///
-    /// It copies only the watches, and a pointer for each session. `current` is the previous snapshot, if the new one
-    /// may reuse its files.
+    /// Freezing is cheap: it copies only the `WATCH` state, and one pointer for each session. `current` is the previous
+    /// snapshot, if the new snapshot may reuse its files.
     pub fn freeze_state(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
         self.freeze_by(parts_kept, current, room)
     }
@@ -458,15 +464,17 @@ impl KvMachine {
             return self.freeze_state(current, room);
         }
         if let Some((free_bytes, own_bytes)) = self.free_disk_bytes {
-            // The one-time conversion to the block format may write a file of any size, provided that the state fits in
-            // half of this peer's share of the free space.
+            // Normally the free disk space limits the size of a new snapshot file. A snapshot in the older format
+            // without blocks must be converted once, by rewriting the whole state. That rewrite is exempt from the
+            // limit if the state fits in half of this replica's share of the free space.
             let is_rewritten =
                 !self.keyspace.tree.begins_with_blocks() && self.counted_bytes() < own_bytes / 2;
             let room = DiskRoom::new(free_bytes, own_bytes, snapshot_bytes);
             self.keyspace.tree.set_disk_room(if is_rewritten { DiskRoom::UNLIMITED } else { room });
         }
-        // Reuse no file that predates the block format. An older release reads the feature level from the first
-        // section, and needs it to name the required release in its error.
+        // The current snapshot is in the older format without blocks, so reuse none of its files. An older release
+        // reads the feature level from the first section of a snapshot. That section must show the current level, so
+        // that the older release's error can name the release that is required.
         if !self.keyspace.tree.begins_with_blocks() {
             return self.freeze_by(|_, _, _| 0, current, room);
         }
@@ -500,8 +508,8 @@ impl KvMachine {
         }
     }
 
-    /// Tells the machine that the state which it froze last has been written as `snapshot`. From now on
-    /// it reads that state from the snapshot.
+    /// Tells the machine that its most recently frozen state has been written as `snapshot`. From now on, the machine
+    /// reads those records from the snapshot instead of from memory.
     ///
     /// Returns the memory that held the frozen state. Freeing it may take long.
     pub fn rebase(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
@@ -518,7 +526,8 @@ impl KvMachine {
         self.published_maintenance.waste_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Notifies the listeners, reports a change of the timing, and updates the values that other threads read.
+    /// Publishes the effects of an entry to other threads. It notifies the listeners, calls the `on_timing` callback if
+    /// the clock or the next expiry has changed, and updates the gauges, the settings and the feature level.
     fn publish(&mut self) {
         self.audience.report(&mut self.keyspace);
         if let Some(observer) = &mut self.timing_observer {
@@ -542,7 +551,8 @@ impl KvMachine {
     }
 }
 
-/// Decodes the request in an entry. Fails if this build cannot apply it as other builds do.
+/// Decodes the request in a log entry. Fails if the request contains an operation that this build does not support,
+/// because this replica would then diverge from those that execute it.
 fn decode_request(entry: &[u8]) -> Result<Request<&serde_bytes::Bytes>, CodecError> {
     let request: Request<_> = if entry.len() > REQUEST_BYTES_MAX {
         codec::decode_as::<AnyLength, _>(entry)?
@@ -614,16 +624,16 @@ impl StateMachine for KvMachine {
         self.has_frozen = false;
         self.keyspace.tree.set_counting(true);
 
-        // A state whose snapshot is damaged never counts as small, because only the snapshot thread
-        // reports which file is damaged.
+        // A small state is written by the caller, on the applier thread. A state whose current snapshot is damaged
+        // never counts as small, because only the snapshot thread can report which file is damaged.
         let is_small = self.sessions.len_bytes() as u64 <= SMALL_STATE_BYTES
             && self.keyspace.tree.is_small(SMALL_STATE_BYTES);
         if !is_small {
             return Some(Box::new(self.freeze_for_peer(current, room)));
         }
 
-        // The caller now compacts the log up to here. Stop referencing log entries, or a small value could keep a large
-        // entry in memory.
+        // The caller now writes the snapshot itself, and discards the log up to this entry. Values may still point into
+        // log entries, so copy them out. Otherwise a small value could keep a large entry in memory.
         self.keyspace.tree.detach_from_log();
         None
     }

@@ -1,11 +1,11 @@
 //! Decides how the disk space of deleted records is reclaimed.
 //!
-//! Normally, background compactions (*merges*) reclaim it. But a compaction starts with one snapshot and takes effect
-//! with a later one, and after a large deletion no later snapshot may be triggered. So the next snapshot *rewrites* the
-//! state instead.
+//! Normally, background compactions (*merges*) reclaim the space. But a compaction takes two snapshots: one starts it,
+//! and a later one adopts its output. After a large deletion there may be too few writes to trigger that later
+//! snapshot. So in that case the next snapshot *rewrites* the whole live state instead.
 //!
-//! If writers would have to wait for the rewrite, it is abandoned (it *yields*). Those writers then trigger the
-//! snapshots that compactions need.
+//! If the rewrite would block writes, it is abandoned (it *yields*). Compactions can then reclaim the space, because
+//! those writes will trigger more snapshots.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,8 +22,8 @@ pub(super) enum Reclaim {
     ByMerges,
     /// It rewrites the state. If the rewrite is abandoned, it sets this flag.
     ByRewrite(Arc<AtomicBool>),
-    /// It only saves the deletions. A compaction that started now would not see them, and would copy the deleted
-    /// records.
+    /// The snapshot only writes the changes, including the deletions, and starts no compaction. A compaction that
+    /// started now would not see those deletions yet, and would copy the deleted records.
     Later,
 }
 
@@ -35,8 +35,9 @@ pub(super) struct Reclaimer {
     saved_bytes: u64,
     /// Whether a rewrite was abandoned since the last published snapshot.
     has_yielded: Arc<AtomicBool>,
-    /// Set while compactions replace an abandoned rewrite: the snapshot's size when they started. No rewrite is planned
-    /// meanwhile, because it would abort them.
+    /// `Some` while background compactions are reclaiming the space after a rewrite was abandoned. The value is the
+    /// size of the snapshot when the compactions started. No new rewrite is planned during that time, because it would
+    /// abort the compactions.
     merging_from_bytes: Option<u64>,
     /// For each of the last two snapshots, the amount by which it exceeded the size of its live state.
     waste_bytes: [u64; 2],
@@ -63,9 +64,11 @@ impl Reclaimer {
         }
     }
 
-    /// The space that dead records have occupied in both of the last two snapshots.
+    /// The space that deleted and overwritten records occupy on disk. It is the smaller of the amounts in the last two
+    /// snapshots.
     ///
-    /// The latest snapshot alone would overstate the waste, because a compaction starts only with the following one.
+    /// The amount in the latest snapshot alone would be too high, because it includes space that is about to be
+    /// reclaimed: the compaction for it only starts with the next snapshot.
     pub(super) fn lasting_waste_bytes(&self) -> u64 {
         self.waste_bytes[0].min(self.waste_bytes[1])
     }

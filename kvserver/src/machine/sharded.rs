@@ -1,8 +1,8 @@
 //! The hooks with which `oarlock-shards` makes the store one of several groups.
 //!
-//! A group needs to list the records of a slot, to write without the store's sessions, and to keep its own
-//! state in the store's snapshots. A server's group also puts a [`ShardState`] in front of the store,
-//! which decides whether the group owns the keys of a request.
+//! A group of a sharded store must be able to list the records of a hash slot, to write without the store's session
+//! table, and to save its own state in the store's snapshots. In a server, each group also has a [`ShardState`].
+//! Requests pass through that shard state before they reach the store, and it checks that the group owns their keys.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -20,12 +20,12 @@ use oarlock_rpc::codec::CodecError;
 use super::{KeyCounts, KvMachine, snapshot};
 use crate::service::request::{RequestOutcome, ShardCall, Work};
 
-/// Checks that a shard command can be decoded by this build, and by every other build that supports the given feature
-/// level.
+/// A function that validates an encoded command for the `ShardState`. It fails unless this build, and every other build
+/// that supports the given feature level, can decode the command.
 pub type CommandCheck = fn(&[u8], Level) -> Result<(), CodecError>;
 
-/// Extracts the client operations from a shard command. Returns `None` if the command may also touch keys that those
-/// operations do not name.
+/// A function that extracts the clients' operations from an encoded command for the `ShardState`. It returns `None` if
+/// the command may also touch keys that those operations do not name.
 pub type CommandOps = fn(&[u8]) -> Option<Vec<Op>>;
 
 /// The part of a group's replicated state that knows which slots the group owns.
@@ -47,7 +47,8 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
         |_, _| Ok(())
     }
 
-    /// How a leader finds the keys that a command may touch. By default a command may touch all keys.
+    /// Returns the function with which a leader finds the keys that a command may touch. The default function reports
+    /// that a command may touch any key.
     fn command_ops(&self) -> CommandOps {
         |_| None
     }
@@ -68,7 +69,7 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
         Vec::new()
     }
 
-    /// Encodes this state as the extension of a snapshot.
+    /// Encodes this shard state. The store saves the bytes in its snapshot, in the field called the *extension*.
     fn snapshot_extension(&self) -> Vec<u8>;
 
     /// Replaces this state by the one in the extension of a snapshot.
@@ -82,8 +83,8 @@ impl KvMachine {
         (value.kind == Kind::String).then_some(value.bytes)
     }
 
-    /// The keys of `slots` in database 0 that hold strings, with their values, in an order that is the
-    /// same at every peer. With `after`, only the keys after that one.
+    /// Iterates over the string keys of database 0 that are in `slots`, with their values. The order is the same on
+    /// every replica. If `after` is given, the iteration starts after that key.
     pub fn records<'a>(
         &'a self,
         slots: Range<u16>,
@@ -116,8 +117,9 @@ impl KvMachine {
         answers
     }
 
-    /// Drops the tracker ids of the current entry's operations that this group does not execute, so that the remaining
-    /// ids line up with the executed operations.
+    /// Removes the tracker ids of the operations that this group does not execute. A log entry lists tracker ids by
+    /// operation, to identify the clients that use `CLIENT TRACKING`. `are_executed` has one flag for each operation.
+    /// After this call, the remaining ids line up with the executed operations.
     pub fn select_operations(&mut self, mut are_executed: impl Iterator<Item = bool>) {
         self.keyspace.activity.changes.trackers.retain(|_| are_executed.next() == Some(true));
     }
@@ -127,7 +129,8 @@ impl KvMachine {
         &self.keyspace
     }
 
-    /// The key counts, and the totals of expirations and returned leased elements since this machine was created.
+    /// The current key counts. They include how many keys have expired, and how many unacknowledged popped elements
+    /// have returned to their keys, since this machine was created.
     pub fn key_counts(&self) -> KeyCounts {
         self.key_counts.lock().clone()
     }
@@ -140,12 +143,14 @@ impl KvMachine {
         self.publish();
     }
 
-    /// Skips the ids up to `last`, which another group has assigned to collections and leases.
+    /// Makes this group assign only ids above `last` to new collections and leases. Another group has used the ids up
+    /// to `last`, and records that migrate from that group keep their ids.
     pub fn skip_collection_numbers(&mut self, last: u64) {
         self.keyspace.skip_collection_numbers(last);
     }
 
-    /// Takes over the settings of the first group, if they are newer than this group's.
+    /// Adopts `settings`, which come from group 1 (the group that stores the cluster's settings), if they are newer
+    /// than this group's copy.
     pub fn adopt_settings(&mut self, settings: Settings) {
         self.keyspace.adopt_settings(settings);
         self.publish();
@@ -171,12 +176,14 @@ impl KvMachine {
         }
     }
 
-    /// The extension of the snapshot that the state was restored from, unless it has been set since.
+    /// The snapshot extension: the encoded state of a machine that wraps this one. It is the value from the snapshot
+    /// that was restored last, unless `set_extension` has replaced it since.
     pub fn extension(&self) -> &[u8] {
         &self.extension
     }
 
-    /// Sets the extension of the next snapshots of a store without a shard state.
+    /// Sets the extra bytes (the *extension*) that future snapshots carry. A store with a `ShardState` ignores them,
+    /// and saves the encoded shard state instead.
     pub fn set_extension(&mut self, extension: Vec<u8>) {
         self.extension = extension;
     }
@@ -186,7 +193,8 @@ impl KvMachine {
         snapshot::encode(&self.sessions, &self.keyspace, extension)
     }
 
-    /// Makes the transactions that watch keys of `slots` fail. Later watches get numbers of at least `first`.
+    /// Makes the transactions that have a `WATCH` on a key in `slots` fail. Each watch is identified by a number, and
+    /// watches that are created from now on get numbers of at least `first`.
     pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
         self.keyspace.reset_watches(slots, first);
     }
@@ -198,8 +206,8 @@ impl KvMachine {
         self.shard_state.as_ref().map_or(|_, _| Ok(()), |shard_state| shard_state.command_check())
     }
 
-    /// Executes the `work` of the entry at `index`. Shard commands go to the shard state. Fails for a command that only
-    /// a later build can decode.
+    /// Executes the `work` of the entry at `index`. A command for the `ShardState` is passed to it, and other
+    /// operations run on the store. Fails for a command that only a newer build can decode.
     pub(super) fn apply_work<B: AsRef<[u8]>>(
         &mut self,
         index: u64,
@@ -225,11 +233,13 @@ impl KvMachine {
         Ok(execute_on_store(Database::writing(&mut self.keyspace, index, entry), work))
     }
 
-    /// Fails if the shard state has skipped a `call` that replicas of a later build execute, because the replicas would
-    /// diverge.
+    /// Called when the shard state has answered `call` with `Nil`, which may mean that it could not decode the command
+    /// and skipped it. Fails if replicas with a newer build may have executed the command, because this replica would
+    /// then diverge from them.
     ///
-    /// Above feature level 2, a leader appends only commands that it can decode, so an undecodable command comes from a
-    /// later build. Up to level 2, a leader may append arbitrary bytes from a clerk, and all replicas skip those.
+    /// Above feature level 2, a leader appends only commands that it can decode. A command that this build cannot
+    /// decode must therefore come from a newer build. Up to level 2, a leader may append arbitrary bytes that a client
+    /// has sent, and all replicas skip those.
     fn check_skipped(&self, index: u64, call: ShardCall<'_>) -> Result<(), CodecError> {
         let Err(error) = self.command_check()(call.command, self.level()) else { return Ok(()) };
         if self.level() > Level::TWO {
@@ -257,7 +267,9 @@ impl KvMachine {
         }
     }
 
-    /// With several groups, the store executes only operations that have come through a router.
+    /// Whether `work` must be rejected because it has bypassed the router, which sends each key to the group that owns
+    /// it. In a sharded cluster, routed operations arrive as commands for the shard state, so any plain operation is
+    /// rejected.
     fn needs_routing<B>(&self, work: &Work<'_, B>) -> bool {
         self.keyspace.sharding().is_on && !work.is_empty()
     }

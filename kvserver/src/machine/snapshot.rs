@@ -1,8 +1,9 @@
 //! Encodes the state machine as a snapshot, and decodes it. Equal states that are written as a whole
 //! give equal bytes.
 //!
-//! A snapshot consists of sections, which `oarlock_keyspace::snapshot` describes. This file adds the
-//! service's share of each section's head:
+//! A snapshot consists of sections, which `oarlock_keyspace::snapshot` describes. Each section begins with a *head*,
+//! which holds all state other than the records. This file adds the version, the sessions and the extension to the
+//! keyspace's head, which gives this layout:
 //!
 //! ```text
 //! u8   version: 5 at level 1, and 6 from level 2 on
@@ -14,10 +15,10 @@
 //!      the blocks of records, their directory and the trailer
 //! ```
 //!
-//! There are two ways to read a snapshot. [`decode`] is for untrusted bytes: it never allocates memory based on a count
-//! alone, and it checks every length, the order of keys and clients, and that no bytes are left over. [`open`] is for a
-//! snapshot of this peer or its leader, whose checksums storage has verified. It reads the last head but no records, so
-//! it is as fast for a large state as for a small one.
+//! There are two ways to read a snapshot. [`decode`] is for untrusted bytes. It checks every length, the order of keys
+//! and clients, and that no bytes are left over, and it never allocates memory just because a count in the input says
+//! so. [`open`] is for a snapshot of this peer or its leader, whose checksums the storage layer has verified. It reads
+//! only the head of the last section and no records, so it is as fast for a large state as for a small one.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -36,15 +37,16 @@ use super::version_4;
 /// The format version of feature level 1, which does not store the level.
 const VERSION_WITHOUT_LEVEL: u8 = 5;
 
-/// The format version of all higher feature levels. A build can read the level and its release name even if it cannot
-/// read the rest, so its error can name the required release.
+/// The snapshot format version of feature level 2 and above. It begins with the level and the name of the first release
+/// that supports the level. An older build can read those two fields even if it cannot read the rest, so its error can
+/// name the required release.
 const VERSION: u8 = 6;
 
 /// The longest name of a release.
 const RELEASE_BYTES_MAX: usize = 64;
 
-/// Up to feature level 2, the index of a section that is being written may use the process's memory limit divided by
-/// this number.
+/// Limits the memory for building a section's index while the section is written: at most the process's memory limit
+/// divided by this number. It applies only up to feature level 2, whose format has no blocks.
 const MEMORY_PER_INDEX_BYTE: u64 = 256;
 
 /// The content of a snapshot.
@@ -176,7 +178,8 @@ fn migrate(content: &Snapshot, limits: Limits) -> Result<Section, String> {
     Ok(Section::of_whole(&part))
 }
 
-/// The state that has these sections. It is described by the head of the last one.
+/// Builds the state from the sections of a snapshot. The records come from all sections. Everything else, such as the
+/// sessions and the clock, comes from the head of the last section.
 fn read_state(sections: Vec<Vec<Section>>, limits: Limits) -> Result<State, String> {
     let last = sections.iter().flatten().last().ok_or("there is no section")?.clone();
     let mut head = Input(last.head());

@@ -6,13 +6,15 @@ use oarlock_raft::Entry;
 
 /// Receives the committed entries of a node's replicas. The appliers make the calls, so the methods must not block.
 ///
-/// A leader with this hook timestamps every write, and appends clock ticks while it is idle. So the log shows when each
-/// write happened, and up to which time it is complete.
+/// When this hook is installed, the leader timestamps every write, and logs a timestamp-only entry at intervals while
+/// it is idle. The archived log therefore shows when each write happened, and up to which time the archive is complete.
 pub trait LogTap: Debug + Send + Sync {
-    /// Receives the next `entries` of `group`. Some entries are repeated after a restart, and a snapshot from the
-    /// leader skips some.
+    /// Receives the next committed `entries` of `group`. After a restart, entries that were already passed may be
+    /// passed again. If the replica installs a snapshot from the leader, the entries that the snapshot covers are
+    /// skipped.
     fn take(&self, group: u64, entries: &[Entry]);
 
-    /// Called when a snapshot begins. After that snapshot, a restart will not replay the entries so far.
+    /// Asks the hook to archive its queued entries soon. It is called when a snapshot begins, because a restart does
+    /// not replay the entries that a snapshot covers, so the hook would not receive them again.
     fn hurry(&self);
 }

@@ -1,4 +1,5 @@
-//! Reads snapshots of version 4. Their records are in another order, so all of them are sorted anew.
+//! Reads snapshots of format version 4, which release 0.1.0 wrote. That format orders its records differently from the
+//! current one, so all records are sorted again. A section has this layout:
 //!
 //! ```text
 //! u8   version, 4

@@ -1,8 +1,9 @@
 //! A point-in-time view of the whole store, from which Raft's verifier computes the digest that replicas compare.
 //!
-//! The digest covers what a snapshot holds: every record, and the head with the feature level, the sessions, the clock,
-//! the watches, the settings, the users and the shard state. Replicas of different builds compare their digests, so the
-//! digest of a state at a released level must never change. `kvserver/tests/replay` pins it.
+//! The digest covers everything that a snapshot holds: all records, the feature level, the sessions, the clock, the
+//! watches, the settings, the users and the shard state. Replicas that run different builds compare their digests. So
+//! the digest of a given state must never change once its feature level has been released. The tests in
+//! `kvserver/tests/replay` check that.
 
 use std::io;
 
@@ -18,7 +19,8 @@ pub(super) struct KvView {
 
 impl StateView for KvView {
     fn digest(self: Box<Self>, digester: &mut Digester<'_>) -> io::Result<()> {
-        // The head and the memtables pin memory, so they are read first, and without pacing.
+        // The head and the memtables keep memory alive for as long as this view holds them. So hash them first and at
+        // full speed. Only the snapshot files are read with rate limiting.
         let Self { head, tree } = *self;
         head.write(digester)?;
         drop(head);

@@ -16,8 +16,8 @@ use crate::service::waits::messages::{KV_WAIT, WaitCall, WaitStep};
 /// An upper bound for the bytes that the caller's identity and the leader's timestamp add to a request.
 const NOTES_BYTES_MAX: usize = 1024;
 
-/// The connection of a tool or a clerk, as opposed to a Redis client. Its methods may block while the node asks its
-/// leader.
+/// The ACL state of an RPC connection from a command-line tool or a clerk (the Rust client), as opposed to a Redis
+/// client. Its methods may block while the node reads the current ACL from the leader.
 pub struct Visitor(Guest);
 
 impl Visitor {
@@ -26,8 +26,8 @@ impl Visitor {
         Self(Guest::new(front, claim, address))
     }
 
-    /// Fails unless the visitor is authenticated as a user. It also fails if the ACL is unknown, because the leader
-    /// does not reply soon.
+    /// Fails unless this connection is authenticated as a user. It also fails if the node needs to read the ACL from
+    /// the leader, and the leader does not reply in time.
     pub fn check_login(&self) -> Result<(), NotAllowed> {
         self.0.check_login()
     }
@@ -43,14 +43,16 @@ impl Visitor {
         self.0.log_deed(deed);
     }
 
-    /// Checks a call of a clerk, and returns the arguments to pass on. Only a user with all permissions may call
-    /// methods other than those of a clerk.
+    /// Checks an RPC from a clerk against the ACL, and returns the arguments to pass on to the service. A user with
+    /// restricted permissions may call only the two methods that a clerk needs, `Kv.Request` and `Kv.Wait`.
     pub fn check_call<'a>(
         &self,
         method: &str,
         args: &'a [u8],
     ) -> Result<Cow<'a, [u8]>, NotAllowed> {
-        // The store cannot check a password, nor a request that has no room to name its caller.
+        // Normally the request names its caller, and the state machine rechecks the permissions if this node's ACL was
+        // stale. That does not cover the password, nor a request that is too large to have its caller added. So read
+        // the current ACL from the leader for such a request, and if this connection has not read it yet.
         let has_room = args.len() + NOTES_BYTES_MAX <= REQUEST_BYTES_MAX;
         let needs_read = !has_room || !self.0.has_read_users();
         if method == KV_REQUEST.name && needs_read {

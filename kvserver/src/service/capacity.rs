@@ -1,13 +1,14 @@
 //! Adapts the store's limits to the memory and the disks of its members.
 //!
-//! A leader asks the members for their [`Capacity`] with the node heartbeat. Execution must be deterministic, so the
-//! limits come from the log, where the leader records two numbers whenever they change:
+//! The leader asks each member for its [`Capacity`], as part of the periodic heartbeat between nodes. All replicas must
+//! apply the same limits, because execution must be deterministic. So the leader writes two numbers to the log whenever
+//! they change:
 //!
-//! - The memory of the smallest member, from which the [size limits](oarlock_keyspace::SizeLimits) are derived. It
-//!   falls as soon as one member reports less. It rises only when all members have replied, except in a new cluster.
-//!   The first group stores it with its settings.
-//! - The *disk limit*: the largest state that the disks of a majority can hold. Each group has its own. None is
-//!   recorded while the state is far below it.
+//! - The memory of the smallest member, from which the [size limits](oarlock_keyspace::SizeLimits) are derived. The
+//!   number is lowered as soon as one member reports less. It is raised only when all members have replied, except in a
+//!   new cluster. Only group 1 records it, as part of the cluster's settings.
+//! - The *disk limit*: the largest state that fits on the disks of a majority of the members. Each group has its own
+//!   disk limit. No limit is recorded while the state is far smaller than that.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -28,21 +29,25 @@ use crate::machine::PublishedMaintenance;
 /// The method that asks a member for its [`Capacity`].
 pub const KV_CAPACITY: Method = Method::urgent("Kv.Capacity");
 
-/// The polling interval while the group is being written to or has a disk limit, and the interval otherwise.
+/// How often the leader asks the members for their capacities. `ROUND_INTERVAL` applies while the group receives writes
+/// or has a disk limit, and `IDLE_ROUND_INTERVAL` otherwise.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(5);
 
-/// More than clients can write between two rounds. With more free space than this, no disk limit is needed.
+/// If a majority has more free space than this, no disk limit is recorded. Clients cannot write this much between two
+/// polls of the members' capacities.
 const FAR_BYTES: u64 = 1 << 30;
 
-/// A change of the disk limit by less than this fraction is not worth an entry.
+/// A new disk limit is logged only if it differs from the current one by more than the current one divided by this
+/// number.
 const TOLERANCE_DIVISOR: u64 = 32;
 
-/// A capacity includes an allowance of this fraction for dead records. Dead records beyond it reduce the space for
-/// data.
+/// A node's reported disk capacity already allows for deleted records that await compaction, up to the capacity divided
+/// by this number. Deleted records beyond that allowance reduce the space for live data.
 const WASTE_DIVISOR: u64 = 5;
 
-/// At feature level 3, this fraction of a capacity is set aside for the reserve above the disk limit.
+/// At a feature level with the larger reserve (`has_wide_reserve`), the disk capacity divided by this number is set
+/// aside. The reserve is the space above the disk limit that lets queue consumers keep working in a full store.
 const WIDE_RESERVE_DIVISOR: u64 = 4;
 
 /// The memory and the disk space of a node.
@@ -51,7 +56,7 @@ const WIDE_RESERVE_DIVISOR: u64 = 4;
 pub struct Capacity {
     /// The memory of the node's process.
     pub memory_bytes: u64,
-    /// The largest state that its disk can hold, in addition to the log and the next compaction.
+    /// The largest state that the node's disk can hold, while leaving space for the log and the next compaction.
     pub state_bytes: u64,
 }
 
@@ -75,7 +80,8 @@ impl Host {
         Arc::new(Self { capacity: Mutex::new(capacity), replicas: Mutex::default() })
     }
 
-    /// The size of the states of all replicas, and the capacity for them.
+    /// Returns the total state size of all replicas on this node, and the node's capacity for that total. The capacity
+    /// is reduced by the reserve, and by deleted records beyond their allowance.
     pub(crate) fn usage(&self) -> Option<(u64, Capacity)> {
         let whole = (*self.capacity.lock())?;
         let mut state_bytes = 0;
@@ -122,7 +128,7 @@ struct Answers {
     by_member: BTreeMap<PeerId, Capacity>,
 }
 
-/// The section of the heartbeat that asks the members of one group.
+/// The part of the node heartbeat with which the leader of one group asks its members for their capacities.
 pub(crate) struct CapacitySection {
     pub(crate) tracker: Arc<CapacityTracker>,
     pub(crate) levels: Arc<LevelManager>,
@@ -183,8 +189,8 @@ impl CapacityTracker {
         Some(Capacity { state_bytes: whole.state_bytes.saturating_sub(taken_bytes), ..whole })
     }
 
-    /// The entries that the leader `me` of `term` should append, given the members' replies. Unreachable members are
-    /// ignored.
+    /// Returns the entries that the leader `me` of `term` should append, so that the recorded memory size and disk
+    /// limit match the members' replies. Unreachable members are ignored.
     pub(super) fn due_entries(
         &self,
         (term, me): (Term, PeerId),
@@ -225,7 +231,8 @@ fn new_memory(
         );
     }
 
-    // A new cluster does not wait for a member that has not been started.
+    // Raise the recorded memory only if all members have replied. The exception is the first value of a new cluster,
+    // which must not wait for a member that has not been started yet.
     let may_rise = capacities().count() == members.len() || (present == 0 && recorded.is_unused);
     (least < present || (least > present && may_rise)).then_some(Maintenance::MemberMemory(least))
 }

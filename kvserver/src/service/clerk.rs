@@ -20,8 +20,8 @@ use crate::service::timing::RETRY_PAUSE;
 /// majority may never answer.
 const TRY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// If a read times out at every server, its reply may simply be long. So the timeout doubles with each round, up to
-/// this multiple of its initial value.
+/// The largest factor by which the per-server timeout of a read grows. If a read times out at every server, the cause
+/// may be a large reply that takes long to transfer. So the timeout doubles after each such pass over the servers.
 const SLOW_READ_FACTOR_MAX: u32 = 8;
 
 /// How long the clerk retries one request of a Redis command.
@@ -29,10 +29,10 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client of the store.
 ///
-/// Its ends carry its credentials and its settings for TLS: see
-/// [`EndOptions`](oarlock_rpc::tcp::EndOptions). If the servers deny a call, the call fails without
-/// waiting for its deadline, and [`denial`](Self::denial) says why. The methods that retry forever
-/// then panic.
+/// The credentials and the TLS settings belong to the connections (`End`) that the clerk is given: see
+/// [`EndOptions`](oarlock_rpc::tcp::EndOptions). If the servers deny a call, the call fails without waiting for its
+/// deadline, and [`denial`](Self::denial) returns the reason. The methods that otherwise retry forever panic in that
+/// case.
 pub struct Clerk {
     ends: Vec<Arc<dyn End>>,
     /// The index in `ends` of the server to try first: the one that answered last.
@@ -77,8 +77,8 @@ impl Clerk {
         self
     }
 
-    /// Replaces the servers, for example after a membership change. The clerk keeps its session, and stays with the
-    /// server that answered last if that is among `ends`.
+    /// Replaces the list of servers, for example after a membership change. The clerk keeps its session. If the server
+    /// that answered last is among `ends`, the clerk tries that server first.
     pub fn set_servers(&mut self, ends: Vec<Arc<dyn End>>) {
         assert!(!ends.is_empty(), "a clerk needs at least one server");
         let last = &self.ends[self.leader];
@@ -104,9 +104,9 @@ impl Clerk {
     ///
     /// # Panics
     ///
-    /// If the key or the value is too large, or the store is above its `maxmemory`. Also if the
-    /// result can never be known, because so many other clients came during the call that the store
-    /// evicted this clerk's session.
+    /// If the key or the value is too large, or the store is above its `maxmemory`. It also panics if the store evicts
+    /// this clerk's session during the call to make space for other clients, because the result can then never be
+    /// known.
     pub fn put(&mut self, key: &str, value: &str) {
         self.execute_forever(Op::Put { key: key.into(), value: value.into() });
     }
@@ -261,10 +261,10 @@ impl Clerk {
 
     /// Sends an empty request, to learn whether the store accepts this clerk's id.
     ///
-    /// A store that has ever evicted a session refuses the id, and tells the clerk how to make a
-    /// new one. A write may be resent under a new id only if no earlier attempt can have been
-    /// executed, which is unknown as soon as one server fails to answer. An empty request can
-    /// always be resent.
+    /// Once a store has evicted any session, it cannot tell a new client id from an evicted one. It then refuses the
+    /// id, and returns a log index from which the clerk creates an acceptable id. It is better to learn this from an
+    /// empty request, which can always be resent. A write may be resent under a new id only if no earlier attempt was
+    /// executed, and a single lost reply makes that unknown.
     fn open_session(&mut self, deadline: Option<Instant>) -> Result<(), ClerkError> {
         let mut empty = KvCall::reading(Vec::new());
         self.assign_request_id(&mut empty);
@@ -278,8 +278,8 @@ impl Clerk {
         Ok(())
     }
 
-    /// Gives `call` the next request id. It acknowledges all earlier calls, since a clerk makes one
-    /// call at a time.
+    /// Gives `call` the next request id. The call also acknowledges the results of all earlier calls, which is safe
+    /// because a clerk makes one call at a time.
     fn assign_request_id(&mut self, call: &mut KvCall) {
         call.request.client = self.client;
         call.request.seq = self.next_seq;
@@ -296,8 +296,9 @@ impl Clerk {
     /// Sends `call` to one server after another, until one gives a final reply or `deadline`
     /// passes.
     ///
-    /// A denial of the call is final. A denial of the connection is final only after a round in which every server has
-    /// denied it or was down, because another server may have a different password or certificate.
+    /// If a server denies the call itself, for example for lack of a permission, the clerk gives up at once. If a
+    /// server denies the connection, the clerk tries the others, because they may have a different password or
+    /// certificate. It gives up after a pass in which every server has denied the connection or was down.
     fn try_servers(
         &mut self,
         call: &KvCall,
@@ -367,8 +368,8 @@ impl Clerk {
 #[derive(Default)]
 struct Round {
     denial: Option<Denial>,
-    /// Whether any server has replied or timed out, and so may accept this clerk. A server that is down fails a call at
-    /// once.
+    /// Whether some server might still accept this clerk's credentials, because it has replied or its call has timed
+    /// out. A server that is down does not count: a call to it fails at once instead of timing out.
     may_be_admitted: bool,
     has_reply: bool,
 }
@@ -376,8 +377,8 @@ struct Round {
 /// A final reply with which the clerk can continue.
 enum Response {
     Answers(Answers),
-    /// The store has no session for this clerk, and the request can safely be sent again under a
-    /// client id that is born at `renew_at`.
+    /// The store has no session for this clerk. The request can safely be resent under a new client id whose creation
+    /// index (`born`) is `renew_at`.
     NoSession {
         renew_at: Index,
     },

@@ -46,18 +46,19 @@ impl LocalClient {
         LocalMember(Arc::clone(&self.node))
     }
 
-    /// The body of a thread that the caller must start. It watches the leader, and returns
-    /// when the peer stops.
+    /// Returns the body of the leader watcher thread, which the caller must start. That thread reacts to leader changes
+    /// and does the periodic work, until the Raft peer stops.
     pub(crate) fn leader_watcher(&self) -> impl FnOnce() + Send + use<> {
         let node = Arc::clone(&self.node);
         let attempts = Arc::clone(&self.group.requester.attempts);
-        // The change feed of any other group is read by a client that outlives this replica.
+        // The watcher drives the change feed reader only for group 1. The feed of any other group is read by a separate
+        // `GroupClient`, which outlives this replica.
         let feed_reader = node.is_first_group.then(|| Arc::clone(&self.group.relay));
         move || watcher::run(&node, &attempts.requests, feed_reader.as_ref())
     }
 
-    /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the
-    /// answers no longer than the request time-out, and for the long commands that the leader executes meanwhile.
+    /// Executes `ops` atomically, in order, and at most once. Blocks until the result arrives or the request time-out
+    /// expires. Time in which the leader is executing a slow command does not count towards the time-out.
     ///
     /// If all operations only read, they bypass the log.
     pub fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
@@ -78,9 +79,9 @@ impl LocalClient {
         self.group.requester.attempts.execute(ops, None, done);
     }
 
-    /// Like [`execute_with`](Self::execute_with), for the commands of independent clients, which `batch`
-    /// tells apart. From level 2 on, an answer may say that its operation
-    /// [is postponed](crate::Answer::is_postponed); the caller then sends it again.
+    /// Like [`execute_with`](Self::execute_with), but `ops` holds the commands of several independent clients. `batch`
+    /// says which operations belong to which client. From feature level 2 on, an answer may say that its operation [is
+    /// postponed](crate::Answer::is_postponed). Such an operation was not executed, and the caller must send it again.
     pub fn execute_shared(
         &self,
         ops: Vec<Op>,
@@ -128,7 +129,8 @@ impl LocalClient {
         self.node.level_manager.check(needed)
     }
 
-    /// The highest level that this node knows the store to have. Its own state may have a lower one.
+    /// The highest feature level that this node knows the store to have. The local replica may still be at a lower
+    /// level, if it has not applied the raise yet.
     #[doc(hidden)]
     pub fn known_level(&self) -> Level {
         self.group.context().known_level()
@@ -162,8 +164,9 @@ impl LocalClient {
         }));
     }
 
-    /// Calls `done` once the listeners have the events of all acknowledged writes. The local replica may not have
-    /// applied those writes yet.
+    /// Calls `done` once this node's listeners (blocked clients, subscribers and tracking clients) have received the
+    /// events of all acknowledged writes. The local replica may not have applied those writes yet, because the events
+    /// can come from another replica.
     pub(crate) fn read_news(&self, done: CatchUpCallback) {
         if self.node.is_first_group {
             self.group.relay.catch_up_with(&self.group.requester, done);

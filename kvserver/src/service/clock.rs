@@ -1,8 +1,9 @@
 //! One node's estimate of the cluster's time.
 //!
-//! Keys expire by a *replicated clock* in the state machine, which only log entries advance. While a node leads, its
-//! [`NodeClock`] creates the timestamps (*stamps*) for those entries. It also says when a *tick* is due: an entry that
-//! only advances the clock. This file reads no system clock; the caller passes the time in.
+//! Key expiry uses a *replicated clock*, which is part of the state machine and is advanced only by log entries. While
+//! a node leads, its [`NodeClock`] creates the timestamps (*stamps*) for those entries. The `NodeClock` also says when
+//! a *tick* is due, which is an entry that only advances the clock. This file reads no system clock; the caller passes
+//! the time in.
 
 mod wall_clocks;
 
@@ -17,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use self::wall_clocks::{Estimate, Evidence, Sample, WallClocks};
 use crate::service::timing::FAILOVER_MAX;
 
-/// The bounds on the interval from a timestamp to the next tick, while any key has an expiry time.
+/// The minimum and the maximum time from the last timestamp in the log to the next tick. Within these bounds, the
+/// leader schedules the tick for the moment at which the next key expires.
 const TICK_MICROS_MIN: i64 = 5_000;
 const TICK_MICROS_MAX: i64 = 500_000;
 
@@ -60,8 +62,8 @@ impl Wire for ClockReport {}
 #[derive(Clone, Debug, Default)]
 pub struct NodeClock {
     timing: Timing,
-    /// The latest reading of the replicated clock. Its age is stored as of monotonic time 0, so the
-    /// current age is that value plus the current monotonic time.
+    /// The latest known reading of the replicated clock. Its `age` field is normalized to monotonic time 0, so that it
+    /// needs no updates. To get the current age, add the current monotonic time.
     last: Reading,
     walls: WallClocks,
     /// Whether the log gets timestamps and ticks even if no key has an expiry time. Archiving needs that.
@@ -76,31 +78,34 @@ impl NodeClock {
         self.keep_if_later(reading, now);
     }
 
-    /// Whether the entry with `ops` needs a timestamp. It does if an operation uses the time, or if any key has an
-    /// expiry time. So a store without TTLs pays nothing for the clock.
+    /// Whether the entry with `ops` needs a timestamp. It does if an operation uses the time, if any key has an expiry
+    /// time, or if the log is archived. Otherwise entries have no timestamps, so a store without TTLs has no overhead
+    /// for the clock.
     pub fn must_stamp(&self, ops: &[Op]) -> bool {
         self.dates_log || self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }
 
     /// Whether a [`stamp`](Self::stamp) can be created without trusting this node's wall clock alone.
     ///
-    /// The first timestamp in the log sets the replicated Unix time. So this returns false if the state has no
-    /// timestamp yet, and there are other members of which none has [reported](Self::hear) recently. The leader should
-    /// then query them before it timestamps a request.
+    /// The first timestamp in the log sets the replicated Unix time, so one wrong clock must not decide it. This method
+    /// therefore returns false if the state has no timestamp yet, the group has other members, and none of them has
+    /// [reported](Self::hear) its clock recently. The leader should then query the members before it timestamps a
+    /// request.
     pub fn may_stamp(&self, now: Now) -> bool {
         self.timing.clock.term != 0 || self.estimate_wall(now).evidence != Evidence::OwnClock
     }
 
-    /// Whether the wall time estimate is conclusive: a majority of the clocks agrees, or all members have reported
-    /// recently.
+    /// Whether enough nodes have reported their wall clocks to trust the estimate of Unix time. That is the case if a
+    /// majority of the clocks are within a second of each other, or if all members have reported recently.
     pub(crate) fn is_sure_of_wall(&self, now: Now) -> bool {
         self.estimate_wall(now).evidence == Evidence::Conclusive
     }
 
-    /// Whether the replicated time seems to date from before an outage.
+    /// Whether the replicated Unix time seems to have stood still during an outage, and has not been corrected yet.
     ///
-    /// That is the case if its Unix time lags this node's or the majority's wall clock by more than a failover takes,
-    /// unless this node leads and the state already has a timestamp from its term, `leads_in`.
+    /// That is assumed if it is more than `FAILOVER_MAX` behind this node's wall clock, or behind the time that a
+    /// majority of the clocks has reached. `leads_in` is the term in which this node leads, if it does. Once the state
+    /// has a timestamp from that term, the result is false.
     pub(crate) fn is_from_before_outage(&self, leads_in: Option<Term>, now: Now) -> bool {
         let clock = self.timing.clock;
         let lag_ends_at = micros(Duration::from_micros(clock.unix_micros()) + FAILOVER_MAX);
@@ -114,8 +119,9 @@ impl NodeClock {
         let stamp = self.stamp_keeping_unix_time(term, now, estimate.reached);
         let clock = self.timing.clock.after(&stamp).unwrap_or(self.timing.clock);
         let unix = clock.micros.saturating_add(clock.unix_offset);
-        // Slow reports make the estimate lag behind real time. A point-in-time restore would then take this entry for
-        // an earlier one, so use this node's own clock if the round trips explain the difference.
+        // The estimate lags behind real time if the other nodes' reports were slow to arrive. With archiving, that is
+        // harmful: a point-in-time restore would treat this entry as older than it is. So use this node's own clock if
+        // it is ahead of the estimate by no more than the reports' round-trip times can explain.
         let own = micros(now.wall);
         if self.dates_log && self.timing.clock.term != 0 && estimate.may_lag(own, unix) {
             return Stamp { wall: own, ..stamp };
@@ -123,8 +129,8 @@ impl NodeClock {
         Stamp { wall_error: estimate.error_for(unix), ..stamp }
     }
 
-    /// A timestamp that never corrects the replicated Unix time. Its `wall` is used only if the state has no Unix time
-    /// yet.
+    /// Creates a timestamp that advances the replicated clock, but never corrects its offset to Unix time. `wall` is
+    /// used only if the state has no Unix time yet.
     fn stamp_keeping_unix_time(&self, term: Term, now: Now, wall: i64) -> Stamp {
         let last = self.report(now).last;
         Stamp { term, monotonic: micros(now.monotonic), last, wall, wall_error: i64::MAX }
@@ -153,16 +159,16 @@ impl NodeClock {
         self.walls.set_nodes(others);
     }
 
-    /// The report for another member. A member that has restarted learns from it how much time has
-    /// passed since the last stamp.
+    /// Creates this node's clock report for another member. The report includes the age of the last timestamp in the
+    /// log, so a member that has restarted can learn how much time has passed since that timestamp.
     pub fn report(&self, now: Now) -> ClockReport {
         let has_reading = self.last.term != 0;
         let age = if has_reading { self.last.age.saturating_add(micros(now.monotonic)) } else { 0 };
         ClockReport { last: Reading { age, ..self.last }, wall: micros(now.wall) }
     }
 
-    /// Records a report that the member `peer` made shortly before `now`. Its wall clock reading is used for 15 s, so
-    /// the members should report every few seconds.
+    /// Records a clock report that the member `peer` made shortly before `now`. The wall clock reading in a report
+    /// stays valid for 15 s, so the members should report every few seconds.
     pub fn hear(&mut self, peer: PeerId, report: ClockReport, now: Now) {
         self.hear_reading(report, now);
         self.hear_wall(peer, report, now.monotonic, now);
@@ -185,7 +191,8 @@ impl NodeClock {
         self.walls.hear(node, Sample { wall: report.wall, asked_at: micros(asked_at), heard_at });
     }
 
-    /// Keeps `reading`, whose age is as of `now`, if it is later than the reading known so far.
+    /// Replaces the stored reading of the replicated clock by `reading`, if that one is later. `reading.age` must be
+    /// its age at the time `now`.
     fn keep_if_later(&mut self, reading: Reading, now: Now) {
         let age = reading.age.saturating_sub(micros(now.monotonic));
         self.last = self.last.max(Reading { age, ..reading });

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 pub(super) struct DeadlineClock {
     time: Duration,
     read_at: Instant,
-    /// The most that the clock advances between two readings. The retry thread reads it more often than this while any
-    /// request is pending, so a longer gap means that this process was held up.
+    /// The most that the clock advances between two calls of `read`. While any request is pending, the retry thread
+    /// reads the clock more often than this. A longer gap therefore means that this process was paused or blocked, and
+    /// the excess is not counted.
     step_max: Duration,
     stands_until: Instant,
 }
@@ -22,8 +23,8 @@ impl DeadlineClock {
         Self { time: Duration::ZERO, read_at: now, step_max, stands_until: now }
     }
 
-    /// The clock's time, without counting as a reading. A call from another thread does not prove that the retry thread
-    /// is running.
+    /// Returns the clock's time without updating `read_at`. Threads other than the retry thread use this method. If
+    /// they called `read`, they would hide the gap that shows that the retry thread is blocked.
     pub(super) fn peek(&self, now: Instant) -> Duration {
         let has_run = now.saturating_duration_since(self.read_at.max(self.stands_until));
         self.time + has_run.min(self.step_max)

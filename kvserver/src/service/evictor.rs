@@ -1,8 +1,8 @@
 //! Evicts keys while the data exceeds `maxmemory`.
 //!
-//! Reads bypass the log, so only the leader knows which keys are in use. It therefore chooses the keys from statistics
-//! in its own memory, and appends the choice as a log entry that all replicas apply. One choice is in progress at a
-//! time.
+//! Reads bypass the log, so only the leader knows which keys are in use. The leader therefore chooses the keys to
+//! evict, using access statistics in its own memory. It appends the list of keys as a log entry, which all replicas
+//! apply. Only one such entry is in progress at a time.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,8 @@ pub(crate) struct Evictor {
     idle_chooser: Mutex<Option<Chooser>>,
 }
 
-/// Allows the next choice when this one has been applied, or has failed in any way.
+/// One eviction in progress, which owns the `Chooser`. Dropping it returns the chooser to the `Evictor`, so the next
+/// eviction can start whether this one was applied or has failed.
 struct Attempt {
     evictor: Weak<Evictor>,
     chooser: Chooser,
@@ -66,7 +67,8 @@ impl Evictor {
             evictor.replicated.submit_encoded_with(codec::encode(&entry), move |result| {
                 let Some(evictor) = attempt.evictor.upgrade() else { return };
                 drop(attempt);
-                // If nothing was freed, the next request or the leader watcher tries again.
+                // Continue at once only if this entry has freed memory. Otherwise the next request, or the next
+                // periodic check of the leader watcher thread, tries again.
                 if result.is_ok() && evictor.data_bytes() != bytes_before {
                     evictor.evict_if_due();
                 }

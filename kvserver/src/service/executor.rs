@@ -1,10 +1,12 @@
-//! Executes the requests that the leader's [queue](super::queue) lets run: serves a read from the state machine, and
-//! appends a write to the log. Nothing here waits.
+//! Executes a request once the leader's [queue](super::queue) has admitted it. A read is served from the state machine,
+//! and a write is appended to the log. Nothing here blocks.
 //!
-//! A read bypasses the log. Raft confirms with one round of messages that this peer still leads, and the applier then
-//! serves the read. A single short read costs less than waking the applier, so the calling thread serves it if the
-//! applier is idle. That shortcut applies only with one group, and while the data takes at most half of the memory, so
-//! that the read is unlikely to wait for the disk.
+//! A read bypasses the log. Raft confirms with one round of messages that this peer still leads, and the applier thread
+//! then serves the read.
+//!
+//! A single short read costs less than waking the applier, so the calling thread serves it if the applier is idle. This
+//! shortcut is used only in an unsharded store. It also requires that the data takes at most half of the memory, so
+//! that the calling thread is unlikely to wait for the disk.
 
 use std::convert::identity;
 use std::sync::Arc;
@@ -67,7 +69,7 @@ impl Executor {
         }
     }
 
-    /// The term in which this peer leads, or else the reply that says that it does not.
+    /// Returns the current term if this peer is the leader, and otherwise the `NotLeader` reply to send.
     pub(super) fn leader_term(&self) -> Result<Term, KvReply> {
         let (term, leader) = self.replicated.leader();
         if leader == Some(self.me) { Ok(term) } else { Err(KvReply::NotLeader { leader }) }
@@ -83,11 +85,14 @@ impl Executor {
         if !request.is_read() && !request.fits(level) {
             Arc::make_mut(request).cut_down_for(level);
         }
-        // This group is about to follow the first group to that level, so the sender's retry will succeed.
+        // The batch splits a client's commands into several linked parts, which this group's feature level does not
+        // support yet. The sender has seen the required level in group 1, and every group follows group 1's level. So a
+        // retry will soon succeed.
         if level < Batch::LEVEL_OF_LINKS && request.batch.as_ref().is_some_and(Batch::has_links) {
             return Err(KvReply::Superseded);
         }
-        // A front end sends such settlements in a request of their own, so rejecting it affects no command. The popped
+        // The request settles the lease of a popped element in a way that this feature level cannot decode. A front end
+        // sends such operations in a separate request, so rejecting the request affects no client command. The popped
         // elements return to their keys when their leases expire.
         if request.ops().iter().any(|op| op.is_settlement_above(level)) {
             let answers = vec![Answer::Error(OpError::LeaderOnly); request.list_len()];
@@ -103,8 +108,9 @@ impl Executor {
         Ok(())
     }
 
-    /// Appends `entry`, which is `request` encoded with `stamp`. If it is too long for one log entry, the caller must
-    /// have made sure that no other upload is under way.
+    /// Appends `entry` to the log. `entry` is the encoding of `request` with the timestamp `stamp`. A request that is
+    /// too long for one log entry is appended in pieces (an *upload*). In that case the caller must have ensured that
+    /// no other upload is in progress.
     pub(super) fn append(
         &self,
         request: &ServiceRequest,
@@ -118,8 +124,9 @@ impl Executor {
 
         let has_predecessor = request.predecessor().is_some();
         let reply_for = move |result| match result {
-            // Without a predecessor, `TooEarly` means that the stamp was of an earlier term. The
-            // reply becomes `Superseded`, because every client retries after that one.
+            // `TooEarly` has two meanings: an earlier request that this one depends on has not been executed, or the
+            // timestamp is from an earlier term. This request depends on no other, so its timestamp was the cause.
+            // Reply `Superseded`, which every kind of client retries.
             Ok(Err(Refused::TooEarly)) if !has_predecessor => KvReply::Superseded,
             result => KvReply::from(result),
         };
@@ -143,7 +150,8 @@ impl Executor {
         }
     }
 
-    /// Appends `entry`, if this peer leads and its level allows. `done` runs when the entry is applied or has failed.
+    /// Appends the maintenance `entry`, if this peer leads and the feature level supports such entries. `done` runs
+    /// when the entry has been applied, has failed or was skipped.
     pub(super) fn append_maintenance(
         &self,
         entry: &Maintenance,
@@ -155,9 +163,10 @@ impl Executor {
         self.replicated.submit_encoded_with(codec::encode(entry), move |_| done());
     }
 
-    /// Called before a tick or a write with this `stamp` is appended. If a stall began under the previous leader,
-    /// appends a `Stall` entry first. Otherwise the term's first timestamp would count the stall against the clients'
-    /// locks.
+    /// Must be called before a tick or a write with this `stamp` is appended. On the first call of a term, it checks
+    /// whether writes have been stalled since the previous leader's term, for example behind a slow command. If so, it
+    /// first appends a `Stall` entry, which pauses key expiry. Otherwise the new timestamp would expire locks that
+    /// their clients had no chance to renew.
     pub(super) fn note_inherited_stall(&self, stamp: Stamp) {
         if self.stamped_in.load(Ordering::Acquire) >= stamp.term {
             return;
@@ -189,7 +198,8 @@ impl Executor {
             if may_have_overdue_keys(machine, &timekeeper) {
                 return KvReply::Superseded;
             }
-            // The caller may have abandoned the request, or have replaced this attempt with another.
+            // This holds only a weak reference to the request. The read is skipped if the caller has abandoned the
+            // request, or has replaced this attempt with a retry.
             let read = || Some(machine.read_request(&*pending.upgrade()?, stamp.as_ref()));
             unless_overdue(&workload, read).unwrap_or(KvReply::Superseded)
         };
@@ -208,14 +218,15 @@ impl Executor {
     }
 }
 
-/// Whether keys with absolute deadlines may have expired during an outage that the replicated clock does not reflect
-/// yet.
+/// Whether a read could see keys that should already have expired. That can happen after an outage to keys with an
+/// absolute expiry time (`EXPIREAT`), until the leader's first timestamp has corrected the replicated Unix time.
 fn may_have_overdue_keys(machine: &KvMachine, timekeeper: &Timekeeper) -> bool {
     machine.keyspace().has_absolute_deadlines() && timekeeper.awaits_first_tick()
 }
 
-/// The reply with the answers of `read`, or `None` if it has seen a key that exists only because expiry is paused after
-/// a slow command. That pause is meant for writes and is about to end, so the sender retries the read.
+/// Runs `read`, and returns the reply with its answers. Returns `None` if the read saw an expired key that still exists
+/// only because key expiry is paused after a slow command. That pause exists so that delayed writes can renew their
+/// locks, and it is about to end. So the sender retries the read.
 fn unless_overdue(
     workload: &WorkloadWatch,
     read: impl FnOnce() -> Option<Answers>,

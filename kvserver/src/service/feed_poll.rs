@@ -15,16 +15,17 @@ use crate::service::node::{Node, Route};
 /// The method that takes a `FeedPoll`, and replies with a [`FeedBatch`].
 pub const KV_NEWS: Method = Method::urgent("Kv.News");
 
-/// A poll for a replica's change feed events after the index `after`. Without an index, it asks only where the feed
-/// ends.
+/// A request for the events in a replica's change feed after the log index `after`. If `after` is `None`, it asks only
+/// for the index at which the feed currently ends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct FeedPoll {
     pub(super) after: Option<Index>,
     /// If set, the replica replies as soon as it has applied this entry. Otherwise the call is a long poll that waits
     /// for events.
     pub(super) through: Option<EntryId>,
-    /// Whether the caller needs the changed keys, because its clients use client-side caching. That needs feature level
-    /// 3, and the flag is encoded only if it is set.
+    /// Whether the caller needs the names of the changed keys, because its clients use client-side caching. That
+    /// feature needs feature level 3. The flag is encoded only if it is set, so other polls keep the encoding that
+    /// older releases read.
     #[serde(skip)]
     pub(super) wants_changes: bool,
 }
@@ -79,11 +80,12 @@ impl FeedPoll {
         }
     }
 
-    /// Reads the feed of `node` if it is healthy: current or an established leader, in contact with a leader, and not
-    /// in quarantine. Otherwise `done` gets `None`.
+    /// Reads the change feed of `node` if that replica is healthy, and otherwise passes `None` to `done`. A healthy
+    /// replica is in contact with a leader and is not in quarantine. It must also be caught up (`Freshness::Current`),
+    /// or be an established leader.
     ///
-    /// An established leader qualifies even if it applies its entries late, because it is never behind the acknowledged
-    /// writes.
+    /// An established leader qualifies even if it is slow to apply its entries. It acknowledges a write only after
+    /// applying it, so its feed contains every acknowledged write.
     pub(super) fn ask_if_healthy(
         self,
         node: &Node,
@@ -100,7 +102,8 @@ impl FeedPoll {
         }
     }
 
-    /// Returns the reply at once if `node` has already applied the entry `through`, and is not in quarantine.
+    /// Returns the events synchronously if `node` has already applied the entry `through`, and is not in quarantine.
+    /// Otherwise returns `None`, and the caller must use the asynchronous path.
     pub(super) fn read_applied(self, node: &Node) -> Option<FeedBatch> {
         let is_applied = self.through?.index <= node.journal.read(None).through;
         if !is_applied || node.replicated.is_quarantined() {

@@ -1,24 +1,29 @@
 //! Reads one group's change feed, and passes its events to this node's blocked clients, subscribers and
 //! client-side caches.
 //!
-//! The reader keeps only a *cursor*: the log index up to which it has passed events on. It reads the feed of
-//! this node's replica while that is current. Otherwise it tries the leader, then any other replica, and finally its
-//! own lagging replica. So each entry is passed on once and in order, whichever replica it came from. While the node
-//! has no such clients, the reader reads nothing.
+//! The reader's position is a *cursor*: the log index up to which it has delivered events. It reads the feed of the
+//! local replica while that replica is caught up. Otherwise it tries the leader, then any other replica, and finally
+//! the lagging local replica. Because of the cursor, the events of each entry are delivered once and in order,
+//! whichever replica they came from. While the node has no clients that need events, the reader is idle.
 //!
 //! If a replica becomes unreachable, the reader continues at another one from the same index, so no message is lost.
-//! Subscribers miss messages only if no replica's feed reaches back to the cursor. While no replica replies, no client
-//! may rely on its cache, and blocked clients poll the leader.
+//! Subscribers miss messages only if all replicas have already discarded events after the cursor. While no replica
+//! replies, the reader invalidates all client-side caches, and periodically wakes the blocked clients so that they
+//! check their keys at the leader.
 //!
-//! Each `SUBSCRIBE`, and each `PING` of a subscriber or tracking client, makes the reader *catch up* with the group's
-//! read index. Every reply repeats all events after the cursor, so concurrent catch-ups share their calls to another
-//! node: one call is outstanding at a time, and the next one serves all catch-ups that have begun meanwhile.
+//! A *catch-up* gets the group's read index from the leader, and delivers all events up to that index. Each `SUBSCRIBE`
+//! starts one, and so does each `PING` of a subscriber or tracking client. Every reply from a replica contains all
+//! events after the cursor, so concurrent calls would transfer the same events several times. Therefore only one
+//! catch-up call to a remote replica is outstanding at a time. The next call serves all catch-ups that have begun
+//! meanwhile.
 //!
-//! The cursor also stops before messages whose group has a newer ACL than this node. A change of the ACL is
-//! acknowledged only when every group has it, so no later message reaches a subscriber that has lost its permission.
+//! If the group has a newer ACL than this node, the reader delays pub/sub messages until this node has that ACL too. An
+//! ACL change is acknowledged only when every group has applied it. So a message that is published after the change
+//! never reaches a subscriber that has lost its permission.
 //!
-//! At a gateway, the cursor passes withheld messages only while the gateway has exactly the ACL version by which the
-//! node withheld them. So every subscriber that misses one is disconnected when its permissions are checked.
+//! A node that serves a gateway withholds the messages that the gateway's user may not receive. The gateway's cursor
+//! moves past withheld messages only if the gateway has the same ACL version that the node used. The gateway's own
+//! permission check then disconnects every subscriber that would have missed a message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,8 +58,8 @@ enum Source {
     /// The local replica, while it is current. Its applier wakes blocked clients directly.
     Own,
     Replica(PeerId),
-    /// The local replica, while it lags. It will get every event eventually, but its replies do not show that the
-    /// reader is up to date.
+    /// The local replica, while it lags behind the leader. Its feed will eventually contain every event. But a reply
+    /// from it does not prove that the reader is up to date.
     Late,
 }
 
@@ -65,8 +70,8 @@ enum PollOutcome {
     All,
     /// More events may remain. The next poll can be sent at once, possibly to another replica.
     Part,
-    /// Delivery is blocked, or the poll was replaced. This reply triggers no new poll; [`FeedReader::tend`] sends one if
-    /// necessary.
+    /// Nothing more can be done now, because delivery waits for a newer ACL or a newer poll has replaced this one. No
+    /// new poll is sent immediately; the periodic [`FeedReader::tend`] sends one if necessary.
     Nothing,
 }
 
@@ -115,7 +120,8 @@ impl Drop for Drain {
 pub(super) struct FeedReader {
     leader_cache: Arc<LeaderCache>,
     listeners: Arc<Listeners>,
-    /// How long the reader waits for a replica or a newer ACL. It is a node's request timeout, but at least
+    /// How long the reader waits for a reply from any replica, or for this node's ACL to catch up, before it tells the
+    /// listeners. At a node this is the request timeout, but at least `POLL_TIMEOUT`. At a gateway it is
     /// `POLL_TIMEOUT`.
     wait_max: Duration,
     /// Whether subscribers are disconnected after a minute without a reply from any replica. It is false at a gateway,
@@ -129,11 +135,11 @@ pub(super) struct FeedReader {
 struct State {
     /// `None` while the node has no listeners.
     reading: Option<Reading>,
-    /// The listeners' count of blocking calls at the last [`FeedReader::tend`]. A change reveals calls that began and ended
-    /// between two checks.
+    /// The total number of blocking commands that had started on this node at the last [`FeedReader::tend`]. If the
+    /// total has changed, the node had blocked clients, even if they came and went between two checks.
     waits: u64,
-    /// Has an entry for each remote replica with an outstanding catch-up poll. The value holds the callers that will
-    /// share the next poll.
+    /// The catch-ups that wait for their turn to be sent, by replica. A key is present while a catch-up poll to that
+    /// remote replica is outstanding. Its value collects the callers that will share the next poll.
     next_catch_ups: BTreeMap<Source, CatchUp>,
     /// Whether the group was removed, so that only its final events remain to be read.
     is_draining: bool,
@@ -152,7 +158,8 @@ struct Reading {
     is_distant: bool,
     /// Measures how long no replica has been known to be up to date.
     silence: Stopwatch,
-    /// Present while delivery waits for this node's ACL to catch up with the group's. It measures that wait.
+    /// `Some` while pub/sub messages are delayed because this node's ACL is older than the group's. The stopwatch
+    /// measures how long they have been delayed.
     withholding: Option<Stopwatch>,
 }
 
@@ -160,8 +167,9 @@ struct Reading {
 #[derive(Default)]
 struct Search {
     asked: BTreeSet<Source>,
-    /// The highest end index among the feeds that replied, but had already discarded events after the cursor. The
-    /// cursor skips to it if no replica has those events.
+    /// Where to continue if events turn out to be lost. Some replicas may reply that they have already discarded events
+    /// after the cursor, and this is the highest index at which their feeds end. The cursor skips to this index if no
+    /// replica has the missing events.
     short_feed_end: Option<Index>,
 }
 
@@ -186,8 +194,9 @@ impl State {
 }
 
 impl FeedReader {
-    /// Creates a reader. A gateway passes no `request_timeout`: its commands may be configured to wait very long, but
-    /// client-side caches must not stay stale for that long.
+    /// Creates a reader. A node passes its `request_timeout`, which limits how long client-side caches can stay stale
+    /// during an outage. A gateway passes `None`, because its request timeout can be configured to be far too long for
+    /// that purpose.
     pub(super) fn new(
         leader_cache: Arc<LeaderCache>,
         listeners: Arc<Listeners>,
@@ -216,8 +225,8 @@ impl FeedReader {
         if mem::replace(&mut state.waits, waits) != waits || self.listeners.is_in_use() {
             state.note_use(now);
         }
-        // A queue worker stops being a blocked client while it processes a job. So keep reading after the last listener
-        // has left, for as long as a feed retains its events.
+        // Stop reading only when there has been no listener for `AGE_MAX`, the time for which a feed retains events.
+        // Listeners often return soon: a queue worker, for example, is not a blocked client while it processes a job.
         state.reading.take_if(|reading| reading.used_at + AGE_MAX <= now);
         let Some(reading) = state.open_reading() else { return };
 
@@ -237,7 +246,8 @@ impl FeedReader {
         self.follow(now);
     }
 
-    /// Whether the outstanding poll is overdue, but a transfer is in progress on the connection to its replica.
+    /// Whether the outstanding poll has timed out, but its reply may still be arriving, because a large transfer is in
+    /// progress on the connection to the polled replica.
     ///
     /// Polling again would only put a second copy of a long reply on a slow link.
     fn may_be_receiving_answer(&self, now: Instant) -> bool {
@@ -268,8 +278,9 @@ impl FeedReader {
         }
     }
 
-    /// Starts reading if there are subscribers or client-side caches, even if `tend` was never called. A later drain
-    /// then delivers the group's events to them.
+    /// Marks the reader as in use if the node has subscribers or client-side caches. `tend` normally does that, but it
+    /// may never have been called. Without the mark, `begin_drain` would close the reader without delivering the
+    /// group's final events.
     pub(super) fn count_subscribers(&self) {
         if self.listeners.feeds.are_open() || self.listeners.caches.are_in_use() {
             self.state.lock().note_use(Instant::now());
@@ -315,14 +326,16 @@ impl FeedReader {
         let Some(entry) = catch_up.last_entry() else { return };
         let Some(poll) = self.build_poll(Some(entry)) else { return catch_up.end(&Ok(())) };
         let Some((source, route)) = self.next_source(&catch_up.failed, false) else {
-            // Every replica has failed. The regular long poll determines whether events were lost.
+            // No replica could serve the catch-up, so it fails. Restart the regular long poll, which finds out whether
+            // events were lost.
             self.follow(Instant::now());
             let reason = "no replica of one of the groups has its latest news".to_owned();
             return catch_up.end(&Err(ExecuteError::NoLeader { reason }));
         };
 
-        // Only polls of remote replicas are combined. The local replica does not copy the events, so there is little to
-        // save. It may also drop a poll without calling back, which would leave the queued callers waiting.
+        // If a catch-up poll to this remote replica is outstanding, join the next one. Polls of the local replica are
+        // not combined. They copy no events, so there is little to save. The local replica may also drop a poll without
+        // calling back, which would leave the queued callers waiting.
         if matches!(route, Route::Peer(_)) {
             let mut state = self.state.lock();
             if let Some(next) = state.next_catch_ups.get_mut(&source) {
@@ -368,8 +381,9 @@ impl FeedReader {
         let mut state = self.state.lock();
         let reading = state.open_reading()?;
 
-        // A client catches up with all groups before it subscribes. So if a subscriber exists but this group has no
-        // cursor, the group was added after the subscription, and its feed must be read from the beginning.
+        // A client catches up with all groups before it subscribes, which gives each group a cursor. So if a subscriber
+        // exists but this group has no cursor, the group was added after the subscription. Its feed must then be read
+        // from the beginning.
         reading.cursor = reading.cursor.or(self.listeners.feeds.are_open().then_some(0));
         let wants_changes = self.listeners.caches.are_in_use();
         Some(FeedPoll { after: reading.cursor, through, wants_changes })
@@ -385,8 +399,9 @@ impl FeedReader {
     /// Chooses the best replica that is not in `asked`: the local one if it is current, then the leader, then any
     /// other, and finally the local one if it lags.
     ///
-    /// If delivery waits for a newer ACL (`lacks_users`), the lagging local replica comes before the remote ones. Its
-    /// events may predate the ACL change, and can then be delivered.
+    /// `lacks_users` is true while delivery waits for this node to get the group's newer ACL. The lagging local replica
+    /// then comes before the remote ones, because it may return events from before the ACL change, which can be
+    /// delivered now.
     fn next_source(&self, asked: &BTreeSet<Source>, lacks_users: bool) -> Option<(Source, Route)> {
         if let Some(node) = self.own_member().filter(|_| !asked.contains(&Source::Own)) {
             return Some((Source::Own, Route::Here(node)));
@@ -434,8 +449,9 @@ impl FeedReader {
 
         let Some(poll) = self.build_poll(None) else { return false };
         let reader = Arc::downgrade(self);
-        // The callback may run before `ask` returns. Whichever of the two finishes last sends the next poll, so a
-        // series of immediate replies becomes a loop in `follow` instead of a recursion.
+        // The callback may run before `ask` returns, or later on another thread. The flag lets whichever finishes last,
+        // this function or the callback, trigger the next poll. A series of immediate replies therefore becomes a loop
+        // in `follow` instead of a recursion.
         let one_has_ended = Arc::new(AtomicBool::new(false));
         let call_has_ended = Arc::clone(&one_has_ended);
         ask(poll, source, &route, move |batch| {
@@ -449,8 +465,8 @@ impl FeedReader {
         one_has_ended.swap(true, Ordering::AcqRel)
     }
 
-    /// Handles the reply to a long poll. If a newer poll has replaced that one, a remote replica's events are still
-    /// delivered, but the local replica's are ignored.
+    /// Handles the reply to a long poll. The poll may have been replaced by a newer one meanwhile. In that case, events
+    /// from a remote replica are still delivered, but events from the local replica are ignored.
     fn on_answer(
         &self,
         asked: (Source, Instant),
@@ -483,8 +499,9 @@ impl FeedReader {
         PollOutcome::Part
     }
 
-    /// Called when every replica has been polled without success. If one had a feed that begins after the cursor, the
-    /// events in between are lost: skips them and tells the listeners.
+    /// Called when every replica has been polled without success. If some replica has replied, but had already
+    /// discarded the events right after the cursor, those events are lost. The cursor then skips to the end of that
+    /// replica's feed, and the listeners are told that they have missed events.
     fn end_search(&self, reading: &mut Reading) {
         let Search { short_feed_end, .. } = mem::take(&mut reading.search);
         if short_feed_end > reading.cursor {
@@ -497,9 +514,9 @@ impl FeedReader {
 
     /// Delivers the events in `batch`, the reply of `source` to `poll`, and advances the cursor.
     ///
-    /// An error means that another replica should be tried. It holds the end of this replica's feed if that feed does
-    /// not reach back to the cursor. It holds the cursor itself if the replying node withheld messages by an outdated
-    /// ACL.
+    /// An error means that another replica should be tried. Its value is the index at which to continue if no replica
+    /// does better. If this replica has already discarded events after the cursor, that is the end of its feed. If the
+    /// replying node has used an outdated ACL to withhold messages, it is the unchanged cursor.
     fn take(
         &self,
         source: Source,
@@ -523,23 +540,27 @@ impl FeedReader {
                 let users = self.listeners.compare_users_with(batch.settings_changes);
                 let lacks_users = has_messages && users == Some(cmp::Ordering::Less);
 
-                // Blocked clients need not wait for a newer ACL, because the state machine checks each of their
-                // attempts. They are also woken for the first local batch after remote ones, because a replica that has
-                // just become current has not woken them for all its entries.
+                // Wake the blocked clients if the events come from a remote or lagging replica; a current local replica
+                // wakes them itself. Also do so for the first batch after the switch back to the local replica, which
+                // has not woken them for the entries that it applied while it was behind.
+                //
+                // Waking need not wait for a newer ACL, because the state machine checks the permissions of each
+                // attempt.
                 if is_distant || reading.is_distant {
                     news().for_each(|news| self.listeners.on_remote_writes(news));
                 }
 
-                // The replying node filtered by an older ACL than ours, and the user may have regained the permission
-                // since. Accepting the reply could lose messages without notice.
+                // The replying node has withheld messages, but its ACL is older than ours. The user may have regained
+                // the permission since then, so accepting this reply could silently lose messages.
                 if batch.withholds_messages() && users == Some(cmp::Ordering::Greater) {
                     return Err(cursor);
                 }
                 if !lacks_users {
                     reading.withholding.take_if(|_| batch.through > cursor);
                 } else if reading.withholding.get_or_insert_default().elapsed() < self.wait_max {
-                    // While the cursor is stopped, the writes after this truncated batch are not seen. So let all
-                    // blocked clients check their keys.
+                    // The cursor does not advance while delivery waits for the ACL. If this batch was truncated, the
+                    // reader therefore does not see the writes after it. So wake all blocked clients, and let them
+                    // check their keys themselves.
                     if is_distant && batch.is_cut_short {
                         self.listeners.wake_all();
                     }
@@ -577,8 +598,9 @@ impl FeedReader {
     }
 }
 
-/// Sends `poll` to `source`. The local replica is read without the usual health check, since the reader has already
-/// chosen it. So a local poll stays open during an election.
+/// Sends `poll` to `source`. The local replica is read without the health check of `FeedPoll::ask_if_healthy`, because
+/// the reader has already chosen it. That check fails while there is no leader, so skipping it lets a local poll stay
+/// open during an election.
 fn ask(
     poll: FeedPoll,
     source: Source,

@@ -1,8 +1,10 @@
-//! Decides how far this node can rely on its own replica of a group. The leader watcher keeps this verdict current.
+//! Decides whether this node's replica of a group is up to date enough to be relied on. The leader watcher thread
+//! re-evaluates this several times per second.
 //!
-//! A replica is *out of step* if it is in quarantine, or if its commit index has not followed its leader's for half a
-//! second (`raft/src/rules/state/stall.rs`). `shards/src/node/mod.rs` lists everything that a node takes from its own
-//! replica, and why each use is safe.
+//! A replica is *out of step* (`Freshness::Stalled`) if it is in quarantine because its digest differs from the
+//! majority's. It is also out of step if its commit index has been stuck behind its leader's for half a second
+//! (`raft/src/rules/state/stall.rs`). `shards/src/node/mod.rs` lists everything that a node reads from its own replica,
+//! and why each use is safe.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -18,7 +20,8 @@ const STALL_MAX: Duration = Duration::from_millis(500);
 /// A replica is late if it has not applied an entry this long after learning that the entry is committed.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
-/// The most time that one advance adds to a [`Stopwatch`]. A longer interval means that the process was paused.
+/// The most time that one call of `advance` adds to a [`Stopwatch`]. A longer interval between two calls means that the
+/// process was paused.
 const ADVANCE_MAX: Duration = Duration::from_millis(500);
 
 /// How well a replica keeps up with its group.
@@ -54,8 +57,8 @@ impl SharedFreshness {
     }
 }
 
-/// Measures a duration, but hardly advances while this process is paused. A node that has just resumed has had no
-/// chance to hear from the others, so it must not time them out.
+/// Measures elapsed time, but counts at most `ADVANCE_MAX` of a period in which this process was paused. A node that
+/// has just resumed has had no chance to hear from the other nodes, so it must not conclude that they have timed out.
 #[derive(Default)]
 pub(super) struct Stopwatch {
     elapsed: Duration,
@@ -86,13 +89,15 @@ pub(super) struct FreshnessMonitor {
     freshness: Freshness,
     /// Samples of the leader's commit index that are younger than [`LAG_MAX`], the oldest first.
     recent_commits: VecDeque<(Instant, Index)>,
-    /// The highest commit index among the older samples. The replica is late unless it has applied this index.
+    /// The highest commit index that was sampled at least `LAG_MAX` ago. The replica is `Late` if it has not applied
+    /// this index yet.
     due_index: Index,
-    /// Runs while the replica has no contact with a leader, is stalled, or is in quarantine. Its copy of the ACL may be
-    /// stale by that much.
+    /// For how long the replica has received no entries, because it has no contact with a leader, is stalled, or is in
+    /// quarantine. The replica's copy of the ACL may be out of date by this much time.
     without_entries: Stopwatch,
-    /// Like `without_entries`, but stopped while a long message is arriving from the leader's node. A replica on a slow
-    /// link is not cut off: its subscribers will still get every message.
+    /// Like `without_entries`, but it does not run while a large message is arriving from the leader's node. This
+    /// stopwatch decides when subscribers are disconnected. A slow link is no reason to disconnect them, because they
+    /// will still get every pub/sub message.
     cut_off: Stopwatch,
 }
 
@@ -124,8 +129,8 @@ impl FreshnessMonitor {
         let committed = stall.map_or(status.commit_index, |stall| stall.leader_commit);
         let lags = status.last_applied < self.sample_commit(committed, now);
 
-        // A replica does not become `Stalled` while there is no leader. But one that is already `Stalled` does not
-        // recover merely because the leader is gone.
+        // A replica becomes `Stalled` only while it knows a leader. But if it is already `Stalled`, it stays so when
+        // the leader disappears, because it has still not caught up.
         let may_stall = status.leader.is_some() || self.freshness == Freshness::Stalled;
         self.freshness = if is_quarantined || (has_stalled && may_stall) {
             Freshness::Stalled

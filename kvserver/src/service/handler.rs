@@ -20,8 +20,9 @@ use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
 use crate::service::workload::KV_WORKLOAD;
 
-/// A node of 0.3.0 asks the first group's leader for slow-command slots, and grants them itself if the call fails. The
-/// call is failed here, because an unknown method would be logged as a warning.
+/// An RPC that only release 0.3.0 sends, to ask the leader of group 1 for permission to run a slow command. If the call
+/// fails, the calling node grants the permission itself. This build therefore just fails the call. It still recognizes
+/// the name, because an unknown method would be logged as a warning.
 const KV_ASK_TURN: &str = "Kv.AskTurn";
 
 /// The server side of the key-value service.
@@ -82,8 +83,9 @@ impl Service for KvService {
         Ok(())
     }
 
-    /// Handling a call takes one step of Raft's rules, or starts one call to the leader. The
-    /// applier sends the reply later, and holds no lock meanwhile that other threads wait for.
+    /// Returns true because no handler blocks. A handler makes one short call into Raft, or starts one RPC to the
+    /// leader. The applier sends the reply later, and does not hold any lock that other threads wait for while it does
+    /// so.
     fn is_prompt(&self) -> bool {
         true
     }
@@ -92,8 +94,8 @@ impl Service for KvService {
 impl KvService {
     /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
     fn serve(&self, call: KvCall, reply: ReplySlot) {
-        // The call may have waited in its socket while this process was paused. A sender that is still waiting retries
-        // it.
+        // This process has just resumed from a pause, so the call may have waited in the socket for a long time, and
+        // its client may have given up. Reject it. A sender that is still waiting will retry.
         if self.node.pauses.has_just_woken() {
             return answer(reply, KvReply::Superseded);
         }
@@ -106,8 +108,8 @@ impl KvService {
             return self.forward(&ServiceRequest::from(call.request), &*leader, reply);
         }
 
-        // A read is cancelled if it is dropped, so the callback keeps it alive. A write is encoded when it is
-        // appended, and can be freed before the applier gets to it.
+        // Dropping the last reference to a read request cancels it, so the callback keeps one. A write needs no such
+        // reference: it is encoded when it is appended, and can be freed before it is applied.
         let assumed_level = call.cut_down_for();
         let request = Arc::new(ServiceRequest::from(call.request));
         let pending_read = request.is_read().then(|| Arc::clone(&request));
@@ -133,8 +135,9 @@ impl KvService {
     }
 }
 
-/// Wraps the reply slot of a request that was forwarded without some of its metadata. If the leader reports a higher
-/// feature level, this node records it, and tells the clerk to resend the request.
+/// Wraps the reply slot of a forwarded request from which this node has removed metadata, because it assumed a feature
+/// level that does not support that metadata. If the leader replies that the level is higher, this node records the
+/// level and tells the clerk to resend the request. Any other reply is passed through.
 fn learning_level(known_level: Arc<KnownLevel>, clerk: ReplySlot) -> ReplySlot {
     const LEVEL_REPLY_BYTES_MAX: usize = 64;
 

@@ -1,10 +1,12 @@
-//! Finds the reads that must wait for a write in doubt.
+//! Finds the reads that must wait for a write *in doubt*: a write that is in the leader's log, but has remained
+//! uncommitted for unusually long.
 //!
-//! A leader may be confirmed by a majority and yet commit nothing, as when the disks are slow. A client whose write has
-//! timed out could then read the old value, and see its write take effect much later. So a write that has been in the
-//! log for [`OVERDUE_AFTER`] without a commit holds up the reads that may touch its keys. Other reads are served.
+//! A majority may keep confirming a leader that cannot commit anything, for example because the followers' disks are
+//! slow. A client whose write has timed out could then read the old value, and see its write take effect much later. To
+//! prevent that, a write that is still uncommitted after [`OVERDUE_AFTER`] is *overdue*, and blocks the reads that may
+//! touch its keys. Other reads are served.
 //!
-//! Full disks are the exception, because they may last for days: no read waits then.
+//! No read is blocked while the disks are full, because that condition may last for days.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,14 +25,16 @@ use crate::service::messages::{AnyLength, Request};
 use crate::service::request::{Action, ServiceRequest};
 use crate::service::timing::TICK;
 
-/// A read that begins 5 s after a write's error must see that write if it ever takes effect.
+/// The time after which an uncommitted write blocks reads of its keys. It follows from this guarantee: if a write fails
+/// with an error but takes effect anyway, a read that begins 5 s after the error sees it.
 ///
-/// The write may spend 3 s of that time on a link, and [1 s](super::timing::QUEUE_WAIT_MAX) in the leader's queue. The
-/// remaining second must cover this time in the log, and the 50 ms for which reads share one scan of the log.
+/// Of those 5 s, the write may spend 3 s in the network, and [1 s](super::timing::QUEUE_WAIT_MAX) in the leader's
+/// queue. The remaining second must cover this constant, plus the 50 ms for which the list of overdue writes is cached.
 const OVERDUE_AFTER: Duration = Duration::from_millis(900);
 
-/// How long one attempt of a read may wait here. A retry also waits for the writes that have become overdue meanwhile, so
-/// it might never be served while commits are slow. One attempt therefore outlasts the default request deadline.
+/// How long one attempt of a read may wait for an overdue write. It is longer than the default request timeout, so that
+/// the read normally needs no retry. A retry would also have to wait for the writes that have become overdue meanwhile,
+/// so it might never be served while commits are slow.
 pub(super) const READ_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A set of keys, without their databases. `None` stands for all keys.
@@ -63,8 +67,9 @@ impl WritesInDoubt {
 
     /// Whether `read` must wait for a write that is overdue `now`.
     ///
-    /// The caller keeps `awaited` for the read's later checks. It is the last entry that was overdue when the read
-    /// began to wait. Later entries do not hold the read, or a steady stream of slow writes would hold it until its deadline.
+    /// `awaited` records the last entry that was overdue when the read began to wait. The caller passes the same
+    /// variable to each later check of this read. Once that entry is committed, the read proceeds even if later entries
+    /// are overdue. Otherwise a steady stream of slow writes would block the read until its deadline.
     pub(super) fn holds(
         &self,
         read: &ServiceRequest,
@@ -89,7 +94,8 @@ impl WritesInDoubt {
         may_conflict
     }
 
-    /// While the first overdue entry stays the same, entries are only added, so each is decoded once.
+    /// Refreshes the cached set of keys that the overdue entries may write. If the first overdue entry is still the
+    /// same, the list can only have grown, so only the new entries are decoded.
     fn update(&self, overdue: &mut Overdue) {
         let entries = self.replicated.overdue_entries();
         let first = entries.first().map(|entry| entry.id);
@@ -140,7 +146,8 @@ fn keys_of_ops(ops: &[Op]) -> Keys {
     Some(keys)
 }
 
-/// Whether `op` is a script, or a `SORT`, whose patterns stand for keys.
+/// Whether `op` may access keys that it does not name. That is true of a script, and of `SORT`, whose `BY` and `GET`
+/// patterns expand to other keys.
 fn may_touch_unnamed_keys(op: &Op) -> bool {
     let command = op.words().and_then(|words| DATA_COMMANDS.resolve(words).ok());
     command

@@ -15,14 +15,15 @@ use parking_lot::Mutex;
 
 use crate::service::node::{EndTo, Node, Route};
 
-/// Hedges go through at most this many other nodes. If a single link is cut, at least one of two other nodes still
-/// reaches both of its endpoints.
+/// The maximum number of other nodes through which a gateway sends extra copies of a request (*hedges*) when the
+/// leader's node does not respond. Two are enough if a single network link is down: at least one of them can still
+/// reach the nodes at both ends of that link.
 const DETOURS_MAX: usize = 2;
 
 /// A term, and its leader as far as this peer knows.
 pub(super) type Leader = (Term, Option<PeerId>);
 
-/// What the peer behind an end does with a request if it does not lead.
+/// What the remote node does with a request if it is not the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Followers {
     /// It names the leader, as a replica does for another node.
@@ -51,14 +52,15 @@ pub struct LeaderHint {
     pub replicas: Vec<PeerId>,
     /// An index that the group has applied.
     pub applied: Index,
-    /// Whether the leader's node knows no leader of some other group, although other nodes do.
+    /// Whether the leader's node seems to be cut off from another group: it knows no leader of that group, although
+    /// other nodes do.
     #[doc(hidden)]
     pub is_cut_off: bool,
 }
 
 /// One sender's knowledge of a group's leader. No method blocks.
 pub(super) struct LeaderCache {
-    /// The number by which errors name the group, unless the cache belongs to one member.
+    /// The group's number, for error messages. It is `None` in a cache that was created by `for_member`.
     group: Option<u64>,
     end_to: EndTo,
     followers: Followers,
@@ -100,7 +102,8 @@ impl LeaderCache {
         drop(former);
     }
 
-    /// Takes the latest `leader_hint`. Returns whether the pending requests should be sent to the leader that it names.
+    /// Records the latest `leader_hint`. Returns true if the presumed leader has changed, in which case the caller
+    /// should resend the pending requests.
     pub(super) fn hear(&self, leader_hint: LeaderHint) -> bool {
         let mut state = self.state.lock();
         let named = leader_hint.leader;
@@ -108,7 +111,8 @@ impl LeaderCache {
         state.leader_hint = leader_hint;
         let Some((_, leader)) = named else { return false };
 
-        // A follower that forwards requests never replies with a redirection, so only the hint leads back to the leader.
+        // A gateway may have fallen back to a follower. That follower forwards the requests and never replies with a
+        // redirection. So switch back to the leader that the hint names, even if the hint has not changed.
         let has_strayed =
             self.followers == Followers::Forward && state.presumed_leader != Some(leader);
         if is_new || has_strayed {
@@ -131,8 +135,8 @@ impl LeaderCache {
         self.state.lock().leader_hint.is_cut_off
     }
 
-    /// The route to `replica`, or `None` if it is not connected. A call would then be lost, and the sender would have
-    /// to treat the write as possibly executed.
+    /// The route to `replica`, or `None` if there is no open connection to it. A call without a connection would be
+    /// reported as lost, and the sender would needlessly have to treat the write as possibly executed.
     fn route_to(&self, state: &State, replica: PeerId) -> Option<Route> {
         match &state.member {
             Some((node, _)) if node.me == replica => Some(Route::Here(Arc::clone(node))),
@@ -168,8 +172,8 @@ impl LeaderCache {
         Some((term, leader?))
     }
 
-    /// Records that an attempt at `asked` has not reached a leader, and that its reply has named `hint`. Returns
-    /// whether an immediate retry is likely to succeed.
+    /// Records that an attempt that was sent to `asked` has not reached the leader. `hint` is the leader that the reply
+    /// has named, if any. Returns whether an immediate retry is likely to succeed.
     pub(super) fn on_miss(&self, (_, asked): Leader, hint: Option<PeerId>) -> bool {
         if self.healthy_member().is_some() {
             return false;
@@ -205,7 +209,8 @@ impl LeaderCache {
         known.into_iter().filter_map(|&id| Some((id, self.route_to(&state, id)?))).collect()
     }
 
-    /// An index that the group has applied. Asking the member takes Raft's lock, so its answer is reused for `age_max`.
+    /// Returns a log index that the group is known to have applied, from the local replica or from the nodes' reports.
+    /// Reading the local replica's index takes Raft's lock, so that value is cached for `age_max`.
     pub(super) fn applied(&self, age_max: Duration) -> Index {
         let state = self.state.lock();
         let hinted = state.leader_hint.applied;
@@ -221,7 +226,8 @@ impl LeaderCache {
         hinted.max(applied)
     }
 
-    /// The error for a request that has timed out. `asked` is the leader that still has it.
+    /// Builds the error for a request that has timed out: `Busy` if a leader is reachable, and otherwise `NoLeader`
+    /// with a reason. `asked` is the leader whose reply the request was still waiting for, if any.
     pub(super) fn why_unanswered(&self, asked: Option<PeerId>, timeout: Duration) -> ExecuteError {
         let reason = match self.healthy_member() {
             Some(member) => self.why_no_leader_at(&member, asked, timeout),
@@ -240,7 +246,8 @@ impl LeaderCache {
         let status = member.status();
         let silent_after = SILENT_AFTER.min(timeout / 2);
 
-        // A leader drops replies while too many are queued, so a lost reply does not mean that it has failed.
+        // A leader drops replies while too many are queued, so a missing reply does not prove that it has failed. If it
+        // is connected and its Raft messages still arrive, it counts as reachable.
         let is_connected = matches!(self.route(), (_, Route::Peer(end)) if end.is_connected());
         let is_in_touch = is_connected && member.replicated.raft().hears_leader();
         let in_touch = if is_in_touch { status.leader } else { asked.map(PeerId::node) };
@@ -254,7 +261,8 @@ impl LeaderCache {
     /// `None` if the leader is merely busy.
     fn why_no_leader_by_hint(&self, asked: Option<PeerId>) -> Option<String> {
         let LeaderHint { leader, replicas, .. } = self.state.lock().leader_hint.clone();
-        // The last attempt may have gone to a follower, after the leader was too slow.
+        // Some node has the request, and the nodes report a leader, so the leader is only busy. `asked` need not be
+        // that leader: after a slow attempt at the leader, the last attempt may have gone to a follower.
         if asked.is_some() && leader.is_some() {
             return None;
         }

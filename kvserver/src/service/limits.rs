@@ -12,7 +12,7 @@ use crate::service::level::manager::LevelManager;
 use crate::service::maintenance::Maintenance;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
-/// A request's encoding may be this many times as long as the commands that its client has sent.
+/// The largest factor by which an encoded request may exceed the size of the Redis commands that it was built from.
 const ENCODING_FACTOR: usize = 2;
 
 /// Derives the limits of one group from its settings, and from the capacities that its members report.
@@ -46,8 +46,9 @@ impl LimitManager {
         self.capacity.due_entries((term, me), &members, &self.heartbeat, recorded)
     }
 
-    /// The size limits that this node applies to commands. Until the members' memory is recorded, it uses its own, so
-    /// that it does not reject valid commands just after its start. The state machine checks the limits again.
+    /// The size limits that this node applies to incoming commands. They normally derive from the smallest member's
+    /// memory, which the leader records in the log. Until that has happened, the node uses its own memory size, so that
+    /// it does not reject valid commands just after it starts. The state machine checks the limits again.
     pub(crate) fn size_limits(&self) -> SizeLimits {
         let settings = self.settings.get();
         let is_unknown =
@@ -58,7 +59,8 @@ impl LimitManager {
         }
     }
 
-    /// Whether this peer accepts a request of `len` bytes, which is too large for one log entry.
+    /// Whether this peer accepts a request of `len` bytes. It is called only for requests that are too large for one
+    /// log entry, and must therefore be appended in pieces.
     pub(super) fn takes_request_of(&self, len: usize) -> bool {
         let limit = self.size_limits().request_bytes;
         limit > REQUEST_BYTES_MAX && len <= ENCODING_FACTOR * limit

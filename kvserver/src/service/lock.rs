@@ -3,8 +3,8 @@
 //! The lock is a key that expires, and its value identifies the holder. The fencing number is the
 //! index of the log entry that took the lock.
 //!
-//! A key never expires early. So the holder is safe if it counts the time to live from the moment
-//! before it sent its request.
+//! The store never expires a key before its time to live has passed. So the holder can rely on the lock for that long,
+//! if it measures from just before it sent its request.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::service::clerk::{Clerk, pause_until};
 /// How often a waiting clerk reads the key. The store sends no notification when a lock is freed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The holder gives up this percentage of the time to live, in case its clock runs slower than the
+/// `valid_until` is shortened by this percentage of the time to live, in case the holder's clock runs slower than the
 /// leader's.
 const CLOCK_DRIFT_PERCENT: u32 = 1;
 
@@ -55,14 +55,15 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// A number that is greater than that of every earlier holder. A resource that rejects numbers
-    /// below the greatest it has seen is safe from a holder that was paused until its lock expired.
+    /// The fencing token, which is greater than the token of every earlier holder of this lock. Pass it to the resource
+    /// that the lock protects, and let that resource reject tokens below the greatest one it has seen. The resource is
+    /// then safe from a holder that was paused until its lock expired.
     pub fn fencing_number(&self) -> u64 {
         self.fencing_number
     }
 
-    /// Until this time no other clerk gets the lock, unless a client deletes its key. After a slow
-    /// request this time may already have passed.
+    /// The time until which no other clerk can get the lock, unless some client deletes the lock's key. If the request
+    /// that took or renewed the lock was slow, this time may already have passed.
     ///
     /// On Linux an [`Instant`] stands still while the machine is suspended. After a suspend, renew
     /// the lock before relying on it.
@@ -86,8 +87,8 @@ impl Clerk {
     /// Takes the lock `key` for `time_to_live`, or returns `None` if the key exists. Tries to reach
     /// the store until `deadline`.
     ///
-    /// After [`ClerkError::UnknownResult`] the lock may have been taken. It then has no holder, and
-    /// stays taken until it expires.
+    /// After [`ClerkError::UnknownResult`], the key may have been set even though the caller gets no `Lock`. Nobody can
+    /// then unlock it, and it stays locked until it expires.
     pub fn try_lock(
         &mut self,
         key: &[u8],

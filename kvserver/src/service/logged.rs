@@ -10,7 +10,8 @@ use super::maintenance::Maintenance;
 use super::messages::{AnyLength, Request};
 use super::request::{Action, ServiceRequest};
 
-/// An upper bound for the length of a leader's own requests: clock ticks and raises of the feature level.
+/// An upper bound on the encoded size of the requests that a leader creates itself: clock ticks and raises of the
+/// feature level. A longer entry must come from a client.
 const OWN_REQUEST_BYTES_MAX: usize = 128;
 
 /// A request or a clock tick, as read from its log entry.
@@ -35,7 +36,8 @@ pub struct RequestReader {
 }
 
 impl RequestReader {
-    /// The request that `entry` holds or completes, if there is one and it can be read.
+    /// Returns the request in `entry`. If `entry` is the last piece of a request that spans several entries, returns
+    /// the reassembled request. Returns `None` for any other entry, or if decoding fails.
     pub fn read<'a>(&'a mut self, entry: &'a Entry) -> Option<LoggedRequest<'a>> {
         if entry.tag != EntryKind::Command.tag() {
             return None;

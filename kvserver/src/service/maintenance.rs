@@ -1,8 +1,9 @@
 //! The log entries that a leader appends on its own initiative, apart from clock ticks and raises of the feature level.
 //!
-//! They pause key expiry and extend the leases of blocking pops during a slow command, carry a request above 8 MiB in
-//! pieces, record the limits that follow from the members' memory and disks, and evict keys. Their first byte differs
-//! from that of a request, so no client can forge one. They exist from feature level 3 on.
+//! These entries pause key expiry during a slow command, and extend the leases of popped elements for that time. They
+//! also carry the pieces of a request above 8 MiB, record the limits that are derived from the members' memory and
+//! disks, and evict keys. Their first byte differs from the first byte of a request, so no client can forge one. They
+//! exist from feature level 3 on.
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::eviction::Choice;
@@ -12,18 +13,22 @@ use serde::{Deserialize, Serialize};
 
 use super::messages::REQUEST_BYTES_MAX;
 
-/// One such entry. `B` is the type of its bytes. The order of the variants must not change.
+/// A maintenance entry. `B` is the type of the bytes in a `Piece`, which may be owned or borrowed. The order of the
+/// variants is part of the log format, and must not change.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum Maintenance<B = Bytes> {
     /// The smallest member has this many bytes of memory.
     MemberMemory(u64),
-    /// The disks have room for a state of this many bytes, or for far more than there is.
+    /// Sets the disk limit: the largest state, in bytes, that fits on the disks of a majority. `None` removes the
+    /// limit, because there is plenty of free space.
     DiskLimit(Option<u64>),
-    /// At this time the leader was still busy with one command, so clients could neither acknowledge popped elements
-    /// nor renew locks. The leases of those elements are extended, and key expiry pauses.
+    /// At the time of this timestamp, writes were still blocked behind one slow command. Clients could therefore
+    /// neither acknowledge popped elements nor renew locks. Applying the entry extends the leases of those elements,
+    /// and pauses key expiry.
     Stall(Stamp),
-    /// The writes that waited for that command precede this entry, so key expiry resumes.
+    /// Resumes key expiry after a `Stall`. The writes that were blocked behind the slow command, such as lock renewals,
+    /// precede this entry in the log.
     Resume,
     /// A piece of a request that is too long for one entry. The last piece executes the request.
     Piece { upload: u64, nth: u32, is_last: bool, bytes: B },

@@ -1,5 +1,5 @@
-//! The requests and replies of the key-value service as they are logged and sent, and their conversion
-//! to and from the forms in memory, [`ServiceRequest`] and [`RequestOutcome`].
+//! The encodings of requests and replies in the log and on the network. This module also converts them to and from
+//! their in-memory forms, [`ServiceRequest`] and [`RequestOutcome`].
 //!
 //! A [`Request`] has the same encoding in the log, from a clerk to a server, and from a follower to the leader. It is
 //! one list of operations, in which the position gives some operations a special meaning:
@@ -14,16 +14,17 @@
 //! | the callers | then an [`Op::Callers`] |
 //! | the stamp | last an [`Op::Stamp`], in a log entry only |
 //!
-//! A clerk can put these operations at any other position. Such a *stray* operation stays among the operations of
-//! [`Action::Execute`], and the store answers it with [`Answer::Nil`]. The exception is a stray `RaiseLevel`, for which
-//! the leader rejects the whole request.
+//! A clerk builds its own list, so it can put one of these special operations at a position where it has no special
+//! meaning. Such a *stray* operation is treated as an ordinary operation of [`Action::Execute`], and the store answers
+//! it with [`Answer::Nil`]. The exception is a stray `RaiseLevel`, for which the leader rejects the whole request.
 //!
-//! The batch layout and the callers are request metadata (*notes* in the code), which a leader at a lower feature level
-//! may be unable to decode. So a node that forwards a request leaves out the metadata that the level it knows does not
-//! support. That knowledge may be stale. The call therefore names the assumed level, and a leader at a higher level
-//! replies with its own level instead of executing the request. The node then resends it with the metadata.
+//! The batch layout (which operations belong to which client) and the callers (the ACL users) are request metadata,
+//! called *notes* in the code. A leader at a lower feature level may be unable to decode them. So a node that forwards
+//! a request omits any metadata that the group's level does not support. The node's knowledge of that level may be
+//! stale, so the call states which level the node assumed. If the real level is higher, the leader replies with that
+//! level instead of executing the request. The node then resends the request with the metadata.
 //!
-//! Encoded values do not describe themselves, so no field of these types may be added, removed or reordered. The
+//! The encoding has no field names or tags, so no field of these types may be added, removed or reordered. The
 //! encodings that exist only for earlier releases are in `compatibility`.
 
 mod compatibility;
@@ -62,8 +63,9 @@ pub(crate) const KV_CLOCK: Method = Method::urgent("Kv.Clock");
 pub struct Request<B = Bytes> {
     /// The client that sent the request.
     pub client: ClientId,
-    /// The client's sequence number for the request, counted from 1. A retry has the same number.
-    /// In logs of earlier releases, the upper bits may name a [predecessor](Self::behind).
+    /// The client's sequence number for the request, counted from 1. A retry has the same number. In logs of earlier
+    /// releases, the upper bits may identify a [predecessor](Self::behind): an earlier request of this client that must
+    /// be executed first.
     pub seq: u64,
     /// The client promises never to send a request with a lower sequence number again: each of
     /// those has been answered or abandoned.
@@ -72,8 +74,9 @@ pub struct Request<B = Bytes> {
     pub ops: Vec<Op<B>>,
 }
 
-/// The lower bits of [`Request::seq`] that hold the sequence number. The bits above them hold the
-/// distance to the predecessor's number, or 0 if the request has no predecessor.
+/// The number of low bits of [`Request::seq`] that hold the sequence number. The remaining bits identify an earlier
+/// request that must be executed first (the *predecessor*). They hold the difference between the two sequence numbers,
+/// or 0 if there is no predecessor.
 const NUMBER_BITS: u32 = 48;
 
 /// The client of requests that need no session.
@@ -106,8 +109,8 @@ impl<B> Request<B> {
         (distance > 0).then(|| self.number().saturating_sub(distance))
     }
 
-    /// Makes the client's request `other` the predecessor of this one. A request that has been
-    /// answered or abandoned need not be named.
+    /// Makes this request depend on the same client's request with the sequence number `other`, which must then be
+    /// executed first. There is no need to name a request that has already been answered or abandoned.
     ///
     /// # Panics
     ///
@@ -141,7 +144,8 @@ impl Wire for Request {
     const MAX_BYTES: usize = REQUEST_BYTES_MAX;
 }
 
-/// Selects the codec's settings for a [`Request`] or a [`KvCall`] whose size the caller checks itself.
+/// A marker type for encoding or decoding a [`Request`] or a [`KvCall`] without the codec's usual size limit for that
+/// type. The caller must check the size itself.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AnyLength;
 
@@ -152,8 +156,9 @@ impl Wire for AnyLength {
 /// A request on its way to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvCall {
-    /// `Some` if a server has forwarded the call, which is then not forwarded again. If that server has left out
-    /// metadata, `applied` is the feature level that it assumed. Earlier releases ignore the content.
+    /// `Some` if a server has forwarded the call, which is then not forwarded again. The forwarding server may have
+    /// omitted request metadata that it thought the group's feature level does not support. In that case
+    /// `Vouch::applied` holds the level that it assumed. Earlier releases ignore the content.
     pub forwarded: Option<Vouch>,
     /// The request. For a [read](Self::is_read), its client is ignored.
     pub request: Request,
@@ -166,7 +171,8 @@ impl KvCall {
         Self { forwarded: None, request }
     }
 
-    /// The feature level that the forwarding server assumed, if it has left metadata out of the request.
+    /// The feature level that the forwarding server assumed for the group, if it has omitted request metadata because
+    /// that level does not support it.
     pub(crate) fn cut_down_for(&self) -> Option<Level> {
         Forwarded::from(self.forwarded?).assumed_level
     }
@@ -224,8 +230,8 @@ pub enum KvReply {
     },
     /// Not executed: the disks of a majority are full.
     NoSpace,
-    /// The server that forwarded this read is to serve it. Only servers of earlier releases send
-    /// this reply, and only to each other.
+    /// Tells the server that forwarded a read to serve the read itself. Only servers of earlier releases send this
+    /// reply, and only to each other.
     ReadThere,
 }
 
@@ -352,8 +358,8 @@ impl<B> ServiceRequest<B> {
 }
 
 impl ServiceRequest {
-    /// A request without a request id. It is normalized as if a server had decoded it, so it has the same effect
-    /// whether it is executed locally or forwarded.
+    /// Creates a request without a request id. The request is normalized in the same way as one that a server decodes
+    /// from the network. It therefore has the same effect whether it is executed locally or forwarded.
     pub fn new(action: Action, batch: Option<Batch>) -> Self {
         let action = match action {
             Action::Execute(ops) if batch.is_none() => return KvCall::reading(ops).request.into(),
@@ -381,7 +387,8 @@ impl ServiceRequest {
             || self.callers_at(level).is_some() != self.callers.is_some()
     }
 
-    /// Whether `level` supports all metadata of the request, including any that is among its stray operations.
+    /// Whether feature `level` supports all metadata of the request. This also checks for metadata operations that a
+    /// clerk has put among the ordinary operations.
     pub(crate) fn fits(&self, level: Level) -> bool {
         level >= Level::HIGHEST
             || !(self.has_note_above(level) || self.ops().iter().any(|op| is_note_above(op, level)))
@@ -407,7 +414,8 @@ impl ServiceRequest {
         codec::encode_as::<AnyLength>(&self.as_request(Level::HIGHEST, stamp))
     }
 
-    /// The bytes of this request as a forwarded [`KvCall`], for a store that is known to have `level`.
+    /// Encodes this request as a forwarded [`KvCall`]. `level` is the feature level that the group is known to have.
+    /// Metadata that needs a higher level is omitted.
     pub(crate) fn encode_forwarded(&self, level: Level) -> Result<Vec<u8>, CodecError> {
         let mark = Forwarded { assumed_level: self.has_note_above(level).then_some(level) };
         codec::encode_as::<AnyLength>(&(
@@ -431,7 +439,8 @@ fn is_note_above(op: &Op, level: Level) -> bool {
     }
 }
 
-/// Reads the request of a client. A stamp or a raise of the level in it is a stray operation.
+/// Converts a request that a client has sent. Only a leader may add a timestamp or raise the feature level, so such
+/// operations get no special meaning here, and stay among the ordinary operations.
 impl From<Request> for ServiceRequest {
     fn from(request: Request) -> Self {
         let mut request = Self::from_list(request);
@@ -499,7 +508,8 @@ impl<'a> Work<'a, Bytes> {
 }
 
 impl<'a> ShardCall<'a> {
-    /// The call as a stray operation, which is how a store without a shard state treats it.
+    /// Converts the call back to a plain `Op::Sharded`. A store without a shard state executes that operation instead,
+    /// and answers it with `Nil`.
     pub(crate) fn to_stray_op(self) -> Op<&'a [u8]> {
         Op::Sharded { writes: false, call: self.command }
     }
@@ -556,7 +566,8 @@ impl From<RequestOutcome> for Answers {
             RequestOutcome::LevelIsHigher(level) => {
                 [Answer::Error(OpError::LevelIsHigher), integer(level.number().into())]
             }
-            // Only a read that has never left this node can be too large to encode.
+            // The fallback to `None` applies to a request that is too large to encode. Only a local read can be that
+            // large, because every other request has already been encoded for the log or the network.
             RequestOutcome::HandedBack(request) => {
                 [NOT_ROUTED, Answer::from_value(request.encode().ok())]
             }

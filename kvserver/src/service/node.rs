@@ -3,8 +3,9 @@
 //! [`Node::execute_here`] hands the request to this replica's queue. [`Node::execute_there`] sends it to another node.
 //! Neither blocks or retries: retries are the job of the [sender](super::pending).
 //!
-//! A request above 128 KiB, a slow command, and a read whose reply may be large use the bulk connection, so that they
-//! do not delay heartbeats and small requests.
+//! Nodes have two connections to each other: an urgent one, and a bulk one for large messages. A request above 128 KiB,
+//! a slow command, and a read whose reply may be large use the bulk connection. They therefore do not delay heartbeats
+//! and small requests.
 
 use std::sync::{Arc, OnceLock};
 
@@ -31,8 +32,8 @@ use crate::service::request::ServiceRequest;
 use crate::service::status::StatusReporter;
 use crate::service::workload::{Workload, WorkloadWatch};
 
-/// Decoding a reply needs twice its size in memory, so a process decodes only one large reply at a time. The reply's
-/// callback decodes nested data, and therefore runs under this lock too.
+/// The lock that lets a process decode only one large reply at a time, because decoding needs twice the reply's size in
+/// memory. The reply's callback decodes nested data, so it also runs under this lock.
 static LONG_DECODING: ProcessLocal<Mutex<()>> = ProcessLocal::new(Mutex::default);
 
 /// Where a request goes.
@@ -86,7 +87,8 @@ impl Node {
         self.queue.submit(request, None, done);
     }
 
-    /// This replica's reply to a sender's probe.
+    /// This replica's reply to `Kv.Workload`, with which a sender asks whether its request is slow because the leader
+    /// is busy.
     pub(crate) fn workload(&self) -> Workload {
         let status = self.replicated.status();
         let is_transferring =

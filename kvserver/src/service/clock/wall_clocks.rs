@@ -1,13 +1,15 @@
 //! Combines the wall clocks of the nodes into one estimate of Unix time.
 //!
-//! A Unix time that is ahead expires keys early, and one that is behind only keeps them longer. So the
-//! replicated Unix time is only ever set to *the latest time that a majority of the clocks has reached*.
-//! If a majority is right, that is no later than a right clock. Of two clocks it is the earlier one.
+//! If the replicated Unix time is ahead, keys expire early. If it is behind, keys only live longer, which is the safer
+//! error. So the replicated Unix time is only ever set to *the latest time that a majority of the clocks has reached*.
+//! With three clocks that is the median, and with two it is the earlier one. If a majority of the clocks is correct,
+//! this time is never ahead of all correct clocks.
 //!
-//! While the clocks are inconclusive, the replicated Unix time keeps running uncorrected. So a single slow clock does
-//! not set it back either, unless it is one of only two.
+//! If too few clocks have reported, or they disagree, the replicated Unix time keeps running without a correction as
+//! long as it is plausible. So a single slow clock cannot set the time back either, unless there are only two clocks.
 //!
-//! The leader's estimate travels in its timestamps, so these rules can change without a new feature level.
+//! Only the leader applies these rules, and it writes the result into its timestamps. The state machine does not depend
+//! on the rules, so they can change without a new feature level.
 //!
 //! All times are in microseconds.
 
@@ -20,11 +22,13 @@ use oarlock_raft::PeerId;
 /// Wall clocks agree if they differ by at most this much.
 const AGREED_MICROS: i64 = 1_000_000;
 
-/// The replicated Unix time may differ from the wall clocks by this much. This tolerance makes corrections rare, so
-/// `PEXPIRETIME` returns exactly the time that `PEXPIREAT` was given.
+/// The replicated Unix time is not corrected while it is within this distance of the wall clocks. The tolerance makes
+/// corrections rare. That matters because, without a correction in between, `PEXPIRETIME` returns exactly the time that
+/// `PEXPIREAT` was given.
 const SLACK_MICROS: i64 = 100_000;
 
-/// A sample is used for this long. Otherwise two clocks that were wrong on different days could form a majority.
+/// A reading of another node's clock is discarded after this time. If old readings were kept, two clocks that were
+/// wrong on different days could together form a majority.
 const SAMPLE_LIFETIME_MICROS: i64 = 15_000_000;
 
 /// One reading of another node's wall clock.
@@ -50,8 +54,9 @@ impl Sample {
         let at_least = self.wall.saturating_add(monotonic - self.heard_at);
         let round_trip = self.heard_at - self.asked_at;
 
-        // If the round trip can explain a small difference, treat the two clocks as equal. A large difference may be an
-        // error of this node's clock, which must not make the other clock appear to be ahead too.
+        // The other clock now shows between `at_least` and `at_least` plus the round trip. If this node's clock is in
+        // that range, treat the two clocks as equal. The range is capped at `SLACK_MICROS`, because a larger difference
+        // may mean that this node's clock is ahead. The other clock must not appear to confirm such an error.
         let explained = at_least..=at_least.saturating_add(round_trip.min(SLACK_MICROS));
         Reading {
             likely: if explained.contains(&own) { own } else { at_least },
@@ -74,8 +79,8 @@ pub(super) enum Evidence {
 /// The wall time of the nodes at one moment.
 #[derive(Debug)]
 pub(super) struct Estimate {
-    /// The latest time that a majority of the clocks has reached. If fewer than a majority have reported, the earliest
-    /// of their times.
+    /// The latest time that a majority of the clocks has reached. If fewer than a majority have reported, it is the
+    /// earliest time among the known clocks.
     pub(super) reached: i64,
     /// An upper bound for `reached`, which assumes that each clock was read at the start of its round trip.
     reached_at_most: i64,
@@ -85,8 +90,9 @@ pub(super) struct Estimate {
 }
 
 impl Estimate {
-    /// The `wall_error` for a timestamp of [`reached`](Self::reached). It leaves the replicated Unix time `unix`
-    /// unchanged if that is plausible, and forces a correction otherwise.
+    /// Computes `Stamp::wall_error` for a timestamp whose wall time is [`reached`](Self::reached). The state machine
+    /// corrects the replicated Unix time `unix` if it differs from that wall time by more than `wall_error`. So the
+    /// result is large enough to prevent a correction if `unix` is plausible, and small enough to force one otherwise.
     pub(super) fn error_for(&self, unix: i64) -> i64 {
         let (earliest, latest) = self.tolerated().into_inner();
         if !(earliest..=latest).contains(&unix) {
@@ -95,8 +101,9 @@ impl Estimate {
         self.reached.saturating_sub(earliest).max(latest.saturating_sub(self.reached))
     }
 
-    /// Whether the estimate may be behind this node's `own` clock only because of round-trip delays, while the
-    /// replicated time `unix` needs no correction.
+    /// Whether it is safe to use this node's clock, `own`, instead of `reached`. The estimate must be conclusive, and
+    /// `own` must be ahead of `reached` by no more than the round trips can explain. In addition, the replicated Unix
+    /// time `unix` must need no correction.
     pub(super) fn may_lag(&self, own: i64, unix: i64) -> bool {
         self.evidence == Evidence::Conclusive
             && own > self.reached
@@ -155,8 +162,8 @@ impl WallClocks {
         let is_agreed = heard.windows(majority).any(|clocks| spread(clocks) <= AGREED_MICROS);
         let is_conclusive = is_agreed || heard.len() == count;
 
-        // The latest time that a majority could have reached, assuming that all clocks without a report are ahead of
-        // it.
+        // Compute the upper end of the plausible range: the latest time that a majority could have reached. For this
+        // bound, assume that every clock that has not reported is ahead of the known clocks.
         heard.sort_unstable_by_key(|reading| reading.at_most);
         let latest = heard[count - majority].at_most;
         Estimate {

@@ -24,10 +24,11 @@ use crate::service::node::{Node, Route, decode};
 use crate::service::request::ServiceRequest;
 use crate::service::workload::{KV_WORKLOAD, Workload};
 
-/// A request's encoding may be this many times as long as the commands that its client has sent.
+/// The largest factor by which an encoded request may exceed the size of the Redis commands that it was built from.
 const ENCODING_FACTOR: usize = 2;
 
-/// A lower bound on the size that a front end charges for each command of a request.
+/// A front end counts each command as at least this many bytes towards the request size limit. That bounds the number
+/// of operations in a valid request.
 const COMMAND_BYTES_MIN: usize = 16;
 
 /// Decodes a sequence of `T`, but keeps only its length.
@@ -130,14 +131,16 @@ impl GroupClient {
         }
     }
 
-    /// Answers `Kv.Workload` on behalf of the leader. The reply `Working` tells the gateway to stop the clock of its
-    /// request deadlines.
+    /// Answers a gateway's `Kv.Workload` call, which asks whether the leader is busy with a slow command. This node
+    /// answers on behalf of the leader. The reply `Working` tells the gateway not to count the current time towards its
+    /// request timeouts.
     ///
-    /// The node replies `Working` if it `is_paused` by `CLIENT PAUSE`. It also does so while it transfers a long
-    /// request or reply to or from the leader, because the gateway cannot observe that link.
+    /// The node replies `Working` itself if `CLIENT PAUSE` is in effect (`is_paused`). It also does so while it
+    /// transfers a large request or reply to or from the leader, because the gateway cannot observe that connection.
     ///
-    /// If the gateway `is_throttled`, only some of its requests are delayed on purpose. The node then replies `Working`
-    /// only while the leader can serve, so that the other requests still time out during an outage.
+    /// `is_throttled` means that this node is deliberately delaying some of the gateway's requests. The node then turns
+    /// the leader's `Usual` reply into `Working`, so that the delayed requests do not time out. It passes other replies
+    /// on unchanged, so requests still time out during an outage.
     pub fn tell_workload(&self, is_paused: bool, is_throttled: bool, reply: ReplySlot) {
         let reply = ReplySlot::new(move |bytes: Option<Vec<u8>>| {
             let is_usual = bytes.as_deref().and_then(decode) == Some(Workload::Usual);
@@ -158,10 +161,12 @@ impl GroupClient {
         }
     }
 
-    /// Serves the change feed poll `question` of the gateway `reader`, from the local replica or else from the leader.
+    /// Serves a gateway's poll of the change feed, from the local replica if that is healthy, and otherwise from the
+    /// leader. `question` is the encoded `FeedPoll`, `reader` identifies the gateway, and `interest` says which events
+    /// the gateway wants.
     ///
-    /// The batch may contain events outside the selection, so the caller must filter it. `done` must not block, and is
-    /// dropped if no replica replies.
+    /// `done` receives a batch of events and the gateway's `Selection`. The batch may contain events outside that
+    /// selection, so the caller must filter it. `done` must not block, and is dropped if no replica replies.
     pub fn read_news(
         &self,
         question: &[u8],
@@ -183,8 +188,9 @@ impl GroupClient {
             }
         };
 
-        // Raft assumes that the entry to wait for is committed. A gateway is not trusted to name such an entry, so this
-        // node fetches a read index itself and waits for that instead.
+        // A poll may name a log entry (`through`) that the replica must apply before it replies. Raft assumes that such
+        // an entry is committed, and a gateway is not trusted to guarantee that. So this node fetches a read index from
+        // the leader, and waits for that entry instead.
         let leader_cache = Arc::clone(&self.leader_cache);
         let ask = move |question: FeedPoll| match leader_cache.healthy_member() {
             Some(node) => question.ask_if_healthy(&node, Some(selection), done),

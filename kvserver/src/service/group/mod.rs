@@ -1,10 +1,12 @@
-//! The client of one group at a node or a gateway, whether or not the process has a replica of that group. It combines
-//! the leader cache, the sender and the change feed reader.
+//! The client through which a node or a gateway uses one Raft group, whether or not the process has a replica of that
+//! group. It combines three parts: `LeaderCache` finds the leader, `Requester` sends and retries requests, and
+//! `FeedReader` reads the group's change feed.
 //!
 //! The client outlives the node's replicas. So pending requests, blocked clients and subscribers are not affected when
 //! a replica is created on this node or removed from it.
 //!
-//! Its `leader_cache` learns where the leader is from the observed placement, and from the hints in replies.
+//! The `leader_cache` learns where the leader is from the nodes' periodic reports about their replicas, and from the
+//! redirections in `NotLeader` replies.
 
 pub(crate) mod gateways;
 
@@ -53,7 +55,7 @@ impl ClientContext {
         }
     }
 
-    /// The highest level that the first group is known to have.
+    /// The highest feature level that group 1, whose level all other groups follow, is known to have.
     pub fn known_level(&self) -> Level {
         self.level.get()
     }
@@ -79,7 +81,8 @@ impl ClientContext {
     }
 }
 
-/// A node's own member of a group, as a short cut for its [`GroupClient`].
+/// A handle to this node's own replica of a group. With it, a [`GroupClient`] can call the replica directly instead of
+/// over the network.
 pub struct LocalMember(pub(super) Arc<Node>);
 
 /// Executes operations at one group. Any number of threads may do so at once.
@@ -91,7 +94,7 @@ pub struct GroupClient {
 }
 
 impl GroupClient {
-    /// Starts a client of `group`. `end_to` gives the way to a replica of the group on another node.
+    /// Starts a client of `group`. `end_to` looks up the connection to a replica of the group on another node.
     pub fn start(group: u64, context: &ClientContext, end_to: EndTo) -> io::Result<Self> {
         Self::with(
             format!("group{group}-requests"),
@@ -100,7 +103,7 @@ impl GroupClient {
         )
     }
 
-    /// Starts a client that always takes the leader from its `member`.
+    /// Starts a client that is tied to the local replica `member`, and always asks that replica who the leader is.
     pub(super) fn of_member(member: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
         let context = ClientContext {
             request_timeout,
@@ -133,7 +136,8 @@ impl GroupClient {
         &self.context
     }
 
-    /// Tells the client of this node's member of the group, or that there is none.
+    /// Sets this node's replica of the group, and whether that replica can be relied on to know the leader. `None`
+    /// means that the node has no replica.
     pub fn set_member(&self, member: Option<(LocalMember, Soundness)>) {
         let member = member.map(|(LocalMember(node), soundness)| (node, soundness));
         if let Some((node, _)) = &member {
@@ -145,14 +149,15 @@ impl GroupClient {
         self.leader_cache.set_member(member);
     }
 
-    /// Tells the client what the other nodes say of the group.
+    /// Passes on what the nodes report about the group's leader. If that changes the presumed leader, all pending
+    /// requests are retried.
     pub fn hear(&self, leader_hint: LeaderHint) {
         if self.leader_cache.hear(leader_hint) {
             self.requester.attempts.requests.retry_all();
         }
     }
 
-    /// Whether this node's member, or else another node, names a leader.
+    /// Whether a leader of the group is known, either to this node's replica or from the other nodes' reports.
     pub fn has_leader(&self) -> bool {
         self.leader().is_some()
     }
@@ -168,7 +173,8 @@ impl GroupClient {
         self.relay.tend(now);
     }
 
-    /// Executes `ops` atomically and at most once. A `batch` tells their clients apart. `done` must not block.
+    /// Executes `ops` atomically and at most once. If they come from several clients, `batch` says which operations
+    /// belong to which client. `done` must not block.
     pub fn execute(&self, ops: Vec<Op>, batch: Option<Batch>, done: Done) {
         self.requester.attempts.execute(ops, batch, done);
     }
@@ -182,11 +188,13 @@ impl GroupClient {
         self.requester.attempts.submit(request, Box::new(done));
     }
 
-    /// Like [`submit`](Self::submit), for a request that the node of a gateway answers only after it has reached all
-    /// other groups. That node may be cut off from one of them, so a slow request is also sent through other nodes.
+    /// Like [`submit`](Self::submit), for a gateway's request that affects all groups, such as a change of settings.
+    /// The node that receives it replies only after it has reached all other groups, and it may be cut off from one of
+    /// them. So if the reply is slow, the request is also sent through other nodes.
     ///
-    /// If the request is not deduplicated, each of those nodes executes it. It is then sent through them only if the
-    /// [hint](LeaderHint::is_cut_off) shows a cut link.
+    /// If `is_deduplicated` is false, each node that receives the request executes it again. The request is then sent
+    /// through other nodes only if the [hint](LeaderHint::is_cut_off) shows that the leader's node really is cut off
+    /// from a group.
     #[doc(hidden)]
     pub fn submit_for_all_groups(
         &self,
@@ -200,13 +208,14 @@ impl GroupClient {
         self.requester.attempts.add(request);
     }
 
-    /// Calls `done` once this node's listeners have the news of every write that the group has answered
-    /// before this call.
+    /// Calls `done` once this node's listeners (blocked clients, subscribers and tracking clients) have received the
+    /// events of every write that the group acknowledged before this call.
     pub fn catch_up(&self, done: CaughtUp) {
         self.relay.catch_up_with(&self.requester, Box::new(|entry| done(entry.map(drop))));
     }
 
-    /// Makes a [drain](Self::drain) fetch the news for this node's subscribers, even if the client was never tended.
+    /// Records whether this node has subscribers or tracking clients, as `tend` does. A later [drain](Self::drain) then
+    /// fetches the group's final events for them, even if `tend` was never called.
     #[doc(hidden)]
     pub fn count_subscribers(&self) {
         self.relay.count_subscribers();

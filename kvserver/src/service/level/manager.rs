@@ -1,8 +1,9 @@
-//! The level thread. While its group is below the highest feature level, it asks the members for their offers. At the
-//! leader it raises the level. At every node it keeps the replies, so that an error message can name the members that
-//! prevent a raise.
+//! The *level thread*, which raises a group's feature level. While the group is below the highest level, the thread
+//! periodically asks all members for their *offers*: the highest level that each accepts. One such poll is a *round*.
+//! On the leader, the thread raises the level if all offers allow it. On every node, it keeps the replies, so that an
+//! error message can name the members that prevent a raise.
 //!
-//! A new store must execute its very first request at the highest level. So a leader's queue holds requests
+//! A new store must execute even its first request at the highest level. So the leader's request queue delays requests
 //! until the level thread has tried to raise the level.
 
 use std::collections::BTreeMap;
@@ -22,13 +23,15 @@ use crate::machine::{Gauges, KvMachine, PublishedLevel};
 use crate::service::messages::Request;
 use crate::service::timing::{RETRY_PAUSE, TICK};
 
-/// The time between two rounds. A node does not announce that it has been upgraded: the others ask.
+/// The time between two polls of the members. Polling is necessary because a node does not announce that it has been
+/// upgraded.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the thread waits for the members' answers, and for its own peer's applier.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The leader of an unused store delays requests for this many rounds, since answers can be lost.
+/// The leader of a store that has never executed a write delays requests for at most this many polls of the members.
+/// One poll would not be enough, because replies can be lost.
 const DELAYING_ROUNDS_MAX: u32 = 3;
 
 /// Each member's report, or `None` for a member that has not answered.
@@ -38,8 +41,9 @@ type Reports = BTreeMap<PeerId, Option<LevelReport>>;
 pub(crate) enum LevelSource {
     /// The offers of its members. This node offers no more than `hold`.
     Offers { hold: Option<Level> },
-    /// The level of the cluster's first group, which all nodes have agreed to. A group can therefore be added while a
-    /// node is down, and no group reaches a level that a future member does not support.
+    /// The group follows the feature level of group 1, of which every node is a member. All nodes have agreed to that
+    /// level. So a new group can reach it even while a node is down, and any node can later become a member of the
+    /// group.
     FirstGroup { level: Arc<PublishedLevel>, raft: Raft },
 }
 
@@ -63,7 +67,8 @@ struct State {
     reports: Option<Reports>,
     /// How many rounds this node has ended as the leader.
     rounds_led: u32,
-    /// The level that this node has appended in its last round, and that may not be applied yet.
+    /// The level that this node proposed in its last round as the leader. The entry that raises the level may not have
+    /// been applied yet.
     proposed: Level,
     /// Whether the level thread has released requests for the last time.
     has_ended: bool,
@@ -104,8 +109,10 @@ impl LevelManager {
         self.level.get() < self.ceiling() && self.is_undecided(&self.state.lock())
     }
 
-    /// Whether requests must wait. Once one does, all do until the level thread wakes the queue, because the limits
-    /// that come with a new level are recorded after the raise.
+    /// Whether the leader's queue must delay requests, because the level may be about to rise. Once this has returned
+    /// true, it keeps doing so until the level thread releases the queue, even if the level has already risen. The
+    /// reason is that the size limits for the new level are logged after the raise, and requests must wait for those
+    /// too.
     pub(crate) fn holds_requests(&self) -> bool {
         if self.level.get() < self.ceiling() {
             let state = self.state.lock();
@@ -124,18 +131,20 @@ impl LevelManager {
         self.check_by(needed, || match &self.state.lock().reports {
             Some(reports) => self.obstacles(needed, reports),
             None if self.is_unused() => None,
-            // A node that is held at its level executes requests before its first round.
+            // No round has finished yet. A node whose `hold_level` keeps it at its current level executes requests even
+            // before its first round, so check at least this node's own offer.
             None => self.obstacles(needed, &[(self.me, Some(self.report()))].into()),
         })
     }
 
-    /// Whether the store has the level `needed`, or nothing is known to keep it from rising to that.
+    /// Whether the store has reached the feature level `needed`, or may reach it because no member is known to prevent
+    /// the raise.
     pub(crate) fn may_reach(&self, needed: Level) -> bool {
         self.ceiling().max(self.known.get()) >= needed && self.check(needed).is_ok()
     }
 
-    /// Like [`check`](Self::check), but asks the members now, and waits for their answers. A member that
-    /// has missed the last round may have started since.
+    /// Like [`check`](Self::check), but queries the members now, and waits for their replies. The cached replies may be
+    /// outdated: a member that was down during the last round may have started since.
     pub(crate) fn check_afresh(&self, needed: Level, raft: &Raft) -> Result<(), String> {
         self.check_by(needed, || self.obstacles(needed, &self.ask_members(raft)))
     }
@@ -164,7 +173,7 @@ impl LevelManager {
 
     /// The members that keep the level below `needed`, according to their `reports`.
     fn obstacles(&self, needed: Level, reports: &Reports) -> Option<String> {
-        // This node may not have applied an entry that the others have.
+        // If any member is already at the level, nothing prevents it. This node just has not applied the raise yet.
         if reports.values().flatten().any(|report| report.level >= needed) {
             return None;
         }
@@ -187,9 +196,10 @@ impl LevelManager {
         self.gauges.sessions.load(Ordering::Relaxed) == 0
     }
 
-    /// The body of the level thread of a node whose log `was_empty` at its start. Returns
-    /// when the state has reached the highest level, or the peer has stopped. `before_end` runs
-    /// before the last call of `wake_queue`, and gets a deadline for its work.
+    /// The body of the level thread. Returns when the state has reached the highest level, or the peer has stopped.
+    ///
+    /// `was_empty` says whether the node's log was empty when it started. `wake_queue` lets the delayed requests
+    /// proceed. `before_end` runs once, before the last call of `wake_queue`, and receives a deadline for its work.
     pub(crate) fn run(
         &self,
         was_empty: bool,
@@ -222,8 +232,9 @@ impl LevelManager {
             let (term, leader) = replicated.wait_for_leader(known, Instant::now() + interval);
             let leads = leader == Some(self.me);
 
-            // A new leader's log may hold a raise that it has not applied yet. If the read fails, the
-            // raise may be repeated, which changes nothing.
+            // A new leader's log may contain a raise of the level that it has not applied yet. An empty linearizable
+            // read waits until those entries are applied. If the read fails, this node may append the same raise again,
+            // which is harmless.
             if leads && (term, leader) != known {
                 _ = replicated.read_until(|_| (), Instant::now() + WAIT_MAX);
             }
@@ -246,8 +257,8 @@ impl LevelManager {
         release_requests();
     }
 
-    /// Runs a round as the leader of `term`, and raises the level if the round decides so.
-    /// `is_founder` tells whether this process has bootstrapped the group.
+    /// Polls the members once as the leader of `term`, and raises the level if their offers allow it. `is_founder` says
+    /// whether this process has bootstrapped the group.
     fn lead_round(&self, term: Term, is_founder: bool, replicated: &Replicated<KvMachine>) {
         let began = Instant::now();
         let mut round = LevelRound::begin(term, Duration::ZERO);
@@ -270,7 +281,8 @@ impl LevelManager {
                 }
             }
             LevelSource::FirstGroup { level, raft } => {
-                // Read the level before the members: a node that joins in between has been checked against that level.
+                // Read group 1's level first, and its members second. A node that joins between the two reads has been
+                // checked against that level when it joined, so every node in the list supports the level.
                 let agreed = level.get();
                 let nodes = raft.configuration();
                 for member in status.configuration.members() {

@@ -1,14 +1,18 @@
 //! How the members of a group agree on a feature [`Level`](oarlock_keyspace::Level) during a rolling upgrade.
 //!
-//! Each node *offers* a level: the highest that its build supports, or a lower one if the operator has set a *hold*.
-//! While the first group is below the highest level, its leader asks all voters and learners once per second. If all
-//! reply within one round, it appends an entry that raises the group to the lowest offer. Replies from earlier rounds
-//! never count, because a node may have been downgraded since. That is why these rounds do not use the node heartbeat.
+//! Each node *offers* a level: the highest that its build supports, or a lower one if the operator has pinned it (a
+//! *hold*). Every node is a member of the first group (group 1). While that group is below the highest level, its
+//! leader asks all voters and learners for their offers once per second. If all of them reply to the same poll (a
+//! *round*), the leader appends an entry that raises the group to the lowest offer.
+//!
+//! Replies from earlier rounds never count, because a node may have been downgraded since. That is why the rounds use
+//! their own RPCs instead of the periodic heartbeat between nodes.
 //!
 //! The other groups send no such requests. They follow the level of the first group.
 //!
-//! A node's own replica may lag. So a node rejects a command for the first group's level only if no member's latest
-//! report shows the required level either.
+//! A node rejects a command that needs a higher feature level than the first group has. But the node's own replica of
+//! that group may lag behind. So the node also checks the members' latest reports, and accepts the command if any of
+//! them shows the required level.
 //!
 //! | module | job |
 //! |---|---|

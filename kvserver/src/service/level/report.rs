@@ -14,8 +14,9 @@ pub(crate) const KV_LEVEL: Method = Method::urgent("Kv.Level");
 /// A question for a node's [`LevelReport`], whose answer has not been read yet.
 #[derive(Debug)]
 pub struct LevelQuestion {
-    /// A call of an unknown method looks like a lost call. So a method that every release supports is called first. Its
-    /// reply distinguishes an old node from one that is down.
+    /// The call of `Kv.Status`, which every release supports. A node of the first release does not know `Kv.Level`, and
+    /// a call of an unknown method looks like a lost call. If only this call gets a reply, the node is old rather than
+    /// down.
     status: Call,
     level: Call,
 }

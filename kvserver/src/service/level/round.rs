@@ -6,12 +6,12 @@ use std::time::Duration;
 use oarlock_keyspace::Level;
 use oarlock_raft::{Configuration, PeerId, Term};
 
-/// One round in which a leader asks all members, itself included, which level they offer. A
-/// [`KvServer`](crate::KvServer) runs such rounds by itself.
+/// One poll in which a leader asks all members, including itself, for the highest feature level that they accept (their
+/// *offer*). A [`KvServer`](crate::KvServer) runs such rounds automatically.
 ///
-/// A round knows nothing of earlier rounds, because a member may have gone back to an older build
-/// since. A member can still do that between its answer and the entry. That member then stops at the
-/// entry, and so its state never differs from that of the others.
+/// A round ignores the replies to earlier rounds, because a member may have been downgraded to an older build since. A
+/// member can still be downgraded after its reply and before the entry that raises the level. That member then stops
+/// when it reaches the entry, so its state never diverges from the state of the others.
 ///
 /// ```
 /// use std::time::Duration;
@@ -35,11 +35,12 @@ pub struct LevelRound {
 }
 
 impl LevelRound {
-    /// A round that is older than this decides nothing. That can happen after a pause of the leader's process.
+    /// A round that began longer ago than this cannot raise the level, because its replies may be outdated. That can
+    /// happen if the leader's process was paused.
     pub const AGE_MAX: Duration = Duration::from_secs(1);
 
-    /// Begins a round of the leader of `term`, before it sends the first question. `now` is the time
-    /// since any fixed moment.
+    /// Begins a round for the leader of `term`. Call it before the first member is queried. `now` is a monotonic time,
+    /// measured from any fixed moment.
     pub fn begin(term: Term, now: Duration) -> Self {
         Self { term, began: now, offers: BTreeMap::new() }
     }
@@ -51,17 +52,18 @@ impl LevelRound {
 
     /// Lets the level rise without an answer of `member`.
     ///
-    /// This is for a new cluster that has executed no request, and for a member that has never been seen in it. No
-    /// older build has served that cluster, so no downgrade has to remain possible.
+    /// Use this only in a new cluster that has not executed any request, and only for a member that has never been in
+    /// contact. No older build has served such a cluster, so there is no need to keep a downgrade possible.
     pub fn excuse(&mut self, member: PeerId) {
         self.offers.entry(member).or_insert(Level::HIGHEST);
     }
 
-    /// The level to which the leader is to raise the group now, if any. `leads_in` is the term in
-    /// which it leads, `configuration` the latest in its log, and `current` the level of its state.
+    /// Returns the level to which the leader should raise the group now, if any. `leads_in` is the term in which this
+    /// node currently leads. `configuration` is the latest membership in its log, and `current` is the feature level of
+    /// its state.
     ///
-    /// Every member counts that receives the log: also a learner, a voter that is leaving, and a member that was added
-    /// during the round. A member that has not replied counts as offering [`Level::ONE`].
+    /// The offer of every member that receives the log counts. That includes learners, voters that are being removed,
+    /// and members that were added during the round. A member that has not replied counts as offering [`Level::ONE`].
     pub fn decide(
         &self,
         leads_in: Option<Term>,
@@ -76,7 +78,8 @@ impl LevelRound {
         let offer_of = |member| self.offers.get(&member).copied().unwrap_or(Level::ONE);
         let lowest = configuration.members().into_iter().map(offer_of).min()?;
 
-        // A leader that is being removed may no longer be a member, and all members may run a newer build than it does.
+        // Cap the level at what this build supports. The leader's own offer normally does that. But a leader that is
+        // being removed may no longer be a member, and all members may run a newer build.
         Some(lowest.min(Level::HIGHEST)).filter(|level| *level > current)
     }
 }

@@ -1,7 +1,7 @@
 //! The encodings that exist only because earlier releases must be able to read our calls and log entries.
 //!
-//! Those releases know a request as one list of operations, and a forwarded call as one that has a [`Vouch`]. The types
-//! here say what is meant, and translate it into those shapes.
+//! In those releases, a request is a single list of operations, and a forwarded call is recognized by its [`Vouch`]
+//! field. The types here give the current information proper names, and encode it in those older formats.
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Batch, Callers, Level};
@@ -10,11 +10,13 @@ use serde::{Serialize, Serializer};
 
 /// The mark of a call that a server has forwarded.
 ///
-/// It travels as a [`Vouch`]. A leader of an earlier release trusts a vouch of its own term. No leader has term 0, so
-/// with that term such a leader confirms its leadership before it serves a read, and ignores the other fields.
+/// It is encoded as a [`Vouch`] with term 0. A leader of an earlier release treats a vouch with its own term as proof
+/// that it still leads, and skips the leadership check for a read. No leader has term 0, so such a leader does the
+/// check, and ignores the other fields of the vouch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Forwarded {
-    /// The feature level that the server assumed, if it has left metadata out of the request because of that.
+    /// The feature level that the forwarding server assumed for the group. It is set only if the server has omitted
+    /// request metadata that this level does not support.
     pub(super) assumed_level: Option<Level>,
 }
 
@@ -34,8 +36,8 @@ impl From<Vouch> for Forwarded {
     }
 }
 
-/// Borrowed metadata of a request, which is encoded like the variant of `Op` with the same name. That variant owns its
-/// content, so using it would copy the metadata for every request.
+/// A reference to one item of request metadata. It is encoded exactly like the variant of `Op` with the same name. `Op`
+/// itself is not used because it owns its content, so the metadata would have to be copied for every request.
 pub(super) enum Metadata<'a> {
     Batch(&'a Batch),
     Callers(&'a Callers),
