@@ -12,7 +12,10 @@ use self::changes::{Change, Changes};
 use self::script_calls::ScriptCalls;
 use crate::key::{DATABASES, Key, Kind, Value};
 
-/// The remaining capacity for leases, which determines which pops may record one. Ordered from least to most.
+/// How much capacity a group has left for leases. A lease keeps a popped element until its client has received it.
+///
+/// The variants say which pops may still record a lease: none, only small ones, or any. They are ordered from least to
+/// most capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DeliveryCapacity {
     None,
@@ -36,7 +39,8 @@ pub struct Activity {
     awaitable: Vec<u64>,
     has_flushed: bool,
     has_news: bool,
-    /// The key positions of the blocking pops that are waiting for lease capacity.
+    /// The positions (`Key::position`) of the keys on which a blocking pop was refused, because the group had no
+    /// capacity for another lease on popped elements.
     refused: BTreeSet<u64>,
     /// The lowest capacity at which one of these pops was refused.
     capacity_at_refusal: DeliveryCapacity,
@@ -99,7 +103,8 @@ impl Activity {
         self.has_news |= value.is_some_and(|it| matches!(it.kind, Kind::List | Kind::SortedSet));
     }
 
-    /// Records that a pop of the keys at `positions` was refused, because its lease needs more than `capacity`.
+    /// Records that a pop of the keys at `positions` was refused. A pop must record a lease on the elements that it
+    /// takes, and the group's remaining `capacity` for leases was too small for that.
     pub(crate) fn note_refusal(
         &mut self,
         positions: impl Iterator<Item = u64>,
@@ -115,8 +120,10 @@ impl Activity {
         !self.refused.is_empty()
     }
 
-    /// Reports the keys of the refused pops as written, which wakes their clients, if `capacity` is more than
-    /// one of those pops found.
+    /// Wakes the clients whose pops were refused for lack of lease capacity, if the capacity has grown.
+    ///
+    /// `capacity` is the current capacity. If it exceeds the lowest capacity at which a pop was refused, the keys of
+    /// all refused pops are reported as written, so that their clients try again.
     pub(crate) fn note_capacity(&mut self, capacity: DeliveryCapacity) {
         if capacity > self.capacity_at_refusal {
             self.awaitable.extend(&self.refused);

@@ -1,11 +1,15 @@
 //! The limits on a client's work: how large its results may be, and how much work it may cause.
 //!
-//! All other requests wait while one is executed, and every replica repeats that work when it replays its log. The
-//! charges are effectively part of the log's format: they decide which operations fail or are postponed, and they count
-//! towards a script's step limit.
+//! All other requests wait while one is executed, and every replica repeats that work when it replays its log. So work
+//! is charged to a budget, in bytes of memory and in *steps* of about 20 ns. The charges are effectively part of the
+//! log's format: they decide which operations fail or are postponed, and they count towards a script's step limit.
 //!
-//! In a [`Batch`](crate::Batch), each command or transaction has its own budget. The operations of any other request
-//! share one. The budget of a slow command grows by the [`credit`] that it earns.
+//! In a [`Batch`](crate::Batch), each *unit* (one command or one transaction) has its own budget. The operations of any
+//! other request share one budget.
+//!
+//! A unit first runs with a small budget, which is called its *fast attempt*. If that is not enough, the unit is rolled
+//! back and runs again later as a *slow command*, with the full limits. The budget of a slow command also grows as the
+//! command reads existing data. This extra budget is called [`credit`].
 //!
 //! The budget also tells [`large_work`] how much memory the request uses. That may make the applier wait for the
 //! appliers of other groups, but never changes a result.
@@ -31,19 +35,22 @@ const TRIAL_STEPS: u64 = 250_000;
 /// The work that the commands of a fast attempt may do. It is enough to read or change a value of `VALUE_BYTES_MAX`.
 const TRIAL_WORK: Cost = Cost { steps: 500_000, bytes: 16 << 20 };
 
-/// The work that a unit may do after its batch has reached one of the batch limits below.
+/// The work that each remaining command or transaction of a batch may do, once the batch as a whole has reached
+/// `BATCH_STEPS`, `BATCH_WORK_BYTES` or `BATCH_ANSWER_BYTES`.
 const MINIMAL_WORK: Cost = Cost { steps: 500, bytes: 4096 };
 
 /// The reply bytes that a unit may produce after its batch has reached one of the batch limits.
 const MINIMAL_ANSWER_BYTES: usize = 4096;
 
-/// The batch limit on steps, about 50 ms. Once a batch has reached it, its remaining units get the minimal allowance.
+/// The limit on the steps of a whole batch, which take about 50 ms. Once a batch has reached it, its remaining commands
+/// get only `Allowance::Minimal`.
 const BATCH_STEPS: u64 = 10 * TRIAL_STEPS;
 
 /// The batch limit on the memory that commands use.
 const BATCH_WORK_BYTES: usize = 16 << 20;
 
-/// The batch limit on reply bytes. Even with the replies of the unit that crosses it, they fit into one message.
+/// The limit on the reply bytes of a whole batch. The command that crosses the limit still gets its reply, so the limit
+/// is low enough for all replies, including that one, to fit into one message.
 const BATCH_ANSWER_BYTES: usize = 8 << 20;
 
 /// The number of copies of a result that are in memory while it is encoded.
@@ -56,13 +63,14 @@ const SHARED_SCRIPTS: u64 = 4;
 /// short scripts of other clients in the same request fail.
 const SHARED_STEPS_MIN: u64 = 10_000;
 
-/// Between two of its commands, a script may use only its credit divided by this number.
+/// Limits how much of its extra budget (credit) a script may spend between two Redis commands: at most the credit
+/// divided by this number.
 ///
 /// An endless loop that follows a long read is therefore stopped long before it has used all the credit from that read.
 const IDLE_CREDIT_DIVISOR: u64 = 4;
 
-/// The set of records that a command has already read may use additional memory, up to the command's memory limit
-/// divided by this number.
+/// Limits the memory of `Seen`, the set of records that a command has already read. The set may take the command's
+/// memory limit divided by this number, in addition to that limit.
 const SEEN_DIVISOR: usize = 4;
 
 /// The size of a budget.
@@ -70,8 +78,10 @@ const SEEN_DIVISOR: usize = 4;
 pub(crate) enum Allowance {
     /// One budget for all operations of a request that is not a batch.
     Shared,
-    /// The full limits, whose errors clients see. It is for a unit in a batch that has the slow-command slot, and for
-    /// an operation that cannot be postponed.
+    /// The full limits. A command that exceeds them is not retried, so its client gets the error.
+    ///
+    /// This applies in a batch that holds the slow-command slot, the leader's permission to run slow commands. It also
+    /// applies to an operation that cannot be postponed.
     Full,
     /// The fast attempt of a unit in an ordinary batch: a few milliseconds, which is enough for nearly all commands.
     Trial,
@@ -187,7 +197,8 @@ impl Budget {
         }
     }
 
-    /// Returns this budget, with the memory that the earlier units of the batch have `spent` recorded in it.
+    /// Returns this budget, after recording in it how much memory the earlier commands of the batch use. `spent` is the
+    /// sum of their charges.
     pub(crate) fn after(self, spent: &Spent) -> Self {
         Self { earlier_memory_bytes: spent.work_bytes + ANSWER_COPIES * spent.answer_bytes, ..self }
     }
@@ -195,8 +206,9 @@ impl Budget {
     /// The step limit of the next or currently running script. `steps_max` is the limit of a single script without
     /// credit.
     ///
-    /// Credit raises the limit, but only gradually: `taken` is the number of steps that the script had taken at its
-    /// latest command, and the usable credit is at most that plus a fraction of the credit (see `IDLE_CREDIT_DIVISOR`).
+    /// Extra budget (credit) raises the limit, but the script cannot spend all of it without calling further commands.
+    /// `taken` is the number of steps that the script had taken at its latest command. The usable credit is at most
+    /// `taken` plus a fraction of the credit (see `IDLE_CREDIT_DIVISOR`).
     #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts take steps"))]
     pub(crate) fn steps_left(&self, steps_max: u64, taken: u64) -> u64 {
         let (total, least) = match self.allowance {
@@ -216,15 +228,16 @@ impl Budget {
         (SizeLimits::FLOOR.script_bytes + self.credit().bytes).min(self.limits.script_bytes)
     }
 
-    /// Starts earning credit, up to `steps_max` steps. Does nothing if the feature level has no credit.
+    /// Lets this budget grow, by up to `steps_max` steps, as the command reads existing data (see `credit`). Does
+    /// nothing at a feature level that grants no such extra budget.
     pub(crate) fn begin_earning(&mut self, steps_max: u64) {
         let steps_max = steps_max as usize;
         let earning = || Earning { seen: RefCell::default(), credit: Cell::default(), steps_max };
         self.earning = self.rules.gives_credit.then(earning).map(Box::new);
     }
 
-    /// Earns credit for the `amount` of data in the record at `position`, unless the command has already read or
-    /// written that record.
+    /// Grants extra budget (credit) for the `amount` of data in the record at `position`, unless the command has
+    /// already read or written that record.
     #[inline]
     pub(crate) fn earn_once(&self, position: u64, amount: impl FnOnce() -> Amount) {
         if let Some(earning) = &self.earning
@@ -292,8 +305,11 @@ impl Budget {
         }
     }
 
-    /// A component of a random seed, which differs between the units of a batch. `used` measures what has been charged
-    /// to this budget so far, so that the seed also changes within a unit.
+    /// Returns a number to mix into a random seed. It differs between the commands of a batch, because it includes the
+    /// command's position in the batch.
+    ///
+    /// `used` measures what has been charged to this budget so far. It makes the number also change within one script
+    /// or transaction.
     pub(crate) fn seed(&self, used: u64) -> u64 {
         const USED_BITS: u32 = 40;
         used + ((self.position as u64) << USED_BITS)
@@ -301,8 +317,9 @@ impl Budget {
 
     /// Charges the fixed cost of an operation, which is that of one empty item in a result.
     ///
-    /// The function that implements a typed operation calls this before it changes anything. So if the request has no
-    /// space left for the operation's result, the operation fails without any effect.
+    /// Typed operations are the variants of `Op` that are not Redis commands, such as `Op::Put`. Each of them calls
+    /// this before it changes anything. So if the request has no space left for the operation's result, the operation
+    /// fails without any effect.
     pub(crate) fn charge_operation(&self) -> Result<(), OpError> {
         self.charge_answer(0)
     }
@@ -319,8 +336,8 @@ impl Budget {
 
     /// Charges the reply space and the time for copying `len` bytes of a value into a reply.
     pub(crate) fn charge_reply(&self, len: usize) -> Result<(), OpError> {
-        // A front end reserves memory for a value of only `VALUE_BYTES_MAX`, unless its request has the slow-command
-        // slot. A larger value must therefore fail the fast attempt.
+        // For each value in the replies to an ordinary batch, the front end reserves only `VALUE_BYTES_MAX` of memory.
+        // A larger value must therefore fail the fast attempt, so that the command is sent again as a slow command.
         if len > VALUE_BYTES_MAX && self.allowance == Allowance::Trial && self.rules.gives_credit {
             return Err(OpError::AnswerTooLarge);
         }

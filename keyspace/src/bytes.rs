@@ -46,8 +46,8 @@ enum Repr {
         bytes: [u8; INLINE_BYTES_MAX],
     },
     Exact(Box<[u8]>),
-    /// Bytes that are very long or have spare capacity. They take two allocations. Clones share them, so a long reply
-    /// is not copied on its way to the client.
+    /// Bytes that are very long or have spare capacity. They take two allocations, one for the `Arc` and one for the
+    /// vector. Clones share the vector, so a long reply is not copied on its way to the client.
     Growable(Arc<Vec<u8>>),
     InEntry {
         entry: Arc<Payload>,
@@ -134,7 +134,8 @@ impl Deref for Bytes {
     }
 }
 
-/// This is kept out of [`Bytes::deref`], so that the rest is short enough to be inlined everywhere.
+/// Returns the `len` bytes at offset `at` of `entry`. This is a separate function so that [`Bytes::deref`] stays short
+/// enough to be inlined everywhere.
 #[inline(never)]
 fn part_of(entry: &Payload, at: u32, len: u32) -> &[u8] {
     &entry[at as usize..][..len as usize]

@@ -1,9 +1,10 @@
 //! Running totals of what was charged to budgets, and of their limits. They are not part of the replicated state.
 //!
-//! A changed cost affects a reply only when a command is close to a limit. So the tests that check that a feature level
-//! is unchanged compare these totals.
+//! These totals exist for the tests that check that a released feature level still behaves the same. Comparing replies
+//! is not enough for that, because a changed cost affects a reply only when a command is close to a limit.
 
-/// The sums over all budgets of the log's requests, since the keyspace was made or restored. They wrap around.
+/// The sums over the budgets of all requests in the log, since the keyspace was created or restored. The sums wrap
+/// around on overflow.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Charges {
     /// The steps of the commands' work.

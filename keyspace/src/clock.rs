@@ -2,37 +2,41 @@
 //! Nothing in this file reads a real clock.
 //!
 //! **A key never expires early.** The replicated clock never goes back, and never runs faster than real time. Within a
-//! term it follows the leader's monotonic clock. The first timestamp of the next term advances it only by time that has
-//! certainly passed: the time since some member applied the previous timestamp. So the clock stops while all nodes are
-//! down, and no wall clock can move it.
+//! Raft term it follows the leader's monotonic clock. The first timestamp of the next term advances it only by time
+//! that has certainly passed, which is the time since some member applied the previous timestamp. So the clock stops
+//! while all nodes are down, and no wall clock can move it.
 //!
 //! **Monotonic clocks are trusted.** Each must count real time, even while its process or machine is paused, and no two
 //! may drift apart by one part in a thousand. Their origins do not matter. If a leader's monotonic clock runs fast,
 //! keys expire early by that amount.
 //!
 //! **A key expires only slightly late.** While any key has a deadline, the leader timestamps every entry. If no client
-//! writes, the leader appends a *tick*, an entry with only a timestamp, when a key is due. It also appends one every
-//! 500 ms, so that a restart of all nodes loses no more time than that.
+//! writes, the leader appends a *tick*, an entry with only a timestamp, when a key is due to expire. It also appends a
+//! tick every 500 ms. After a restart of all nodes the clock resumes from the last timestamp, so it then loses at most
+//! 500 ms of the time for which the cluster was running.
 //!
 //! **Unix time** is the replicated clock plus an offset. The offset jumps after an outage, and when the wall clocks are
-//! set. The leader chooses it, from the latest time that a majority of the nodes' wall clocks has reached
-//! (`kvserver/src/service/clock/wall_clocks.rs`). Replicas only apply the result, so that choice is not part of a feature
-//! level.
+//! set. The leader derives the offset from the latest time that a majority of the nodes' wall clocks has reached
+//! (`kvserver/src/service/clock/wall_clocks.rs`). Replicas only apply the time in the leader's timestamp. The way in
+//! which the leader chooses that time can therefore change without a new feature level.
 //!
-//! **A deadline** is either a time on the replicated clock in milliseconds, or *absolute*: a Unix time that a client
-//! has given. Absolute deadlines are not converted. They have their own index, and only they follow a jump of the
-//! offset. Both kinds are encoded as one number, so that they share all formats.
+//! **A deadline** is the time at which a key expires. It is either a time on the replicated clock in milliseconds, or
+//! *absolute*: a Unix time that a client has given. Absolute deadlines are not converted to the replicated clock. They
+//! have their own expiry index, and only they are affected when the Unix offset jumps. Both kinds are encoded as one
+//! number, so that the same storage formats can hold either.
 
 use serde::{Deserialize, Serialize};
 
-/// If Unix time is ahead of the wall clocks by less than this, it runs at half speed until they catch
-/// up. A larger difference means that the wall clocks were set, and Unix time jumps with them.
+/// The largest error that is corrected gradually. If the state's Unix time is ahead of the nodes' wall clocks by less
+/// than this, it runs at half speed until the wall clocks catch up. A larger difference means that the wall clocks were
+/// set, and Unix time jumps with them.
 const SLEW_MICROS_MAX: i64 = 2_000_000;
 
 /// The monotonic clocks of two machines drift apart by less than one part in this many.
 const DRIFT_PARTS: i64 = 1000;
 
-/// An absolute deadline is its Unix time plus this number, which no time to live reaches.
+/// An absolute deadline is encoded as its Unix time plus this number. A deadline that results from a time to live is
+/// never this large, so the two kinds can be told apart.
 const ABSOLUTE_BEGIN: u64 = 3 << 62;
 
 /// Absolute deadlines lie before this Unix time, in the year 2248.
@@ -64,8 +68,8 @@ pub struct Clock {
 
 /// A node's observation of the replicated clock.
 ///
-/// Readings are ordered so that the greater one is more informative: it is of a later timestamp, or proves that more
-/// time has passed since the same one.
+/// Readings are ordered so that the greater one is more informative. The greater reading either observed a later
+/// timestamp, or proves that more time has passed since the same timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reading {
     /// The clock's term at that moment.
@@ -85,7 +89,8 @@ pub struct Stamp {
     /// The leader's monotonic time.
     #[doc(hidden)]
     pub monotonic: i64,
-    /// The most informative reading of the replicated clock that the leader knows of.
+    /// The latest observation of the replicated clock that the leader knows of (the greatest `Reading`). In the first
+    /// timestamp of a term, it proves how much time has passed since the previous timestamp.
     #[doc(hidden)]
     pub last: Reading,
     /// The cluster's wall-clock time. A single node whose clock is ahead cannot advance it.
@@ -131,8 +136,8 @@ impl Clock {
     /// A lower bound on the time that has passed since the last timestamp, according to a new leader's `reading`.
     ///
     /// The new leader may not have applied the last timestamp when it took the reading. The reading then refers to an
-    /// earlier timestamp, and its age includes the time between the two. The clock has already counted that time, so it
-    /// is subtracted, together with a margin for clock drift.
+    /// earlier timestamp, and its age includes the time between the two timestamps. The clock has already counted that
+    /// time, so it is subtracted, together with a margin for clock drift.
     fn time_surely_passed(self, reading: Reading) -> i64 {
         if reading.term != self.term {
             return 0;
@@ -160,8 +165,9 @@ impl Clock {
     /// The replicated time at which `deadline` is due. For an absolute deadline, this uses the current Unix offset.
     #[inline]
     pub(crate) fn resolve(self, deadline: u64) -> u64 {
-        // The two clocks are rounded to milliseconds separately. Otherwise a deadline that has passed could move back
-        // into the future while Unix time runs at half speed.
+        // The replicated time and Unix time are rounded to milliseconds separately. Unix time runs at half speed while
+        // it is slightly ahead of the wall clocks. With any other rounding, a deadline that has passed could then move
+        // back into the future.
         let due_at =
             |unix_millis: u64| (self.millis() + unix_millis).saturating_sub(self.unix_millis());
         unix_time_in(deadline).map_or(deadline, due_at)

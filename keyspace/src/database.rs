@@ -26,7 +26,8 @@ use crate::reply::{Items, Reply};
 /// When a value grows, its length divided by this number is allocated as spare capacity for the next `APPEND`.
 pub(crate) const SPARE_ROOM_DIVISOR: usize = 8;
 
-/// Looking up a key earns credit for at most this many bytes of its value. Only copying the value earns more.
+/// A slow command earns extra budget (credit) for the data that it reads. Looking up a key earns credit for at most
+/// this many bytes of its value. Only copying the value earns more.
 const PEEK_BYTES: usize = 4096;
 
 /// The handle through which one request reads and writes keys.
@@ -38,26 +39,28 @@ pub struct Database<'a> {
     pub(crate) db: u8,
     /// The index of the request's entry; 0 in a read.
     pub(crate) index: u64,
-    /// The time that is reported to clients.
+    /// The clock for the times that are reported to clients, such as the result of `TTL`.
     ///
-    /// In a read this is the leader's time, which is ahead of the keyspace's clock. Even so, only the keyspace's clock
-    /// decides whether a key has expired. The next leader's time may be behind this leader's, and a key that had
-    /// expired by the leader's time could then reappear.
+    /// In a read this is the leader's current time, which is ahead of the keyspace's replicated clock. Even so, only
+    /// the replicated clock decides whether a key has expired. Otherwise an expired key could reappear after a
+    /// failover, because the next leader's time may be behind this leader's.
     pub(crate) clock: Clock,
     pub(crate) budget: Budget,
     /// The keys whose values this request has changed in place since its latest savepoint.
     ///
-    /// No replica needs to copy such a value to change it again, so the request is not charged for a copy.
+    /// The first change has put such a value into the memtable, and a rollback needs only the version from before that
+    /// change. So no replica needs to copy the value to change it again, and the request is not charged for a copy.
     edited: BTreeSet<Key>,
-    /// The work of freeing the chunks that this request has written, counted in chunks.
+    /// How much garbage `collect_garbage` frees at the end of this request, counted in chunks (stored tree nodes). The
+    /// amount equals the work of eventually freeing the chunks that this request has written.
     pub(crate) garbage_work: usize,
     pub(crate) delivery_recording: DeliveryRecording,
     /// See [`briefly`](Self::briefly).
     pub(crate) is_brief: bool,
     /// Whether the use of a key protects it from eviction.
     pub(crate) notes_uses: bool,
-    /// In a store with a size limit: how many bytes of zero padding a command may add to a string, and the error if it
-    /// needs more.
+    /// If the store has a size limit: how many bytes of zero padding a command such as `SETRANGE` may add to a string,
+    /// and the error that the command gets if it needs more.
     pub(crate) padding_room: Option<(u64, OpError)>,
 }
 
@@ -112,7 +115,8 @@ impl<'a> Database<'a> {
         }
     }
 
-    /// Starts `unit` as a slow command: it can earn credit, and other threads can see that it is running.
+    /// Starts `unit`, a command or transaction, as a slow command. From now on it earns extra budget for the data that
+    /// it reads (see `budget::credit`), and other threads can see that it is running.
     pub(crate) fn begin_long<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> Running {
         self.budget.begin_earning(self.keyspace().settings().backlog_max_steps());
         self.keyspace().long_commands.begin(unit)
@@ -178,10 +182,10 @@ impl Database<'_> {
         Some(value)
     }
 
-    /// Earns credit for copying all `len` bytes of the value of `key`.
+    /// Grants a slow command extra budget (credit) for copying all `len` bytes of the value of `key`.
     ///
-    /// The lookup has already earned credit under the key's position, so the copy is recorded under the bitwise inverse
-    /// of that position.
+    /// Each position earns credit only once, and the lookup has already used the key's own position. So the copy is
+    /// recorded under the bitwise inverse of that position.
     pub(crate) fn earn_for_copy(&self, key: &[u8], len: usize) {
         if len > PEEK_BYTES {
             self.budget.earn_once(!self.key(key).position(), || Amount { elements: 0, bytes: len });
@@ -268,8 +272,8 @@ impl Database<'_> {
         Ok(value.map(Bytes::from))
     }
 
-    /// The keys in order, starting at the database's first position plus `offset`. Each comes with
-    /// its type, unless it has expired. The caller charges the budget for each key.
+    /// Iterates over the database's keys in storage order, starting `offset` after the database's first position. Each
+    /// key comes with its type, or with `None` if it has expired. The caller must charge the budget for each key.
     pub(crate) fn keys_from(
         &self,
         offset: u64,
@@ -297,8 +301,8 @@ impl Database<'_> {
             Expiry::Keep => self.value(key)?.deadline,
             Expiry::AfterMillis(millis) => {
                 let deadline = self.clock.millis().saturating_add(millis);
-                // A time to live this long (400 million years) would be mistaken for an absolute deadline. Only a clerk
-                // can send one.
+                // A time to live this long (400 million years) would be mistaken for the encoding of an absolute
+                // deadline. Only a clerk, the Rust client, can send such a time.
                 Some(if unix_time_in(deadline).is_some() { u64::MAX } else { deadline })
             }
             Expiry::AtUnixMillis(millis) => Some(self.deadline_at(millis)),
@@ -468,8 +472,8 @@ impl Database<'_> {
         }
     }
 
-    /// Called at the end of a request. Frees as many chunks of deleted collections as the request has written, so that
-    /// no client can produce garbage faster than it is collected.
+    /// Frees chunks (stored tree nodes) of deleted collections, at the end of a request. It frees about as many chunks
+    /// as the request has written, so that no client can produce garbage faster than it is collected.
     pub(crate) fn collect_garbage(&mut self) {
         let limit = mem::take(&mut self.garbage_work);
         if let Some(keyspace) = self.writable() {
@@ -485,13 +489,15 @@ impl Database<'_> {
 
     /// How many of the `len` bytes of the value of `key` are charged as copied when it is changed.
     ///
-    /// Whether a replica really copies them depends on which table holds the key, so the charge assumes the worst case.
+    /// A replica really copies the bytes only if it cannot change the value in its memtable, for example because the
+    /// value is in a snapshot. That differs between replicas, but a charge must not. So the charge assumes the worst
+    /// case.
     fn bytes_to_copy(&self, key: &Key, len: usize) -> usize {
         if self.edited.contains(key) { 0 } else { len }
     }
 
-    /// The bytes of the value of `key`, with room for `len`. The caller
-    /// [writes them back](Self::write_edited) next.
+    /// Takes the bytes of the value of `key` for an in-place change, as a vector with capacity for `len` bytes. The
+    /// caller must [write them back](Self::write_edited) next.
     fn take_bytes(&mut self, key: &Key, len: usize) -> Vec<u8> {
         let is_rewritten = self.edited.contains(key);
         let mut bytes = self.keyspace_mut().tree.take_bytes(key, is_rewritten);
@@ -549,9 +555,11 @@ impl Database<'_> {
         self.keyspace().tree.can_roll_back() && self.edited.contains(key)
     }
 
-    /// Prepares the next write to `key`, which is a collection or a chunk. Returns whether its current value is kept.
+    /// Prepares a write to the record `key`, which holds a collection or one of its chunks. Returns whether the
+    /// record's current value stays in memory after the write, in which case the command is charged for that memory.
     ///
-    /// A script may change the same record very often, so only the first version is kept for a rollback.
+    /// A script may change the same record very often. Only the version from before its first change is kept for a
+    /// rollback, and later versions are dropped here.
     pub(crate) fn begin_rewrite(&mut self, key: &Key) -> bool {
         let is_rewritten = self.keyspace().tree.can_roll_back() && !self.edited.insert(key.clone());
         if is_rewritten {

@@ -7,9 +7,10 @@
 //! position of a chunk:     6 bits 48 + database  14 bits slot       44 bits that name the chunk
 //! ```
 //!
-//! The records that share the first six bits form a *space*, which is comparable to a column family. With this order, a
-//! database is one contiguous range in every table, and so is each of its hash slots. The expiry times (*deadlines*) of
-//! a database are another range, earliest first. A *chunk* is a tree node of a large collection (see `collection`).
+//! The records whose positions share the first six bits form a *space*, which is comparable to a column family. With
+//! this order, a database is one contiguous range in the memtable and in every snapshot file, and so is each of its
+//! hash slots. The expiry times (*deadlines*) of a database are another range, earliest first. A *chunk* is a tree node
+//! of a large collection (see `collection`).
 //!
 //! A position also serves as the cursor of `SCAN`, which the Redis protocol limits to a single number. Such a cursor is
 //! valid on every replica and after a restart, and stays valid when keys are added or removed.
@@ -45,7 +46,8 @@ pub const OVERDUE: u8 = DELIVERIES + 1;
 /// The space with the pieces of a request that is too large for one log entry.
 pub(crate) const PIECES: u8 = OVERDUE + 1;
 
-/// A space with at most one number: the largest size of the state for which the disks have enough space.
+/// A space with at most one record, which holds the disk limit: the largest size of the replicated state for which the
+/// members' disks have enough space.
 pub(crate) const DISK_LIMIT: u8 = PIECES + 1;
 
 /// A space with at most one number: the time before which no lease on popped elements expires.
@@ -60,14 +62,15 @@ pub(crate) const EXPIRY_PAUSE: u8 = FULL_SINCE + 1;
 /// The space that lists the hashes with expiring fields, of all databases, ordered by their earliest field deadline.
 pub(crate) const FIELD_DEADLINES: u8 = EXPIRY_PAUSE + 1;
 
-/// A space with one number after a flush: the position from which `FIELD_DEADLINES` and `ABSOLUTE_DEADLINES` may still
-/// list deleted keys.
+/// A space with one record while the expiry indexes `FIELD_DEADLINES` and `ABSOLUTE_DEADLINES` are being cleaned up
+/// after a flush. The record holds the position at which the search for entries of flushed keys continues.
 pub(crate) const FLUSHED_LISTINGS: u8 = FIELD_DEADLINES + 1;
 
 /// The space that lists keys of all databases, ordered by the earliest absolute deadline of the key or of its fields.
 pub(crate) const ABSOLUTE_DEADLINES: u8 = FLUSHED_LISTINGS + 1;
 
-/// A space with one number while the store is full: the size of its content when it became full.
+/// A space with one record while the store is full. The record holds the size of the clients' data (keys, values and
+/// functions) at the time when the store became full.
 pub(crate) const DATA_WHEN_FULL: u8 = ABSOLUTE_DEADLINES + 1;
 
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
@@ -122,8 +125,9 @@ impl Key {
         Self { position, bytes: self.bytes.clone() }
     }
 
-    /// The key of the index record that makes the expiry sweep visit this key at `deadline`, which is an absolute
-    /// deadline or that of a hash field.
+    /// The key of this key's record in one of the two additional expiry indexes, `ABSOLUTE_DEADLINES` and
+    /// `FIELD_DEADLINES`. That record (*listing*) makes the expiry sweep visit this key at `deadline`, which is either
+    /// an absolute deadline or the deadline of a hash field.
     ///
     /// All databases share these indexes, so the lowest bits of the position hold the database number.
     pub(crate) fn listing_record(&self, deadline: u64) -> Self {
@@ -271,7 +275,8 @@ pub struct Value<B = Bytes> {
     pub bytes: B,
     /// The key is gone once the keyspace's clock is beyond this time, in milliseconds.
     pub deadline: Option<u64>,
-    /// The index of the log entry that last changed the key; 0 if that entry preceded the first timestamp in the log.
+    /// The index of the log entry that last changed the key. It is 0 if that entry came before the first entry with a
+    /// timestamp (see `Keyspace::index_to_note`).
     pub changed: u64,
 }
 
@@ -296,7 +301,7 @@ impl Value<&[u8]> {
     /// The id of the collection, which is at the beginning of its value; `None` unless this is a collection with
     /// chunks.
     pub(crate) fn collection_number(self) -> Option<u64> {
-        // A value whose bytes were taken out of the memtable is empty.
+        // The value can be empty: a write that changes a value in place first takes its bytes out of the memtable.
         let mut bytes = self.bytes;
         let is_collection = self.kind != Kind::String && !bytes.is_empty();
         is_collection.then(|| take_varint(&mut bytes)).filter(|number| *number != 0)
@@ -348,7 +353,7 @@ pub(crate) fn slot_positions(space: u8, slots: &Range<u16>) -> Option<RangeInclu
     Some(slot_begin(space, slots.start)..=slot_begin(space, last) | ((1 << SLOT_SHIFT) - 1))
 }
 
-/// The deadline in the position of a deadline record, or of a listing record.
+/// Extracts the deadline from the position of a record in any of the expiry indexes.
 pub(crate) fn deadline_of(position: u64) -> u64 {
     let time = (position >> DEADLINE_SHIFT) & DEADLINE_MAX;
     let is_absolute = space_of(position) == ABSOLUTE_DEADLINES;

@@ -1,9 +1,11 @@
 //! All databases, with the clock by which their keys expire.
 //!
-//! A key with a deadline has a second record, its *deadline record*. These records are sorted by deadline (see `key`),
-//! and so form the expiry index. They are stored in the tree like any other record, so every snapshot contains them,
-//! and a restart does not have to rebuild them. The records of absolute deadlines sort after all others, and `listings`
-//! orders those deadlines.
+//! A key with an expiry time (*deadline*) has a second record, its *deadline record*. These records are sorted by
+//! deadline (see `key`), and so form the expiry index. They are stored in the tree like any other record, so every
+//! snapshot contains them, and a restart does not have to rebuild them.
+//!
+//! An *absolute* deadline is one that was given as a Unix time. Its deadline record sorts after all others, whatever
+//! its time. The module `listings` keeps a separate index that orders absolute deadlines by time.
 //!
 //! Every operation treats a key as missing as soon as the clock is past its deadline. Its two records are removed
 //! later: each log entry that advances the clock [sweeps](Keyspace::sweep) some expired keys, and also frees some
@@ -41,8 +43,8 @@ use crate::tree::lsm::{self, LsmTree};
 use crate::tree::totals::{Total, Totals};
 use crate::watches::{self, Watches};
 
-/// The copies of an expired key's name that a sweep may hold: one in its own list, two in tombstones, one for a slot
-/// migration, and two in notifications.
+/// How many copies of an expired key's name may be in memory while the key is removed. One is in the list of expired
+/// keys, two are in tombstones, one is recorded for slot migration, and two are in notifications.
 const SWEPT_KEY_COPIES: usize = 6;
 
 /// What a keyspace must know if it belongs to one of several groups.
@@ -50,8 +52,9 @@ const SWEPT_KEY_COPIES: usize = 6;
 pub struct Sharding {
     /// Whether there are several groups.
     pub is_on: bool,
-    /// Added to the log index that is reported to clients, so that a lock's fencing tokens keep increasing when the
-    /// lock migrates here from a group with a longer log.
+    /// An offset that is added to the log index before it is reported to clients, which use the index as a fencing
+    /// token for locks. The offset keeps the tokens increasing when a lock's key migrates here from a group with a
+    /// longer log.
     pub index_offset: u64,
     /// With several groups: the number of slots that this group owns, or holds keys of during a migration.
     pub slots_held: u16,
@@ -95,8 +98,8 @@ pub struct Keyspace {
     expired_count: u64,
     /// Whether the last sweep stopped at its limit.
     is_sweep_cut_short: bool,
-    /// For each database, a lower bound on the positions of its deadline records. It only shortens the search, so it
-    /// may differ between replicas.
+    /// For each database, a position before which the expiry index has no records. The search for expired keys starts
+    /// there. It only makes that search shorter, so it may differ between replicas.
     first_deadline_position: [u64; DATABASES as usize],
     /// A lower bound on the deadlines of all leases, which likewise only shortens a search.
     pub(crate) first_delivery_deadline: u64,
@@ -118,7 +121,8 @@ impl Keyspace {
         Self { tree, clock, watches, ..Self::default() }
     }
 
-    /// An empty keyspace that has the totals of `records`. It serves to write the head of a section with those records.
+    /// An empty keyspace whose totals (record counts and sizes) are those of `records`. A snapshot section begins with
+    /// such totals, so this is used to write the beginning of a section that holds `records`.
     #[doc(hidden)]
     pub fn with_totals_of<'a>(records: impl Iterator<Item = Record<'a>>) -> Self {
         Self { tree: LsmTree::new(Vec::new(), Totals::of(records)), ..Self::default() }
@@ -165,7 +169,8 @@ impl Keyspace {
         !is_spared
     }
 
-    /// Sets or deletes a key. The chunks of the old value become garbage, unless the new value refers to the same ones.
+    /// Sets or deletes a key. If the old value was a large collection, its chunks (stored tree nodes) go on the garbage
+    /// list to be freed later, unless the new value refers to the same chunks.
     pub(crate) fn write(&mut self, key: Key, value: Option<Value>) {
         self.activity.note_new_value(value.as_ref());
         let kept = value.as_ref().and_then(|value| value.borrowed().collection_number());
@@ -184,8 +189,8 @@ impl Keyspace {
         self.watches.remove(key.position());
         self.activity.note_write(key, value.as_ref());
 
-        // The tree looks up the old value only while counting is on. That value is needed if it may have a deadline or
-        // chunks to clean up.
+        // `put` looks up and returns the old value only while the tree keeps exact totals (counting). So turn counting
+        // on if the old value may have a deadline or chunks to clean up.
         let new_deadline = value.as_ref().and_then(|value| value.deadline);
         let listing = value.as_ref().map(|value| Listing::of(value.borrowed())).unwrap_or_default();
         if new_deadline.is_some()
@@ -216,7 +221,8 @@ impl Keyspace {
         old.collection_number
     }
 
-    /// Sets or deletes an internal record. This turns counting on, so the counts of such records are always exact.
+    /// Sets or deletes a record that is not a client's key, such as a chunk or a lease. This makes the tree keep exact
+    /// totals (`set_counting`), so the counts of such records are always exact.
     pub(crate) fn write_internal(&mut self, key: &Key, value: Option<Value>) {
         self.note_written(key);
         self.tree.set_counting(true);
@@ -243,16 +249,19 @@ impl Keyspace {
         self.tree.write_count + self.settings.changes()
     }
 
-    /// The log index to store in a key as its last modification, when the entry at `index` changes it.
+    /// Returns the value for `Value::changed` of a key that the log entry at `index` changes. That is `index`, or 0 if
+    /// the log has had no timestamp yet.
     pub(crate) fn index_to_note(&self, index: u64) -> u64 {
-        // A snapshot of version 4 does not record which entry last changed a key, so its keys load without an index.
-        // Replicas may have taken such snapshots at different indexes, but all of them end before the first timestamp.
-        // Storing no index for any write before that timestamp therefore gives all replicas the same state.
+        // A snapshot of version 4 does not record which entry last changed a key, so its keys load with the index 0.
+        // Replicas may have taken such snapshots at different log indexes, and would then disagree about the keys
+        // written in between. But all of these snapshots end before the log's first timestamp. Storing 0 for every
+        // write before that timestamp therefore gives all replicas the same state.
         let is_before_first_stamp = self.clock.term == 0;
         if is_before_first_stamp { 0 } else { index }
     }
 
-    /// The exact totals. From now on the tree keeps counting, so that the next call takes no time.
+    /// The exact record counts and sizes. The tree keeps them up to date from now on, so that the next call takes no
+    /// time.
     pub(crate) fn totals(&mut self) -> &Totals {
         self.tree.set_counting(true);
         self.tree.counted()
@@ -301,7 +310,8 @@ impl Keyspace {
         self.first_outside_foreign_slots(GARBAGE).is_some()
     }
 
-    /// Frees about `limit` chunks of deleted collections, and returns its work in chunks.
+    /// Frees about `limit` chunks of deleted collections. Returns the work done, including the search for the chunks,
+    /// expressed as a number of chunks.
     pub(crate) fn collect_garbage(&mut self, limit: usize) -> usize {
         let mut work = 0;
         while work < limit
@@ -361,16 +371,18 @@ impl Keyspace {
         &self.settings
     }
 
-    /// Adopts the settings of group 1, unless this group's are at least as new, or its feature level is too low for
-    /// them.
+    /// Replaces this group's settings with `settings`, which come from group 1, the group that holds the cluster-wide
+    /// configuration. Does nothing if this group's settings are at least as new, or if its feature level is too low for
+    /// the new ones.
     pub fn adopt_settings(&mut self, settings: Settings) {
         if settings.is_newer_than(&self.settings) && settings.are_valid_at(self.level) {
             self.settings = settings;
         }
     }
 
-    /// In group 1, records for each group the number of slots that it owns before the current migrations, after them,
-    /// or both.
+    /// Records how many slots count towards each group's share of `maxmemory` while slots migrate. A slot counts for a
+    /// group if the group owns it before the current migrations, after them, or both. This is called in group 1, which
+    /// holds the cluster-wide settings.
     ///
     /// `slots_by_group` is empty if no slots are migrating.
     #[doc(hidden)]
@@ -426,7 +438,8 @@ impl Keyspace {
 impl Keyspace {
     /// Pauses or resumes expiry. During a pause, the clock advances but no further key expires.
     ///
-    /// A command that renews a lock therefore still finds the lock after it has waited behind a slow command.
+    /// Expiry is paused so that a lock does not expire merely because the command that renews it has to wait behind a
+    /// slow command.
     #[doc(hidden)]
     pub fn set_expiry_paused(&mut self, is_paused: bool) {
         if is_paused != self.is_expiry_paused() {
@@ -464,8 +477,8 @@ impl Keyspace {
             return 0;
         }
 
-        // A tombstone with a future deadline ends the search, too. Otherwise the search would have to
-        // pass any number of tombstones to reach the next live record.
+        // The search ends at the first record with a future deadline, even if that is a tombstone. Otherwise it would
+        // have to pass any number of tombstones to reach the next live record.
         let mut expired = Vec::new();
         let mut next_position = u64::MAX;
         for record in self.tree.iter_with_tombstones_from(first) {
@@ -492,7 +505,8 @@ impl Keyspace {
         expired.len()
     }
 
-    /// Removes an expired key. The caller removes its deadline record, unless the deadline is absolute.
+    /// Removes an expired key. If the key's deadline is absolute (a Unix time), this also removes its deadline record.
+    /// Otherwise the caller must remove that record.
     pub(crate) fn remove_expired(&mut self, key: &Key) {
         self.activity.note_write(key, None);
         self.note_written(key);
@@ -513,7 +527,8 @@ impl Keyspace {
         }
     }
 
-    /// How many keys the sweeps have removed since the last call, without those of foreign slots.
+    /// How many expired keys have been removed since the last call. Keys in slots that are migrating into or out of
+    /// this group (`is_foreign`) are not counted.
     #[doc(hidden)]
     pub fn take_expired_count(&mut self) -> u64 {
         std::mem::take(&mut self.expired_count)
@@ -566,8 +581,8 @@ impl Keyspace {
 
     /// A number that stays the same until a watched key is written, expires or is flushed.
     ///
-    /// Only a write removes the key's mark; an expiry or a flush does not. To detect those, the token also includes
-    /// whether the key exists.
+    /// The token contains the number (*mark*) that the key got when it was first watched. A write removes that mark,
+    /// but an expiry or a flush does not. To detect those too, the token also includes whether the key exists.
     pub(crate) fn watch_token(&self, db: u8, key: &[u8]) -> Option<i64> {
         let key = Key::new(db, key, None);
         let mark = self.watches.mark(key.position())?;

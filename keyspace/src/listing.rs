@@ -1,4 +1,5 @@
-//! The times, other than its deadline record's, at which the expiry sweep must examine a key (`keyspace::listings`).
+//! The times at which the expiry sweep must examine a key because of the two additional expiry indexes (see
+//! `keyspace::listings`). They cover expiring hash fields, and deadlines that were given as a Unix time.
 
 use crate::clock::unix_time_in;
 use crate::collection::field_times::FieldTimes;

@@ -41,7 +41,8 @@ impl LongCommands {
         self.overruns.load(Ordering::Relaxed)
     }
 
-    /// How often a key was found that would have expired if expiry had not been paused for a slow command.
+    /// How often a lookup found a key that was past its deadline but still alive, because expiry was paused for a slow
+    /// command.
     pub fn spared_keys(&self) -> u64 {
         self.spared_keys.load(Ordering::Relaxed)
     }

@@ -52,8 +52,8 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// An array, a set or a map that can have very many items.
     Packed(Shape, Box<Items>),
-    /// A script's reply, already encoded for the client. `EVAL` encodes it early, because the reply's
-    /// length decides whether the script's writes are kept.
+    /// A script's reply, already encoded for the client. `EVAL` encodes the reply before it commits the script's
+    /// writes, because it rolls them back if the reply is too long.
     Encoded(Vec<u8>),
 }
 

@@ -1,8 +1,9 @@
-//! The setting `reserve-keys`: the patterns of the keys that any client may write using the reserve of a full store.
+//! The setting `reserve-keys`: the patterns of the keys that any client may still write when the store is full. Such
+//! writes use the *reserve*, which is extra space above the store's size limit.
 //!
-//! A queue worker writes its heartbeats, locks and results on other connections than the one on which it takes jobs.
-//! The store can distinguish those writes from a producer's only by their keys. The default patterns therefore name the
-//! keys of common job queue libraries.
+//! A job queue worker must keep working in order to drain a full store. But it writes its heartbeats, locks and results
+//! on other connections than the one on which it takes jobs. The store can distinguish those writes from a producer's
+//! only by their keys. The default patterns therefore name the keys of common job queue libraries.
 
 use std::sync::LazyLock;
 

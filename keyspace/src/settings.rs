@@ -209,8 +209,8 @@ const TRACKING_TABLE_MAX_KEYS: usize = 19;
 const LATENCY_MONITOR_THRESHOLD: usize = 20;
 pub(crate) const RESERVE_KEYS: usize = 21;
 
-/// The first byte of an encoded record identifies its type: one of these, or `RECORD_MARK` for a function library. Any
-/// other record is a user.
+/// The tags of the records in `Encoded::records`. The first byte of a record identifies its type: one of these two
+/// tags, or `RECORD_MARK` for a function library. A record that begins with any other byte is an ACL user.
 ///
 /// A user's record is UTF-8 text, in which these bytes never occur.
 const RESERVE_KEYS_MARK: u8 = 254;
@@ -441,8 +441,9 @@ impl Settings {
     /// While slots are migrating, the number of slots that `group` owns before the migrations, after them, or both.
     /// Otherwise 0.
     ///
-    /// It determines the group's share of `maxmemory`. Only group 1 knows these numbers, so the settings carry them to
-    /// the other groups, which do not start migrating until they have them.
+    /// This number determines the group's share of `maxmemory`. Only group 1, which holds the slot map, knows these
+    /// numbers. So they reach the other groups as part of the settings, and those groups do not start migrating until
+    /// they have received them.
     pub(crate) fn slots_in_motion(&self, group: u64) -> u16 {
         self.motion.get(&group).copied().unwrap_or(0)
     }
@@ -497,8 +498,8 @@ impl Settings {
         rows.try_for_each(|(setting, value)| setting.check_memory(*value, memory_bytes))
     }
 
-    /// Whether `disk-limit` is on: the store then stops growing while the disks still have enough space to process
-    /// deletions.
+    /// Whether `disk-limit` is on. The store then refuses to grow before the disks are full, so that enough space
+    /// remains to process deletions.
     pub fn wants_disk_limit(&self) -> bool {
         self.value(DISK_LIMIT) == 0
     }
@@ -610,11 +611,12 @@ impl Settings {
         Self { users, libraries: Arc::default(), ..self }
     }
 
-    /// The settings with which a gateway serves its clients, derived from those that it
-    /// [received](Self::for_gateway_of).
+    /// The settings with which a gateway serves its clients, derived from the settings that it
+    /// [received](Self::for_gateway_of) from a node.
     ///
-    /// The gateway presents itself as a standalone master, whose default user has the permissions of the gateway's
-    /// user. A client that logs in with that user's name needs `password`.
+    /// The gateway presents itself as a standalone master. Its `default` user has the permissions of the ACL user as
+    /// which the gateway is logged in to the cluster. A client that logs in with that ACL user's own name needs
+    /// `password`.
     #[doc(hidden)]
     #[must_use]
     pub fn at_gateway(mut self, password: Option<PasswordHash>) -> Self {
@@ -639,10 +641,11 @@ impl Settings {
         self.reserve_keys = Some(Arc::new(keys));
     }
 
-    /// Sets the [slots in motion](Self::slots_in_motion) of each group, as one change.
+    /// Sets, for each group, the [number of slots](Self::slots_in_motion) that determines its share of `maxmemory`
+    /// during migrations. This counts as one change of the settings.
     ///
-    /// No number decreases until all migrations have ended, because migrations that are reversed start from a
-    /// half-finished state.
+    /// A group's number never decreases until all migrations have ended. If a migration is reversed, it starts from a
+    /// half-finished state, so the group may still need its earlier share.
     pub(crate) fn change_motion(&mut self, mut motion: BTreeMap<u64, u16>) {
         for (group, slots) in &mut motion {
             *slots = self.slots_in_motion(*group).max(*slots);

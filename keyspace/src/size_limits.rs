@@ -1,8 +1,9 @@
 //! The limits that scale with the members' memory: the largest value, request, reply, script heap and command.
 //!
-//! Each has a minimum (*floor*) that is safe for a node with 512 MiB, and grows with the memory that the smallest
-//! member has beyond that. The leader records that amount of memory in the [settings](crate::Settings), so all replicas
-//! use the same limits. The numbers here are part of the feature level.
+//! Each limit has a minimum (*floor*) that is safe for a node with 512 MiB. It grows with the memory that the cluster's
+//! smallest member has beyond 512 MiB. The leader records that member's memory in the [settings](crate::Settings), so
+//! all replicas use the same limits. The numbers here are part of the feature level, and must not change for a released
+//! level.
 
 use crate::operation::{
     ANSWER_BYTES_MAX, ELEMENT_BYTES_MAX, OpError, UNIT_WORK_BYTES_MAX, VALUE_BYTES_MAX,
@@ -11,11 +12,12 @@ use crate::operation::{
 /// The memory size for which the floors are chosen.
 const FLOOR_MEMORY_BYTES: u64 = 512 << 20;
 
-/// The defaults stop growing at this much memory, because a node's memory budget for its clients stops growing there
-/// too.
+/// The member memory beyond which the default limits stop growing. The memory that a node sets aside for its clients'
+/// requests and replies stops growing at this size too.
 const DEFAULT_MEMORY_BYTES_MAX: u64 = 8 << 30;
 
-/// A limit's share of the memory above `FLOOR_MEMORY_BYTES` is counted in units of 1/`PARTS`.
+/// The memory above `FLOOR_MEMORY_BYTES` is divided into this many equal parts. Each limit grows by a certain number of
+/// these parts.
 const PARTS: u64 = 32;
 
 pub(crate) const VALUE: Scale = Scale { parts_max: 2, ..Scale::new(VALUE_BYTES_MAX, 1, 512 << 20) };
@@ -28,7 +30,8 @@ pub(crate) const WORK: Scale = Scale::new(UNIT_WORK_BYTES_MAX, 10, 64 << 30);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scale {
     pub(crate) floor: u64,
-    /// The share that the default uses. `parts_max` is the largest share that an operator may choose.
+    /// By how many parts of the memory (see `PARTS`) the default limit exceeds `floor`. `parts_max` is the
+    /// corresponding number for the highest limit that an operator may choose.
     parts: u64,
     parts_max: u64,
     /// The most that the formats allow.
@@ -101,8 +104,8 @@ impl SizeLimits {
         ELEMENT_BYTES_MAX + 2 * (self.value_bytes - VALUE_BYTES_MAX)
     }
 
-    /// The message of `error`, with the current limit in place of the floor that its standard message names; `None` if
-    /// no change is needed.
+    /// The message of `error`, reworded to state the current limit. The standard message of an `OpError` is fixed, and
+    /// states the limit's minimum. Returns `None` if the standard message is already correct.
     #[doc(hidden)]
     pub fn reword(&self, error: OpError) -> Option<String> {
         let (limit_of, hint): (fn(&Self) -> usize, _) = match error {

@@ -58,7 +58,8 @@ impl Keyspace {
         }
     }
 
-    /// Opens the keyspace of the feature level `level` from its `sections`. It reads its header fields from `head`.
+    /// Opens a keyspace at the feature level `level` from the `sections` of a snapshot. `head` is the header of the
+    /// last section, positioned at the keyspace's fields.
     ///
     /// It reads no record. An error says what is wrong with the head.
     #[doc(hidden)]
@@ -108,7 +109,8 @@ impl Keyspace {
     }
 }
 
-/// Finds the sections of each part of `snapshot`, oldest first. An error says what is wrong.
+/// Finds the sections in each file (*part*) of `snapshot`. Parts and sections are returned oldest first. An error says
+/// what is wrong.
 pub fn sections_of(snapshot: &Snapshot) -> Result<Vec<Vec<Section>>, String> {
     let mut parts = Vec::new();
     let mut section_count = 0;

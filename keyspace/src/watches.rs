@@ -1,20 +1,20 @@
 //! The keys that clients watch, as part of the replicated state.
 //!
-//! `WATCH` gives a key a *mark* with a new number, unless the key has a mark already. Every write to
-//! the key removes the mark. So a key that still has the same mark has not been written, even if it
-//! was absent before and is absent now.
+//! `WATCH` gives a key a *mark* with a new number, unless the key has a mark already. Every write to the key removes
+//! the mark. So a key that still has the same mark has not been written. This also detects a key that was absent, and
+//! has been created and deleted again.
 //!
-//! A mark is shared by all clients that watch its key, and `UNWATCH` does not remove it. To bound their number, marks
-//! that have not been watched for a long time are dropped. A transaction that depends on a dropped mark fails as if the
-//! key had changed.
+//! A mark is shared by all clients that watch its key, and `UNWATCH` does not remove it. To bound the number of marks,
+//! a mark is dropped if its key has not been watched again for a long time. A transaction that depends on a dropped
+//! mark fails as if the key had changed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::encoding::{Input, put_varint};
 
-/// A mark is kept for at least this many later watches, of any keys. Old marks are dropped at the same interval, so
-/// there are at most about twice this many.
+/// How long a mark is kept after its key was last watched, counted in `WATCH` operations on any keys. Old marks are
+/// dropped once in each such interval, so there are at most about twice this many marks.
 const MARK_LIFETIME: u64 = 1 << 16;
 
 /// The marks, by the position of their key.

@@ -1,7 +1,8 @@
 //! Records the names of the keys that a log entry changes, for client-side caching (`CLIENT TRACKING`).
 //!
-//! Unlike an entry's other activity records, these include every write. They are collected only on demand: while this
-//! node has tracking clients (*trackers*), or while another process that has some reads this replica's change feed.
+//! The other records in `Activity` may omit a write that unblocks no client, but these include every write. A client
+//! that has enabled tracking is called a *tracker*. Changes are collected only on demand: while this node has trackers,
+//! or while another process that has trackers reads this replica's change feed.
 //!
 //! A request's metadata says which of its commands come from trackers. So the records also say which tracker made a
 //! write, and which keys a tracker's script has read.
@@ -24,7 +25,8 @@ pub type TrackerId = NonZeroU64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Change {
-    /// The key was written, deleted or swept, perhaps by a tracker. The write may have been rolled back.
+    /// The key was written, deleted, or removed because it had expired. The id is present if a tracking client made the
+    /// write. The write may have been rolled back.
     Written(Bytes, Option<TrackerId>),
     /// A script of this tracker has read the key.
     Read(Bytes, TrackerId),

@@ -1,19 +1,21 @@
 //! The extra budget (*credit*) that a slow command earns by processing data that existed before it began.
 //!
-//! A fixed budget cannot tell a command that works through a large backlog from an endless loop. But the first keeps
-//! reaching existing data that it has not seen yet, and the second does not. So each record earns credit once, when the
-//! command first reads it, and a record that the command has written earns none. The command's own arguments earn
-//! credit too. The rates are fixed by the feature level.
+//! A fixed budget cannot tell a command that works through a large backlog from an endless loop. The difference is that
+//! the command keeps reaching existing data that it has not seen yet, and the loop does not. So each record earns
+//! credit once, when the command first reads it. A record that the command has written earns none. The command's own
+//! arguments earn credit too. The feature level fixes how much credit each element and each byte earns.
 #![expect(clippy::disallowed_types, reason = "the hash table is only searched, never gone through")]
 
 use std::collections::HashSet;
 
 use crate::level::costs::Cost;
 
-/// The credit for one element. It covers about eight commands of a script, and four records.
+/// The credit that one element earns, such as a key or an element of a list. It is enough for a script to call about
+/// eight commands, and to write four records.
 const PER_ELEMENT: Cost = Cost { steps: 2000, bytes: 1024 };
 
-/// The credit for one byte. It covers parsing the byte, and passing it on and storing it a few times.
+/// The credit that one byte of data earns. It is enough for a script to parse the byte, and to copy and store it a few
+/// times.
 const PER_BYTE: Cost = Cost { steps: 3, bytes: 4 };
 
 /// The most memory that the table takes for one record.

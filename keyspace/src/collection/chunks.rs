@@ -1,4 +1,5 @@
-//! The chunks of an open collection: those in the keyspace, overlaid with the current command's changes.
+//! The chunks of a collection that a command has opened. A *chunk* is a tree node that is stored as a record of its
+//! own. The command sees the stored chunks, overlaid with its own unsaved changes.
 //!
 //! Reading or changing a chunk is charged to the command's budget, but never fails, because that would leave a tree
 //! half changed. Instead, the tree checks the budget before each of its operations.
@@ -32,7 +33,8 @@ pub(crate) struct Chunks<'a> {
     pub(super) changes: Changes,
     /// The stored chunks that go on the garbage list.
     pub(super) cut_off: Vec<u64>,
-    /// The collection's previous number, if all chunks stored under it go on the garbage list.
+    /// The collection's previous id (`Header::number`), if the command has discarded all of its chunks with `abandon`.
+    /// All chunks stored under that id then go on the garbage list.
     pub(super) abandoned: Option<u64>,
 }
 
@@ -77,13 +79,14 @@ impl<'a> Chunks<'a> {
 
     /// Takes the content of a chunk for modification. The caller must then [put](Self::put) or [free](Self::free) it.
     ///
-    /// A copy has spare capacity for exactly `added_bytes`, so that it can be stored without a second allocation.
+    /// If the chunk has to be copied out of the keyspace, the copy gets spare capacity for exactly `added_bytes`. The
+    /// caller can then grow it and store it without a second allocation.
     pub(super) fn take(&mut self, chunk: u64, added_bytes: usize) -> Vec<u8> {
         self.take_found(chunk, Found::default(), added_bytes)
     }
 
-    /// Like [`take`](Self::take), for a chunk that was already `found`. It is charged the same, although it saves a
-    /// lookup.
+    /// Like [`take`](Self::take), but reuses the result of an earlier `find` instead of looking the chunk up again. The
+    /// budget is charged for the lookup all the same.
     pub(super) fn take_found(
         &mut self,
         chunk: u64,

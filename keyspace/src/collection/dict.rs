@@ -22,14 +22,14 @@ use crate::level::costs::Work;
 use crate::level::sizes;
 use crate::operation::OpError;
 
-/// A dictionary with more fields than this, or with more than one leaf, is converted to hash order. It is never
-/// converted back.
+/// The most fields that a dictionary keeps in insertion order. If it gets more fields, or needs more than one leaf, it
+/// is converted to hash order. It is never converted back.
 const SMALL_LEN_MAX: usize = 128;
 
 const HASH_BYTES: usize = 8;
 
-/// A cursor is a hash without this many low bits. That leaves 53 bits, because some clients store the cursor in a
-/// double.
+/// A scan cursor is a field's hash, shifted right by this many bits. The cursor then has 53 bits, so it is still exact
+/// in clients that store it in a double.
 const CURSOR_SHIFT: u32 = 11;
 
 /// Fields and their values. In each [`Element`] that it returns, the key is the field.
@@ -73,8 +73,8 @@ impl<'a> Dict<'a> {
     ) -> Result<Self, OpError> {
         let budget = chunks.budget();
         let count = fields.len();
-        // The cost must be the same in every build. `V` is a byte array or a reference to bytes, so its size does not
-        // depend on how the compiler lays out types.
+        // A cost must be the same in every build, so it normally avoids `size_of`. It is safe here: `V` is a byte array
+        // or a reference to bytes, whose size does not depend on how the compiler lays out types.
         let field_bytes = sizes::NUMBER_BYTES + sizes::SLICE_BYTES + size_of::<V>();
         budget.charge(Work::NewElement { len: count * field_bytes })?;
         budget.charge(Work::Sort { count, len: 0 })?;
@@ -175,8 +175,9 @@ impl<'a> Dict<'a> {
         self.range(chunks, 0..self.len())
     }
 
-    /// The ranks of about `count` fields from `cursor` on, and the next cursor: 0 after the last field.
-    /// As in Redis, a small dictionary is one page.
+    /// Finds one page of a scan that starts at `cursor`. Returns the ranks (indexes) of about `count` fields, and the
+    /// cursor of the next page, which is 0 after the last page. As in Redis, a small dictionary is returned as a single
+    /// page.
     pub(crate) fn page(
         &self,
         chunks: &Chunks<'_>,
@@ -191,7 +192,8 @@ impl<'a> Dict<'a> {
             return Ok((start..self.len(), 0));
         };
 
-        // A page must include all fields with the same cursor value, because the next page cannot begin among them.
+        // Several fields can have the same cursor value, and a cursor cannot point between them. So the page is
+        // extended to include all fields that share the cursor value of its last field.
         let last_hash = last.key.first_chunk().copied().map_or(0, u64::from_be_bytes);
         let next_cursor = (last_hash >> CURSOR_SHIFT) + 1;
         let end = self.rank_of_cursor(chunks, next_cursor)?;

@@ -1,7 +1,8 @@
 //! A summary of a hash's field expiry times, which the keyspace can read without opening the hash.
 //!
-//! The body of a hash with expiring fields begins with the bytes below. They are recognisable because no dictionary
-//! begins with a 2 or a 3.
+//! A hash's value consists of a header and a body. If the hash has expiring fields, its body begins with the summary
+//! below. The first byte, 2 or 3, identifies the summary, because an encoded dictionary begins with 0 or 1. A field's
+//! expiry time is of one of two kinds: relative (a time to live) or absolute (a Unix time).
 //!
 //! ```text
 //! u8   2; or 3 if the hash has times of both kinds
@@ -13,8 +14,9 @@
 //! i64  after a 3: the earliest absolute time
 //! ```
 //!
-//! Field times are relative to the origin because each group has its own clock. Migrating a hash to another group then
-//! changes only the origin, and none of the chunks. An absolute deadline is not relative to the origin: it is stored as
+//! Relative field times count from the *origin*, a time that is stored once for the whole hash. Each Raft group has its
+//! own clock, so a hash's times must be converted when it migrates to another group. With an origin, only that one
+//! number changes, and none of the hash's chunks. An absolute deadline does not count from the origin. It is stored as
 //! a Unix time plus 2^62, and so sorts after all relative times.
 
 use crate::clock::{Clock, absolute_deadline, unix_time_in};
@@ -36,7 +38,8 @@ pub(crate) struct FieldTimes {
     pub(crate) origin: i64,
     pub(crate) first: i64,
     pub(crate) last: i64,
-    /// In a hash with times of both kinds: the latest relative one, and the earliest absolute one.
+    /// If the hash has both relative and absolute expiry times: the latest relative time, and the earliest absolute
+    /// time.
     pub(crate) kind_boundary: Option<[i64; 2]>,
 }
 
@@ -65,8 +68,8 @@ impl FieldTimes {
         out.extend(numbers.flat_map(i64::to_le_bytes));
     }
 
-    /// A copy of the value `bytes` with its origin moved by `millis`, which shifts all relative field deadlines; `None`
-    /// if no field expires.
+    /// Returns a copy of the hash value `bytes`, in which all relative field deadlines are later by `millis`. Only the
+    /// origin changes. Returns `None` unless the value is a hash with expiring fields.
     pub(crate) fn shift(kind: Kind, bytes: &[u8], millis: i64) -> Option<Vec<u8>> {
         let mut body = body_of(kind, bytes)?;
         let header = &bytes[..bytes.len() - body.len()];
@@ -120,7 +123,7 @@ fn take_numbers<const N: usize>(bytes: &mut &[u8]) -> Option<[i64; N]> {
 
 #[inline]
 fn body_of(kind: Kind, mut bytes: &[u8]) -> Option<&[u8]> {
-    // A value whose bytes were taken out of the memtable is empty.
+    // The value can be empty: a write that changes a value in place first takes its bytes out of the memtable.
     if kind != Kind::Hash || bytes.is_empty() {
         return None;
     }

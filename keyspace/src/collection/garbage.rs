@@ -1,5 +1,5 @@
-//! The garbage list: deleted collections that still have chunks to free, and chunks that were trimmed from live
-//! collections.
+//! The garbage list, which records the chunks (stored tree nodes) that have yet to be freed. They belong to deleted
+//! collections, or were trimmed from live collections.
 //!
 //! Deleting a key must take no longer for a million elements than for one. So it only adds a record to the space
 //! [`GARBAGE`], and later log entries free the chunks, a few at a time.
@@ -10,8 +10,8 @@
 //! value:    u64 the position from which on it may still have chunks
 //! ```
 //!
-//! A record for trimmed chunks has the same position. Freeing them later is safe, because a collection never reuses
-//! their numbers.
+//! Chunks that were trimmed from a live collection get the second kind of record, shown below. Its position is computed
+//! in the same way. Freeing these chunks later is safe, because a collection never reuses a chunk number.
 //!
 //! ```text
 //! key:      as above, u64 the number of the first chunk, big-endian
@@ -23,7 +23,8 @@ use crate::encoding::{Input, put_varint, take_varint};
 use crate::key::{GARBAGE, Key, KeyRef, Record, SLOT_SHIFT, Value, slot_begin};
 use crate::tree::lsm::LsmTree;
 
-/// The cost of finding a collection's chunks, expressed as the number of chunks that could be freed in that time.
+/// The cost of finding a deleted collection's chunks. Garbage collection measures its work in freed chunks, and one
+/// search takes as long as freeing this many.
 pub(super) const SEARCH_CHUNKS: usize = 4;
 
 /// The most chunks that one record names. They are freed together.
@@ -133,8 +134,8 @@ impl Garbage {
         Value { bytes: bytes.into(), ..Value::default() }
     }
 
-    /// The next batch of chunks to free, after scanning about `limit` records. Records with the same position are never
-    /// split between batches.
+    /// Returns the next batch of chunks to free, after scanning about `limit` records. A batch never ends between two
+    /// records with the same position, because the next batch resumes from a position.
     pub(crate) fn next_slice(&self, tree: &LsmTree, limit: usize) -> Slice {
         let mut last_position = match &self.extent {
             Extent::From(position) => *position,

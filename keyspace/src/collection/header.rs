@@ -1,4 +1,5 @@
-//! The header with which the value of every collection begins, and the keys of a collection's chunks.
+//! The header with which the value of every collection begins, and the keys of a collection's chunks. A *chunk* is a
+//! tree node that is stored as a record of its own. Records are sorted by a 64-bit *position* (see `key`).
 //!
 //! ```text
 //! value:              var  the collection's number; 0 if it has no chunks, and then nothing of the next two
@@ -9,8 +10,9 @@
 //! key of a chunk:      u64 collection, u64 chunk, both big-endian
 //! ```
 //!
-//! The chunks of a slot therefore form one range of positions, and so do those of a collection. The position contains
-//! only the low bits of the two numbers, so a few collections may share a range. The key of a chunk tells them apart.
+//! With this layout, the chunks of a hash slot form one range of positions, and so do the chunks of a collection. A
+//! position contains only the low bits of the collection number and of the chunk number, so a few collections may share
+//! a range. A chunk's key contains both numbers in full, and so tells those collections apart.
 
 use std::ops::RangeInclusive;
 

@@ -14,9 +14,9 @@
 //!
 //! # Trade-offs
 //!
-//! A random write to a large collection keeps a whole chunk in memory until the next snapshot. Leaves that are written
-//! by key are therefore limited to 1 KiB. Chunks are stored in the hash slot of their key, so a `RENAME` to another
-//! slot copies them.
+//! A random write to a large collection keeps a whole chunk in memory until the next snapshot. The leaves of sorted
+//! trees, which receive such random writes, are therefore limited to 1 KiB. Chunks are stored in the hash slot of their
+//! key, so a `RENAME` to another slot copies them.
 //!
 //! These alternatives were rejected:
 //! - **One record for each element.** Finding an element by rank would take linear time, and the head of a queue would
@@ -42,8 +42,9 @@
 //! - `save`: writes, copies and renames collections.
 //! - `check`: finds chunks that are missing or have leaked.
 //!
-//! The cost that a command is charged depends on where nodes are split. So everything here is part of a
-//! [feature level](crate::Level), and must not change for a released one.
+//! The cost that a command is charged depends on where nodes are split, and that cost decides whether the command
+//! exceeds its budget. So everything here is part of a [feature level](crate::Level), and must not change for a
+//! released level.
 
 mod btree;
 mod check;

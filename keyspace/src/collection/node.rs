@@ -6,8 +6,9 @@
 //!      the key, the value
 //! ```
 //!
-//! Each element of a branch refers to a child. Its key is the child's *separator*, and its value is two `u64`: the
-//! child's chunk number and the number of elements below it.
+//! Each element of a branch refers to a child. The element's key is the child's *separator*: the lower bound of the
+//! keys in that child. The element's value is two `u64`: the number of the chunk (record) that stores the child, and
+//! the number of elements below the child.
 //!
 //! A node has no offset table, so a short list element has only one byte of overhead. Nodes are small enough for a
 //! linear search.
@@ -16,12 +17,14 @@ use std::ops::Range;
 
 use crate::encoding::{Varints, put_varint, take_varint};
 
-/// A leaf is split beyond this length if it is a root, or if its elements have no keys. Only a leaf of
-/// one element may be longer.
+/// The length beyond which a leaf is split, if the leaf is the root or its elements have no keys (as in a list). Only a
+/// leaf with a single element may be longer.
 pub(super) const LEAF_BYTES_MAX: usize = 4096;
 
-/// Any other leaf is split beyond this length. It is smaller because writes by key are scattered, so each of them tends
-/// to add a whole leaf to the next snapshot.
+/// The length beyond which a leaf of a sorted tree is split, unless it is the root.
+///
+/// This is less than `LEAF_BYTES_MAX` because writes by key are scattered over the tree. Each such write tends to add a
+/// whole leaf to the next snapshot.
 const SORTED_LEAF_BYTES_MAX: usize = 1024;
 
 /// A branch is split beyond this length. Branches are shorter, since each change copies several.
@@ -32,13 +35,14 @@ const BRANCH_BYTES_MAX: usize = 2048;
 /// A separator is truncated to this length even if it then cannot distinguish the child from the previous one.
 pub(super) const SEPARATOR_BYTES_MAX: usize = 64;
 
-/// A search compares this many bytes at once, so a separator is not made shorter.
+/// The minimum length to which a separator is shortened. A search compares this many bytes at once, so a shorter
+/// separator would not be faster.
 const SEPARATOR_BYTES_MIN: usize = 8;
 
 const CHILD_BYTES: usize = 16;
 
-/// The length prefixes of a child without a separator (*bare*), and of one with a separator of the minimum length
-/// (*usual*). Most children have one of these forms.
+/// The encoded length prefixes and total sizes of the two most common forms of a branch element. A *bare* child has no
+/// separator. A *usual* child has a separator of `SEPARATOR_BYTES_MIN` bytes.
 const BARE_CHILD: u8 = 2 * CHILD_BYTES as u8;
 const BARE_CHILD_BYTES: usize = 1 + CHILD_BYTES;
 const USUAL_CHILD: [u8; 2] = [BARE_CHILD + 1, SEPARATOR_BYTES_MIN as u8];
@@ -170,11 +174,13 @@ impl<'a> Elements<'a> {
         Self { rest: &node[offset..], offset }
     }
 
-    /// Skips bare and usual children with at most `len_max` elements in total, but never the last child.
+    /// Skips children of a branch, as long as the skipped children have at most `len_max` elements below them in total.
+    /// It never skips the last child. It stops at a child that has neither of the two fixed-size forms, `BARE_CHILD`
+    /// and `USUAL_CHILD`.
     ///
-    /// Like the two functions below, this is only a fast path: [`next`](Self::next) then finishes the search. These
-    /// children have a constant size, so the CPU can load the next child without waiting for the lengths of the current
-    /// one.
+    /// Like `skip_children_before` and `skip_keys_below`, this is only a fast path, and the caller finishes the search
+    /// with [`next`](Self::next). It is fast because the CPU can load the next fixed-size child without waiting for the
+    /// lengths of the current one.
     pub(super) fn skip_children_within(&mut self, len_max: usize) -> Skipped {
         let mut skipped = Skipped::default();
         loop {
@@ -199,8 +205,10 @@ impl<'a> Elements<'a> {
         skipped
     }
 
-    /// Skips usual children for as long as the next child is also usual and that child's separator is not greater than
-    /// `head`. The first child's separator is ignored.
+    /// Skips the children of a branch that lie entirely before a key whose first eight bytes are `head`.
+    ///
+    /// A child is skipped if the separator of the next child is not greater than `head`, so the first child's separator
+    /// is ignored. Both children must have the fixed-size form `USUAL_CHILD`; any other form ends the skipping.
     pub(super) fn skip_children_before(&mut self, head: u64) -> Skipped {
         let is_usual = |child: &[u8; USUAL_CHILD_BYTES]| child.starts_with(&USUAL_CHILD);
         let mut skipped = Skipped::default();
@@ -291,8 +299,8 @@ pub(super) fn root_bytes_max(height: usize) -> usize {
     if height == 0 { LEAF_BYTES_MAX } else { BRANCH_BYTES_MAX }
 }
 
-/// The shortest prefix of the lowest key in the leaf `right` that is greater than all keys in `left`, within the length
-/// limits of a separator.
+/// Returns the separator for two adjacent leaves. That is the shortest prefix of the lowest key in `right` that is
+/// greater than all keys in `left`, within the minimum and maximum length of a separator.
 pub(super) fn separator_between<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
     let highest = Elements::of(left).last().map_or(&[][..], |located| located.element.key);
     let lowest = element_at(right, 0).element.key;

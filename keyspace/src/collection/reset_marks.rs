@@ -1,14 +1,19 @@
 //! Records which elements of a list or sorted set were already redelivered after a TCP reset.
 //!
-//! A client that resets its connection may or may not have read its job, so the job returns to its queue. But some
-//! client libraries close every connection with a reset, and their jobs would be redelivered forever. So a job is
-//! redelivered at most once because of a reset. Its key keeps a *mark* for it until it is popped again. The receipt of
-//! that pop reports the mark, and the node then treats a reset as a confirmation.
+//! A client that resets its connection may or may not have read the job that it popped, so the job returns to its
+//! queue. But some client libraries close every connection with a reset, and their jobs would be redelivered forever.
+//! So a job is redelivered at most once because of a reset.
+//!
+//! To enforce that, the queue stores a *mark*, a hash of the returned job, until the job is popped again. The result of
+//! that second pop tells the node that the job had a mark. If the connection is then reset too, the node treats the job
+//! as received.
 //!
 //! **A mark never outlives its elements,** so an identical job that is added later is not mistaken for the redelivered
-//! one. The marks are stored after the trees in the key's value, 8 bytes each, and so move with the key. Any removal
-//! drops the marks that cover several elements, and the removal of a long range drops all marks. A dropped mark can
-//! cause one more redelivery, but never loses a job.
+//! one. The marks are stored after the trees in the key's value, 8 bytes each, and so move with the key.
+//!
+//! If one pop took several elements, they share one mark. Such a mark cannot be matched against a single element, so
+//! any removal from the queue drops it. The removal of a long range drops all marks. A dropped mark can cause one more
+//! redelivery, but never loses a job.
 
 use std::hash::Hasher as _;
 
@@ -17,7 +22,8 @@ use siphasher::sip::SipHasher13;
 /// A key keeps only this many of its latest marks.
 const MARKS_MAX: usize = 64;
 
-/// A hash of the elements of one lease. Its lowest bit is set if there are several elements.
+/// A hash of the elements that one pop took, and that returned to their queue after a TCP reset. Its lowest bit is set
+/// if there are several elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ResetMark(pub(crate) [u8; 8]);
 
@@ -73,8 +79,8 @@ impl ResetMarks {
         }
     }
 
-    /// Records that `count` elements are about to be removed. Returns whether each must be given to
-    /// [`on_removal`](Self::on_removal).
+    /// Records that `count` elements are about to be removed. Returns whether marks remain, in which case the caller
+    /// must pass each removed element to [`on_removal`](Self::on_removal).
     pub(crate) fn begin_removal(&mut self, count: usize) -> bool {
         if count > MARKS_MAX {
             self.clear();
@@ -97,8 +103,8 @@ impl ResetMarks {
             self.0.remove(position);
             return true;
         }
-        // A mark must not outlive its elements. If it or the pop covers several elements, the two may overlap although
-        // their hashes differ, so the mark is dropped.
+        // A mark must not outlive its elements. If the mark or the pop covers several elements, the pop may have taken
+        // a marked element although the two hashes differ. So the mark is dropped in that case.
         self.0.retain(|mark| mark.is_of_one_element() && popped.is_of_one_element());
         false
     }

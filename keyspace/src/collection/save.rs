@@ -128,8 +128,8 @@ impl Database<'_> {
 
         let mut chunks = Changes::new();
         if let Some(number) = value.collection_number() {
-            // The collection itself is reported as too large only if the whole budget was available. After earlier
-            // writes of a script, even a small collection may exceed the limit.
+            // Report `CollectionTooLarge` only if this copy had the whole memory budget to itself. After earlier writes
+            // of a script, even a small collection may exceed the rest of the budget.
             let has_all_bytes = self.budget.spent().bytes == 0;
             self.budget.charge(Work::BeginScan { pattern_len: 0 })?;
             let id = CollectionId::at(&key, number);
@@ -175,8 +175,10 @@ impl Database<'_> {
         Ok(())
     }
 
-    /// Renames a collection without touching its chunks, if it has some and they can stay in their
-    /// slot. Returns whether it did.
+    /// Renames a collection without copying its chunks, and returns whether it did.
+    ///
+    /// Chunks are stored in the hash slot of their key, so this works only if `from` and `to` are in the same slot. It
+    /// also does nothing if the value has no chunks.
     pub(crate) fn rename_in_slot(&mut self, from: &[u8], to: &[u8]) -> Result<bool, OpError> {
         let from = self.key(from);
         let to = self.key(to);

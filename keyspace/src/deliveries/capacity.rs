@@ -1,8 +1,9 @@
-//! The limits on a group's unsettled leases (*deliveries*).
+//! Limits the number and size of a group's pending leases. A lease (*delivery*) keeps popped elements until their
+//! client has received them.
 //!
 //! A blocking pop that cannot record its lease takes nothing, and its client stays blocked. When capacity becomes
-//! available, the pop's keys are treated as written, which wakes the clients that are blocked on them. If there is
-//! still no capacity in the pop's last attempt, at its timeout, the client gets an error instead of nil.
+//! available, the pop's keys are treated as written, which wakes the clients that are blocked on them. A pop makes one
+//! last attempt at its timeout. If there is still no capacity then, the client gets an error instead of nil.
 
 use crate::activity::DeliveryCapacity;
 use crate::bytes::Bytes;
@@ -42,8 +43,8 @@ impl Keyspace {
 }
 
 impl Database<'_> {
-    /// Fails if the current command must record a lease, and there is no capacity for elements of these `lens`. A pop
-    /// calls this before it takes them.
+    /// Fails if the current command must record a lease, and there is no capacity for that lease. `lens` are the
+    /// lengths of the elements to be popped. A pop calls this before it takes the elements.
     pub(crate) fn check_delivery_capacity(
         &self,
         lens: impl Iterator<Item = Result<usize, OpError>>,
@@ -70,10 +71,10 @@ impl Database<'_> {
     }
 }
 
-/// Fails if the lease could have more records than a receipt can count.
+/// Fails if a lease on elements of these `lens` could need more records than its `Receipt` can count.
 ///
-/// A receipt is sized for a reply of `ANSWER_BYTES_MAX`, but the reply limit may be higher. A long element takes only
-/// one record, so it counts as at most `RECORD_BYTES`.
+/// The record count in a receipt is wide enough for a pop of `ANSWER_BYTES_MAX`, but the configured reply limit may
+/// allow a larger pop. A long element takes only one record, so it counts as at most `RECORD_BYTES`.
 fn check_fits_receipt(lens: impl Iterator<Item = Result<usize, OpError>>) -> Result<(), OpError> {
     const RECORD_BYTES: usize = 4096;
 

@@ -17,7 +17,8 @@ impl Database<'_> {
     /// Records a lease on `elements` from `key`, if the current command must record one.
     ///
     /// A pop calls this just before it saves the key, and passes the elements in the order in which it took them.
-    /// `follows_reset` says whether the key had a reset mark for them.
+    /// `follows_reset` says whether these elements are already being redelivered after a TCP reset (see
+    /// `collection::reset_marks`).
     pub(crate) fn deliver(
         &mut self,
         key: &[u8],
@@ -51,7 +52,8 @@ impl Database<'_> {
         self.delivery_recording = DeliveryRecording::Done(receipt);
     }
 
-    /// Drops the deliveries from the selected database, so that no element returns after a flush.
+    /// Drops the leases on elements that were popped from the selected database, so that no element returns to its
+    /// queue after a flush.
     pub(crate) fn drop_deliveries(&mut self) -> Result<(), OpError> {
         let pending = self.keyspace().pending_deliveries().records as usize;
         if pending == 0 {

@@ -6,15 +6,15 @@
 //!
 //! - It **confirms** (acks) the lease once TCP has acknowledged the reply, and the client has either sent more input or
 //!   had one second to do so. The lease is then deleted.
-//! - It **hands back** (nacks) the lease if the connection fails before that acknowledgement, or is reset within that
-//!   second. The elements return to their key. After a reset this happens only once for a job (see
+//! - It **hands back** (nacks) the lease if the connection fails before TCP has acknowledged the reply, or is reset
+//!   within the following second. The elements return to their key. After a reset this happens only once for a job (see
 //!   `collection::reset_marks`).
 //! - It **prolongs** (extends) the lease. With the setting `confirm-pops next-command`, only the client's next command
 //!   confirms a lease, and the node extends it until then.
 //!
-//! Settlements travel with the node's next write. If none arrives within 10 s on the replicated clock, for example
-//! because the node has crashed, the elements return to their key. The node's side is in
-//! `kvserver/front/src/resp/serving/deliveries.rs`.
+//! A node sends these acks, nacks and extensions together with its next write. If none arrives for a lease within 10 s
+//! on the replicated clock, for example because the node has crashed, the elements return to their key. The node's side
+//! is in `kvserver/front/src/resp/serving/deliveries.rs`.
 //!
 //! Leases are ordinary records, so they are included in snapshots, and migrate with their slot.
 //!

@@ -1,4 +1,5 @@
-//! The pending leases (*deliveries*): those that no node has acknowledged yet.
+//! The pending leases (*deliveries*) on popped elements. A lease is pending until a node confirms that its client has
+//! received the elements, or until the elements return to their key.
 
 use super::record::{Source, database_of, keys_of, with_mark};
 use crate::collection::ResetMark;
@@ -14,8 +15,8 @@ const HANDED_BACK: u64 = 0;
 
 /// When a lease expires, the leases that would expire within this time expire with it.
 ///
-/// A node that crashes leaves leases of slightly different ages, and their elements keep their order only if they are
-/// returned together.
+/// A node that crashes leaves leases of slightly different ages. Their elements regain their original order in the
+/// queue only if all of these leases are returned together.
 const EXPIRE_TOGETHER_MILLIS: u64 = 1000;
 
 impl Keyspace {
@@ -27,8 +28,10 @@ impl Keyspace {
         self.write_internal(key, value);
     }
 
-    /// Restarts the timeout of all pending leases, because no node can confirm a lease while the reply to its pop waits
-    /// behind a slow command.
+    /// Restarts the timeout of all pending leases.
+    ///
+    /// The reply to a pop may be held up behind a slow command. No node can confirm the pop's lease during that time,
+    /// so the lease must not expire because of the wait.
     #[doc(hidden)]
     pub fn prolong_deliveries(&mut self) {
         self.set_number_in(DELIVERY_GRACE, Some(self.clock.millis() + CONFIRM_WITHIN_MILLIS));
@@ -36,7 +39,8 @@ impl Keyspace {
 
     /// Ends or prolongs the delivery of `receipt`. Returns whether it was still pending.
     pub(crate) fn settle(&mut self, receipt: Receipt, settlement: Settlement) -> bool {
-        // The records of a lease are returned last to first, so those that remain are always a prefix.
+        // A lease with several records is returned to its key starting from the last record. So the records that are
+        // still pending are always the first ones.
         let is_pending = |key: &Key| self.tree.get(key).is_some();
         let keys: Vec<Key> = keys_of(receipt).take_while(is_pending).collect();
         if settlement == Settlement::Reset {
@@ -45,7 +49,8 @@ impl Keyspace {
         for key in &keys {
             match settlement {
                 Settlement::Confirm => self.write_delivery(key, None),
-                // The sweep returns the elements, in order and within its limit of work.
+                // This only makes the lease overdue. `return_deliveries` then returns the elements, in order and within
+                // its limit of work.
                 Settlement::HandBack | Settlement::Reset => {
                     self.set_delivery_deadline(key, HANDED_BACK);
                 }
@@ -55,13 +60,17 @@ impl Keyspace {
         !keys.is_empty()
     }
 
-    /// For each record that a settlement of `receipt` would change, the key that its elements came from.
+    /// The names of the keys from which the elements of the lease `receipt` were popped. A name is returned once for
+    /// each record of the lease that is still pending.
     pub(crate) fn delivered_keys(&self, receipt: Receipt) -> impl Iterator<Item = &[u8]> {
         let values = keys_of(receipt).map_while(|key| self.tree.get(&key));
         values.map(|value| Source::decode(value.bytes).0.key)
     }
 
-    /// Stores the reset mark for a whole lease in its first record, which is the last to be returned.
+    /// Records that the lease with the record `keys` is being returned because of a TCP reset.
+    ///
+    /// It stores a `ResetMark`, a hash of all the lease's elements, in the first record. That record is returned last,
+    /// so the mark reaches the queue only when all elements are back.
     fn mark_as_reset(&mut self, keys: &[Key]) {
         let Some(first) = keys.first() else { return };
         let value_of = |key| self.tree.get(key).unwrap_or_default().bytes;

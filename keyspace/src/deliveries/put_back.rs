@@ -18,8 +18,8 @@ use crate::operation::{Expiry, OpError};
 const BYTES_PER_ELEMENT: usize = 4096;
 
 impl Keyspace {
-    /// Returns about `limit` elements of overdue deliveries to their keys, for the entry at `index`.
-    /// The result is how many have returned.
+    /// Returns about `limit` elements of expired leases to the keys from which they were popped, as part of the log
+    /// entry at `index`. The result is the number of elements that were put back.
     pub fn return_deliveries(&mut self, index: u64, limit: usize) -> usize {
         let mut overdue = self.overdue_deliveries();
         let mut returned = 0;
@@ -33,8 +33,8 @@ impl Keyspace {
             work += elements.len() + value.len() / BYTES_PER_ELEMENT;
             self.write_delivery(&key, None);
 
-            // The limits may have been lowered since the pop, so none apply. Only a key of the wrong type may prevent
-            // the return.
+            // The size limits may have been lowered since the pop, so the elements are put back with an unlimited
+            // budget. Only a key of the wrong type may prevent their return.
             let mut data = Database::writing(self, index, None);
             data.budget = Budget::unlimited();
             data.db = database_of(key.bytes());
@@ -86,7 +86,8 @@ fn push(
     Ok(())
 }
 
-/// A member that was added again since the pop keeps its new score.
+/// Puts popped `elements` back into the sorted set at `key`. A member that was added again since the pop keeps its new
+/// score.
 fn add_absent(
     data: &mut Database<'_>,
     key: &[u8],

@@ -11,8 +11,9 @@
 //! deadline:  when the elements return
 //! ```
 //!
-//! A pop of many elements writes several records with consecutive numbers. The numbers come from the same counter as
-//! collection numbers, so they keep ascending within a slot, even when the slot migrates to another group.
+//! A pop of many elements writes several records with consecutive numbers. The numbers come from the counter that also
+//! gives collections their ids. A slot migration carries that counter over to the new group, so the numbers within a
+//! slot keep ascending.
 
 use std::iter;
 
@@ -27,7 +28,8 @@ const ELEMENTS_BYTES_MAX: usize = 4096;
 /// The bits of a record's number that are part of its position.
 const NUMBER_MASK: u64 = (1 << 44) - 1;
 
-/// Begins a value that has a mark. No origin has this number.
+/// The first byte of a value that contains a `ResetMark`. Any other value begins with its `Origin`, which never has
+/// this number.
 const MARK_TAG: u8 = 3;
 
 /// Whether the current command must record a lease (*delivery*), or has recorded one.
@@ -58,7 +60,8 @@ impl Origin {
 pub(super) struct Source<'a> {
     pub(super) key: &'a [u8],
     pub(super) origin: Origin,
-    /// How long the key had to live at the pop, or else its absolute deadline.
+    /// The key's remaining time to live at the time of the pop. If the key's expiry was given as a Unix time, this is
+    /// its encoded absolute deadline instead.
     pub(super) millis_to_live: Option<u64>,
 }
 

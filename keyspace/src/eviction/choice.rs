@@ -7,21 +7,23 @@ use crate::events::EventClass;
 use crate::key::{DATABASES, DEADLINES, FULL_SINCE, Key, Value};
 use crate::keyspace::Keyspace;
 
-/// Eviction aims below the limit, by the limit divided by this number, so that not every write needs an eviction entry.
+/// Eviction aims at a size slightly below the limit, so that not every write needs an eviction entry. The margin is the
+/// limit divided by this number, but at most `MARGIN_BYTES_MAX`.
 const MARGIN_DIVISOR: u64 = 256;
 const MARGIN_BYTES_MAX: u64 = 256 << 10;
 
-/// A key that was written after the leader chose it is not evicted, unless the data exceeds its limit by more than the
-/// limit divided by this number.
+/// A key that was written after the leader chose it is normally not evicted. It is evicted anyway if the data exceeds
+/// the limit by more than `limit / TOLERANCE_DIVISOR`.
 const TOLERANCE_DIVISOR: u64 = 8;
 
-/// An eviction entry may free this many garbage chunks, plus one for every `BYTES_PER_CHUNK` that it aims to free, up
-/// to `CHUNKS_MAX`.
+/// An eviction entry also frees the chunks (stored tree nodes) of deleted collections. It may free this many, plus one
+/// for every `BYTES_PER_CHUNK` bytes that it aims to free, up to `CHUNKS_MAX`.
 const CHUNKS_MIN: usize = 1024;
 const BYTES_PER_CHUNK: u64 = 256;
 const CHUNKS_MAX: usize = 16 << 10;
 
-/// The key usage table may take about the smallest member's memory divided by this number.
+/// Limits the table that tracks key usage for LRU and LFU. It may take about the memory of the cluster's smallest
+/// member, divided by this number.
 const USAGE_MEMORY_DIVISOR: u64 = 64;
 
 /// The content of an eviction entry in the log.
@@ -47,7 +49,8 @@ impl Choice {
 }
 
 impl Keyspace {
-    /// Whether the data exceeds `maxmemory`, and the policy has keys to evict. The tree must be counting.
+    /// Whether the data exceeds `maxmemory`, and the policy has keys to evict. The tree must be keeping its size totals
+    /// up to date (`LsmTree::set_counting`).
     #[doc(hidden)]
     pub fn needs_eviction(&self) -> bool {
         self.share_of_maxmemory().is_some_and(|limit| self.data_bytes() > limit)
@@ -70,7 +73,8 @@ impl Keyspace {
         self.usage.fit(order, key_count, memory_bytes.unwrap_or(u64::MAX) / USAGE_MEMORY_DIVISOR);
     }
 
-    /// Deletes as many keys of `choice` as the limit and the policy still call for, and returns how many.
+    /// Applies an eviction entry: deletes keys of `choice` until the data is within its limit again. Skips keys that
+    /// the policy no longer allows to be evicted. Returns the number of deleted keys.
     #[doc(hidden)]
     pub fn evict(&mut self, choice: &Choice) -> u64 {
         let Some((policy, limit)) = self.settings.eviction_policy().zip(self.share_of_maxmemory())
@@ -86,7 +90,8 @@ impl Keyspace {
         let mut evicted = 0;
         for (bytes_max, takes_rewritten) in [(target_of(limit), false), (tolerated, true)] {
             for (key, changed) in &choice.victims {
-                // Garbage counts as data until it is freed, and no live key should be evicted to make up for it.
+                // The chunks of deleted collections count as data until they are freed. Stop while any remain, so that
+                // no live key is evicted to make up for them.
                 if self.data_bytes() <= bytes_max || self.has_garbage() {
                     break;
                 }
@@ -140,7 +145,8 @@ pub(super) fn target_of(limit: u64) -> u64 {
     limit - MARGIN_BYTES_MAX.min(limit / MARGIN_DIVISOR)
 }
 
-/// The size above which writes are refused if they outpace eviction. Back-pressure slows Redis clients before that.
+/// The data size above which writes are refused if they add data faster than eviction frees it. The front end slows
+/// down Redis clients before the data reaches this size.
 fn ceiling_of(limit: u64) -> u64 {
     /// The entries that are in flight may hold this much.
     const SLACK_BYTES: u64 = 64 << 20;

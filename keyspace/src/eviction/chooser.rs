@@ -1,9 +1,9 @@
 //! Chooses the keys to evict from a sample, at the leader.
 //!
 //! Most of the sample comes from a cursor (*hand*, as in the clock algorithm) that cycles through each database, so
-//! every key is eventually considered. Keys with the same hash tag are adjacent and may all be in use, so short runs
-//! from random positions are added. The `volatile-*` policies also sample the deadline records, because keys with an
-//! expiry may be rare.
+//! every key is eventually considered. But keys with the same hash tag are stored next to each other, so the cursor may
+//! find only keys that are in use. The sample therefore also includes short runs of keys from random positions. The
+//! `volatile-*` policies also sample the expiry index, because keys with an expiry may be rare.
 
 use std::collections::BTreeMap;
 
@@ -21,20 +21,20 @@ const SAMPLES_PER_VICTIM: u64 = 8;
 
 const RANDOM_RUNS: u64 = 16;
 
-/// The bounds on the number of victims for which a sample is sized. There is an upper bound because reads wait while a
-/// choice is made or applied.
+/// The bounds on the number of keys that one choice aims to evict, which also determines the size of its sample. There
+/// is an upper bound because reads wait while a choice is made or applied.
 const VICTIMS_MIN: u64 = 32;
 const VICTIMS_MAX: u64 = 1024;
 
-/// Each choice aims to evict up to this many keys of an existing excess, such as one left by lowering the limit. It
-/// evicts more if the data is also growing.
+/// Limits how fast an existing excess over `maxmemory` is evicted, such as one left by lowering the limit. Each choice
+/// aims at up to this many keys of that excess, and at more keys if the data is also growing.
 const BACKLOG_VICTIMS: u64 = 512;
 
 /// The most bytes of keys in one entry.
 const KEY_BYTES_MAX: usize = 1 << 20;
 
-/// A low estimate of a chunk's size. Choosing too many keys does no harm, because the entry stops evicting at the
-/// limit.
+/// A low estimate of the size of a chunk, a stored tree node of a collection. Underestimating makes the leader choose
+/// too many keys. That does no harm, because applying the choice stops once the data is within its limit.
 const BYTES_PER_CHUNK: u64 = 512;
 
 /// What a leader remembers from one choice to the next.

@@ -1,8 +1,9 @@
-//! Tracks how recently and how often keys were used. This differs between replicas, so no entry's result may depend on
-//! it.
+//! Tracks how recently and how often keys were used, for the LRU and LFU eviction policies. This information differs
+//! between replicas, so the result of a log entry must never depend on it.
 //!
-//! The table consists of buckets of a few cells each, and a full bucket drops its least valuable key. Time is measured
-//! by counting uses. Two threads may overwrite each other's update, which only makes eviction slightly less accurate.
+//! It is kept in a hash table. Each bucket has a few cells, and each cell describes one key. A full bucket drops the
+//! key that would be evicted first. Time is measured as the number of uses of all keys. Two threads may overwrite each
+//! other's update, which only makes eviction slightly less accurate.
 //!
 //! ```text
 //! cell:  20 bits of the key's position, 6 bits frequency, 38 bits time; 0 if it is free
@@ -18,12 +19,15 @@ use crate::key::{Key, space_of};
 const CELLS_PER_BUCKET: usize = 8;
 const KEYS_PER_BUCKET: u64 = 2;
 
-/// The lowest bits of a position select the bucket. A cell stores the position's bits from this one upwards, so that it
-/// can be moved to its new bucket when the table doubles.
+/// The lowest bit of a key's position that is stored in its cell, as a tag.
+///
+/// The low bits of a position select the bucket. When the table doubles, one more bit is needed for that. The tag
+/// contains this bit, so a cell can be moved to its new bucket without the key.
 const TAG_FIRST_BIT: u32 = 9;
 const BUCKETS_MIN: u64 = 1 << TAG_FIRST_BIT;
 
-/// With more buckets, too few bits of a cell would tell the keys of one bucket apart.
+/// The maximum number of buckets. Each doubling uses one more bit of a cell's tag to select the bucket. With more
+/// buckets, too few bits would be left to tell the keys of one bucket apart.
 const BUCKETS_MAX: u64 = 1 << 21;
 
 const TIME_BITS: u32 = 38;
@@ -33,7 +37,8 @@ const FREQUENCY_MAX: u64 = (1 << (TAG_SHIFT - TIME_BITS)) - 1;
 /// The frequency is logarithmic: it rises by this much each time the number of uses of a key doubles.
 const STEPS_PER_DOUBLING: u64 = 4;
 
-/// The frequency of an idle key falls by 1 each time other keys have been used this many times the number of buckets.
+/// Sets how fast the frequency of an idle key decays. The frequency falls by 1 for every
+/// `DECAY_USES_PER_BUCKET * buckets.len()` uses of other keys.
 const DECAY_USES_PER_BUCKET: u64 = 32;
 
 type Bucket = [AtomicU64; CELLS_PER_BUCKET];
@@ -59,7 +64,8 @@ impl Use {
 }
 
 impl Usage {
-    /// Makes room for `key_count` keys within about `bytes_max`, or frees a table that the `order` does not need.
+    /// Grows the table to hold `key_count` keys, within about `bytes_max` of memory. Frees the table instead if the
+    /// eviction `order` is neither LRU nor LFU.
     pub(super) fn fit(&mut self, order: Option<Order>, key_count: u64, bytes_max: u64) {
         self.counts = order == Some(Order::LeastFrequent);
         if !self.counts && order != Some(Order::LeastRecent) {
@@ -107,7 +113,8 @@ impl Usage {
         }
     }
 
-    /// Gives the `new` name of a key, whose write was just recorded, the frequency of its `old` one.
+    /// Copies the use frequency of the key `old` to the key `new`, for a rename. The write to `new` must already have
+    /// been recorded with `note`.
     pub(crate) fn transfer_frequency(&self, old: &Key, new: &Key) {
         let hash = hash_of(new.position());
         if let Some(cell) = self.cell_of(hash) {

@@ -15,10 +15,11 @@
 //!    (`kvserver/src/service/queue.rs`).
 //!
 //! So an ordinary batch takes little time and memory, whatever its clients ask for. A command with the full allowance
-//! can extend its budget further (`budget::credit`), and may then run for minutes.
+//! earns extra budget for the existing data that it reads (`budget::credit`), and may then run for minutes.
 //!
-//! A request that is not a batch, such as a clerk's, is also logged as a fast attempt first. If it is postponed, its
-//! session does not record it, so the leader can log it again with the slot.
+//! A request that is not a batch, such as one from the Rust client (the clerk), is also logged as a fast attempt first.
+//! If the request is postponed, the client's session does not record it as executed. Deduplication therefore lets the
+//! leader log the request again, this time with the slow-command slot.
 
 use std::iter::repeat_n;
 
@@ -60,7 +61,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
         }
         rest = later;
     }
-    // Operations that the batch does not describe must stay atomic.
+    // Any operations after those that the batch lists must stay atomic, so they are executed as one transaction.
     run.context.notes_deliveries = false;
     run.context.is_from_front_end = false;
     run.set_client(ClientFlags::default());
@@ -121,10 +122,11 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         self.context.data.keyspace().tree.fetch_ahead(0, next.filter_map(position_of).collect());
     }
 
-    /// If the last result is a typed error about a size limit, replaces it with an error reply that states the current
-    /// limit.
+    /// If the last result is an `OpError` about a size limit, replaces it with a Redis error reply that states the
+    /// limit's current value.
     ///
-    /// The fixed message of a typed error can only state the limit's minimum.
+    /// The size limits are configurable, but the message of an `OpError` is fixed, so it can only state the lowest
+    /// value that the limit can have.
     fn put_current_limit_in_error(&mut self) {
         if let Some(answer) = self.answers.last_mut()
             && let Answer::Error(error) = *answer
@@ -147,7 +149,8 @@ impl<B: AsRef<[u8]>> BatchRun<'_, '_, B> {
         data.budget = Budget::for_unit(allowance, data.rules(), limits, first).after(&self.spent);
         let long = (self.takes_turn && allowance == Allowance::Full).then(|| data.begin_long(unit));
 
-        // A single command charges its budget before it writes, and a script has its own savepoint.
+        // Only a transaction needs a savepoint here. A single command charges its budget before it writes, so it fails
+        // without any effect, and a script makes its own savepoint.
         let is_transaction = unit.len() > 1;
         let savepoint = if is_transaction { data.begin() } else { None };
         let is_within_budget =

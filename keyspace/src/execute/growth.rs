@@ -1,10 +1,13 @@
 //! Enforces the store's size limit on a *unit*: a command, a script or a transaction.
 //!
-//! The unit is executed first, and the sizes before and after are compared, which requires reading no value. If the
-//! unit has made the data larger, the data must stay within the limit, plus the part of the reserve that the unit's
-//! [`WriterRole`] allows, or the unit is rolled back. Any other unit succeeds, with one exception: far above the disk
-//! limit, a producer's write is refused unless it shrinks the data. Pops and deletions are never checked, so they
-//! always work in a full store.
+//! The unit is executed first, and the store's sizes before and after it are compared. That requires reading no value.
+//! A unit that has made the data larger is rolled back if the data now exceeds what the unit may use. It may use the
+//! limit, plus a part of the *reserve*: extra space above the limit that lets queue consumers keep working. The unit's
+//! [`WriterRole`] determines that part.
+//!
+//! A unit that has not made the data larger succeeds, with one exception. Far above the disk limit, a write by a
+//! producer (a client that is not a queue consumer) is refused unless it shrinks the data. Pops and deletions are never
+//! checked, so they always work in a full store.
 
 use crate::bytes::Bytes;
 use crate::commands::effects::{Effects, may_grow};
@@ -13,13 +16,15 @@ use crate::keyspace::Savepoint;
 use crate::keyspace::fullness::{Fullness, Sizes, WriterRole};
 use crate::operation::{Op, OpError};
 
-/// The most bytes that the store adds to an argument when it stores it, for example as a member of a sorted set.
+/// An upper bound on the bytes that the store adds to an argument when it stores it, for example as a member of a
+/// sorted set.
 const ARGUMENT_OVERHEAD_BYTES: u64 = 32;
 
 /// The most copies of an argument that may be stored: a key's name is in its own record and in its deadline records.
 const ARGUMENT_COPIES_MAX: u64 = 3;
 
-/// The state kept while a unit is executed that may have to be rolled back because the store is full.
+/// What is remembered from before a unit runs, in order to check its growth afterwards and to roll it back if it has
+/// added too much data.
 #[must_use = "a growth check holds a savepoint, which `end` must commit or roll back"]
 pub(super) struct GrowthCheck {
     fullness: Fullness,
@@ -72,7 +77,8 @@ impl GrowthCheck {
         for (hash, source) in context.effects.take().unwrap_or_default().new_scripts {
             scripting::keep_evaluated(&mut context.data, &hash, &source);
         }
-        // A clerk may be of a release that knows `OutOfMemory` but not `DisksAreFull`.
+        // A request that does not come from the Redis front end comes from a clerk, the Rust client. A clerk of an
+        // older release knows `OutOfMemory`, but not `DisksAreFull`.
         Some(if context.is_from_front_end { error } else { OpError::OutOfMemory })
     }
 }
@@ -95,14 +101,16 @@ fn growth_bytes_max<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>) -> u64 {
     }
 }
 
-/// Whether the command may copy from another key, unpack a payload, or record the stream entries that it reads.
+/// Whether the command may store more data than its arguments contain. It may do so by copying from another key, by
+/// unpacking a `RESTORE` payload, or by recording the stream entries that it reads as pending.
 fn adds_more_than_its_arguments(command: &DataCommand, arguments: &[Bytes]) -> bool {
     command.keys_in(arguments).nth(1).is_some()
         || command.name.starts_with("restore")
         || matches!(command.name, "move" | "xautoclaim" | "xreadgroup")
 }
 
-/// The share of the reserve that `unit` may use, judged by its effects. `None` if it has only removed data.
+/// Classifies `unit` by what it has done to the data. The role determines how far the unit may exceed the store's size
+/// limit. Returns `None` if the unit has only removed data.
 fn role_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<WriterRole> {
     let effects = context.effects.as_ref()?;
     if !effects.has_added {
@@ -115,8 +123,9 @@ fn role_of<B: AsRef<[u8]>>(context: &Context<'_>, unit: &[Op<B>]) -> Option<Writ
         })
     };
     let is_on_listed_keys = !effects.has_added_elsewhere;
-    // Deleting data must make space available at once, but deleted collections count until their chunks are freed, and
-    // their size is unknown. So any unit may use the consumers' reserve while there is garbage.
+    // A client expects a deletion to make space available at once. But a deleted collection counts as data until its
+    // chunks are freed, and its size is unknown. So while such chunks remain, any unit may exceed the limit as far as a
+    // queue consumer may.
     let may_be_garbage = context.data.keyspace().has_garbage();
 
     Some(if effects.acts_as_consumer() {

@@ -73,7 +73,8 @@ fn check_features<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported> {
     Ok(())
 }
 
-/// Executes the operations of one request, and returns one answer for each, except for a [`Batch`].
+/// Executes the operations of one request, and returns one answer for each. An operation that holds a [`Batch`] only
+/// describes the other operations, and gets no answer.
 ///
 /// # Panics
 ///
@@ -84,7 +85,7 @@ pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
     execute_in_batch(data, ops, batch)
 }
 
-/// Like [`execute`], for a request whose `batch`, if it has one, is not among its operations.
+/// Like [`execute`], but the request's `batch`, if it has one, is passed separately instead of as one of `ops`.
 pub fn execute_in_batch<B: AsRef<[u8]>>(
     data: Database<'_>,
     ops: &[Op<B>],
@@ -196,7 +197,8 @@ fn execute_in_order<B: AsRef<[u8]>>(
     true
 }
 
-/// Marks the first successful reply among a unit's `answers`, to tell the front end that the client is a consumer.
+/// Changes the first successful reply among a unit's `answers` to `Answer::Taken`. That tells the front end that the
+/// client is a queue consumer, whose later writes may exceed the size limit of a full store.
 fn mark_as_taken(answers: &mut [Answer]) {
     for answer in answers {
         if let Answer::Reply(reply) = answer
@@ -247,10 +249,10 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     }
 }
 
-/// The amount of data in the arguments of `op`, for which it earns credit.
+/// The amount of data in the arguments of `op`. A slow command earns extra budget (credit) in proportion to it.
 fn amount_of<B: AsRef<[u8]>>(op: &Op<B>) -> Amount {
-    /// A script's arguments beyond this number earn credit only for their bytes. Otherwise a client could raise the
-    /// script's step limit by passing empty arguments.
+    /// For a script, at most this many arguments count as elements. Further arguments earn extra budget only for their
+    /// bytes. Otherwise a client could raise the script's step limit by passing empty arguments.
     const SCRIPT_WORDS_MAX: usize = 32;
 
     let len = |bytes: &B| bytes.as_ref().len();
@@ -286,14 +288,15 @@ fn answer_command(
         Err(error) => Err(error),
     };
     let reply = match result {
-        // A script has checked that its reply fits, before it made its writes final.
+        // This is a script's reply. The script checked that it fits into the budget before committing its writes.
         Ok(Reply::Encoded(encoded)) => {
             context.data.budget.charge_answer(encoded.len())?;
             return Ok(Answer::Reply(encoded.into()));
         }
         Ok(reply) => reply,
-        // These errors stay typed, so that a batch can postpone the command. The front end can also retry a read if the
-        // results of other operations left no space for its reply.
+        // Errors for an exceeded budget are returned as an `OpError` instead of an encoded reply, so that a batch can
+        // recognise them and postpone the command. The front end also uses them to retry a read for whose reply the
+        // other results left no space.
         Err(CommandError::Store(error)) if error.is_over_budget() => return Err(error),
         Err(error) => error.reworded_for(context.data.rules(), &context.data.budget.limits).into(),
     };
@@ -353,7 +356,8 @@ fn run_command(
     result.map(Outcome::Reply)
 }
 
-/// Whether the settings ask for a lease on what `command` pops. Pops within a script never have one.
+/// Whether the settings require a lease on the elements that `command` pops, so that they are redelivered if the client
+/// does not receive them. Pops within a script never have a lease.
 fn is_redelivered(data: &Database<'_>, command: &DataCommand) -> bool {
     matches!(command.group, Group::List | Group::SortedSet)
         && data.keyspace().settings().redelivers(command.has(Flag::Blocking))

@@ -1,7 +1,8 @@
-//! Executes the typed operations: the library's API, and the format of existing logs.
+//! Executes the *typed* operations: the variants of `Op`, such as `Op::Get`, that have their own fields instead of the
+//! arguments of a Redis command. They are the Rust library's API, and existing logs contain them.
 //!
-//! An operation that has a Redis command calls the function in that command's file. No variant is
-//! added for a new command, which travels as an [`Op::Command`].
+//! If a typed operation corresponds to a Redis command, it calls the function in that command's file. A new Redis
+//! command needs no new variant, because it is sent as an [`Op::Command`].
 
 use crate::commands::generic::{expire, keys, scan};
 use crate::commands::server;
@@ -58,7 +59,7 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     })
 }
 
-/// Executes the operations that no Redis command on data corresponds to.
+/// Executes the typed operations that do not share their implementation with a Redis command.
 fn execute_without_command<B: AsRef<[u8]>>(
     data: &mut Database<'_>,
     op: &Op<B>,

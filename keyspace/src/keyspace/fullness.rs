@@ -3,9 +3,10 @@
 //! There are two limits: the setting `maxmemory`, and the *disk limit*, which the leader derives from the members'
 //! disks. The disk limit leaves space for the log and for compaction, so a full store can still delete data.
 //!
-//! Above a limit is a *reserve* of about a fifth of it. Queue consumers may use the reserve, because they must write in
-//! order to drain the store. If the limit has been lowered below the size of the data, the reserve begins at the
-//! smallest size that the store has had since then.
+//! Above each limit is a *reserve*: extra space of about a fifth of the limit. Queue consumers may use the reserve,
+//! because they must write in order to drain the store. The reserve normally begins at the limit. If the limit has been
+//! lowered below the size of the data, the reserve begins instead at the smallest size that the store has had since
+//! then.
 
 use super::Keyspace;
 use crate::key::{DATA_WHEN_FULL, DISK_LIMIT, FULL_SINCE, PIECES, SCRIPTS, SLOTS};
@@ -18,18 +19,19 @@ const FREED_CHUNKS: usize = 256;
 /// A command that begins below `maxmemory` may end this far above it, however small that limit is.
 const CROSSING_BYTES_MIN: u64 = 128 << 10;
 
-/// The reserve is a percentage of the limit. A lower limit than this counts as this size, so that a small store has a
-/// usable reserve.
+/// The reserve is a percentage of the limit, or of this size if the limit is lower. That gives a small store a usable
+/// reserve.
 const BASE_BYTES_MIN: u64 = 1 << 20;
 
 /// The role of a command or transaction, which determines how much of the reserve it may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriterRole {
-    /// May add no data to a full store. If it starts below a limit, it may end slightly above it.
+    /// An ordinary writer, which may add no data to a full store. If its command starts below a limit, it may end
+    /// slightly above that limit.
     Producer,
     Consumer,
-    /// Removes elements itself. Part of the reserve is kept for this role, so that the store can be drained however
-    /// much consumers have added.
+    /// A consumer that removes elements in this very command or transaction. Part of the reserve is kept for this role,
+    /// so that the store can be drained however much other consumers have added.
     Taker,
     /// Adds no new data: it moves or claims elements, renames a key, or sets an expiry.
     Mover,
@@ -62,10 +64,12 @@ fn plus_percent(bytes: u64, percent: u64) -> u64 {
     bytes.saturating_add(bytes.max(BASE_BYTES_MIN).saturating_mul(percent) / 100)
 }
 
-/// Where the reserve above the memory `limit` begins, for a store that became full at a size of `bytes`.
+/// Returns the size at which the reserve begins. `limit` is the memory limit, and `bytes` is the size that the store
+/// had when it became full.
 ///
-/// That is normally the limit itself, even if a producer has overshot it slightly. If the store is further above the
-/// limit than a producer could have taken it, the reserve begins at `bytes`.
+/// The reserve normally begins at the limit itself, even if a write has overshot the limit slightly. If `bytes` is
+/// further above the limit than an ordinary write could have taken it, for example because the limit was lowered, the
+/// reserve begins at `bytes`.
 fn base_of(limit: u64, bytes: u64) -> u64 {
     let crossed_bytes =
         WriterRole::Producer.bytes_max_above(limit).max(limit.saturating_add(CROSSING_BYTES_MIN));
@@ -91,7 +95,8 @@ pub(crate) struct Fullness {
     pub(crate) exceeded: Option<OpError>,
     /// Where the reserve above the disk limit begins, if there is that limit.
     state_base: Option<u64>,
-    /// Where the reserve above `maxmemory` begins. `None` if there is no such limit, or if eviction will free space.
+    /// The data size at which the reserve above `maxmemory` begins. `None` if `maxmemory` is not set, or if eviction
+    /// will free space.
     data_base: Option<u64>,
 }
 
@@ -133,13 +138,15 @@ impl Keyspace {
         self.set_number_in(DISK_LIMIT, bytes);
     }
 
-    /// The size that is compared with the disk limit. It is exact only while the tree's counting is on.
+    /// The size of all records, which is compared with the disk limit. It is exact only while the tree keeps its totals
+    /// up to date (`LsmTree::set_counting`).
     #[doc(hidden)]
     pub fn state_bytes(&self) -> u64 {
         self.tree.counted().record_bytes() - self.tree.counted()[PIECES].bytes
     }
 
-    /// The size of what clients store: keys, values and functions. It is exact only while the tree's counting is on.
+    /// The size of what clients store: keys, values and functions. It is exact only while the tree keeps its totals up
+    /// to date (`LsmTree::set_counting`).
     pub(crate) fn content_bytes(&self) -> u64 {
         self.tree.counted().data_bytes() + self.settings.libraries().bytes() as u64
     }
@@ -158,8 +165,8 @@ impl Keyspace {
         self.settings.maxmemory() > 0 || self.tree.counted()[DISK_LIMIT].records > 0
     }
 
-    /// The limits for the next command, or `None` if it may add any amount. If there are limits, this turns on the
-    /// tree's counting.
+    /// The size limits for the next command, or `None` if it may add any amount. If there are limits, this makes the
+    /// tree keep exact totals from now on.
     pub(crate) fn fullness(&mut self) -> Option<Fullness> {
         if !self.is_limited() && self.tree.counted()[FULL_SINCE].records == 0 {
             return None;
@@ -180,11 +187,12 @@ impl Keyspace {
         state_base.or(data_base).map(|_| Fullness { exceeded, state_base, data_base })
     }
 
-    /// Checks a unit that has just been executed, and returns an error if it has added more data than its `role`
-    /// allows.
+    /// Checks a command or transaction that has just been executed, and returns an error if it has added more data than
+    /// its `role` allows.
     ///
-    /// `fullness` and `before` are the limits and sizes from before the unit. The chunks that it wrote may replace
-    /// chunks that are now garbage, so `written_chunks` additional ones are freed before the unit is refused.
+    /// `fullness` and `before` are the limits and sizes from before the command. The command may have replaced a
+    /// collection, whose old chunks count as data until they are freed. So garbage is freed before the command is
+    /// refused: `FREED_CHUNKS`, plus the `written_chunks` that the command wrote.
     pub(crate) fn refusal(
         &mut self,
         fullness: Fullness,
@@ -213,8 +221,9 @@ impl Keyspace {
             after.state_bytes - after.scripts_bytes > before.state_bytes - before.scripts_bytes;
         // A unit that grows the records but not the content, for example by setting an expiry, adds no new data.
         let state_role = if has_more_content { role } else { WriterRole::Mover };
-        // Overwritten values stay on disk, and lower the disk limit, until compaction drops them. Far above the limit,
-        // a producer may therefore not even overwrite a value: deletions need the remaining space.
+        // Overwritten values stay on disk until compaction drops them, and the lost space lowers the disk limit. So
+        // when the store is far above that limit, a producer may not even overwrite a value. The remaining disk space
+        // is needed for deletions.
         let is_far_above = self
             .disk_limit()
             .is_some_and(|limit| after.state_bytes > WriterRole::Mover.disk_bytes_max_above(limit));
@@ -248,7 +257,7 @@ impl Keyspace {
             (state_bytes.min(self.state_bytes()), content_bytes.min(self.content_bytes()))
         });
 
-        // Level 3 recorded only the state size, so that record may exist without the other.
+        // Feature level 3 wrote only `FULL_SINCE`, so that record may exist without `DATA_WHEN_FULL`.
         if sizes != noted || (!is_full && self.number_in(FULL_SINCE).is_some()) {
             self.note_sizes_when_full(sizes);
         }
@@ -271,8 +280,8 @@ impl Keyspace {
         self.exceeded_limit()
     }
 
-    /// The error for the limit that the data exceeds, if any. This turns on the tree's counting only if there is a
-    /// limit, because replaying the log is faster without it.
+    /// The error for the limit that the data exceeds, if any. This makes the tree keep exact totals only if there is a
+    /// limit, because replaying the log is faster without them.
     pub(crate) fn exceeded_limit(&mut self) -> Option<OpError> {
         if let Some(limit) = self.disk_limit() {
             self.tree.set_counting(true);

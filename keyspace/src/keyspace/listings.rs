@@ -1,7 +1,8 @@
-//! Two additional expiry indexes, which tell the sweep when to examine a key.
+//! Two additional expiry indexes, which tell the sweep when to examine a key. The *sweep* is the step of a log entry
+//! that removes expired keys and fields.
 //!
-//! One orders hashes by the earliest relative deadline of their fields. The other orders all keys by their earliest
-//! absolute deadline, which may be that of a field.
+//! One index orders hashes by the earliest relative deadline (time to live) of their fields. The other orders all keys
+//! by their earliest absolute deadline (Unix time), which may belong to the key or to one of its fields.
 //!
 //! An index record (*listing*) only prompts the sweep to examine the key. So it is harmless if the record outlives its
 //! key, as it may after `FLUSHDB`.
@@ -53,8 +54,10 @@ impl Keyspace {
         }
     }
 
-    /// Clears both indexes if a flush has left no key in any database. Otherwise the next sweeps scan them for the
-    /// records of flushed keys.
+    /// Removes the index records of flushed keys, after a flush.
+    ///
+    /// If no database has any key left, both indexes are cleared at once. Otherwise this only starts a scan of the
+    /// indexes, which the next sweeps carry out.
     pub(super) fn unlist_flushed_keys(&mut self) {
         let lists: Vec<u8> = self.used_lists().collect();
         let Some(&first) = lists.first() else { return };

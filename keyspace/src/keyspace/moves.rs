@@ -1,9 +1,9 @@
 //! The keyspace's part in migrating slots between groups. A cluster with several groups has only database 0.
 //!
 //! A migration copies the *records* of its slots: keys, chunks of collections, leases and the garbage list. It does not
-//! interpret them, and installing or deleting one record never changes another. So the new group ends up with exactly
-//! the records of the old group, in whichever order they are sent, and a large collection can be copied chunk by chunk
-//! while clients write to it.
+//! interpret the records, and installing or deleting one record never changes another. So the new group ends up with
+//! exactly the records of the old group, in whichever order they are sent. It also means that a large collection can be
+//! copied chunk by chunk while clients write to it.
 //!
 //! While a slot is being received or deleted, a collection may lack chunks, and two keys may point to the same chunks.
 //! Such a slot is *foreign*, and only the migration may change its records:
@@ -12,8 +12,9 @@
 //! - An expired key is not deleted, because the old group may have renamed it or extended its life. The expiry sweep
 //!   lists the key in the space [`OVERDUE`], and checks it again once the slot has arrived.
 //!
-//! A slot also becomes foreign to the old group when that group releases it. So a key expires either before the
-//! release, and is sent as a deletion, or at the new group. The event `expired` is therefore published exactly once.
+//! A slot also becomes foreign to the old group when that group releases it, which means that it stops serving the
+//! slot. So a key expires in only one group. Either it expires in the old group before the release, and its deletion is
+//! migrated, or it expires in the new group. The event `expired` is therefore published exactly once.
 
 use std::ops::Range;
 
@@ -72,8 +73,8 @@ fn unless_absolute(original: u64, converted: u64) -> u64 {
 
 /// Exporting, installing and deleting.
 impl Keyspace {
-    /// The records of `slots`, in an order that is the same at every peer: first the keys, and then
-    /// the store's own records. With `after`, only the records after that one.
+    /// The records of `slots`, in an order that is the same on every replica: first the clients' keys, and then the
+    /// internal records. If `after` is given, only the records after that key are returned.
     #[doc(hidden)]
     pub fn moving_records(
         &self,
@@ -90,8 +91,8 @@ impl Keyspace {
             .filter_map(|Record { key, value }| Some((key, self.as_moving(key, value?)?)))
     }
 
-    /// Verifies the checksums of the [`moving_records`](Self::moving_records) from `after` to `through`.
-    /// `None` stands for the first and for the last.
+    /// Verifies the checksums of the [`moving_records`](Self::moving_records) from `after` to `through`. If a bound is
+    /// `None`, the range extends to the first or the last record of `slots`.
     #[doc(hidden)]
     pub fn verify_moving_records(
         &self,
@@ -119,8 +120,10 @@ impl Keyspace {
         self.as_moving(key.borrowed(), self.tree.get(key)?)
     }
 
-    /// Converts the first `piece` of a value for migration. Like a key's expiry, the expiry times of hash fields are
-    /// made relative to the current time, and rounded up.
+    /// Prepares the first `piece` of a value for sending to another group. A long value is sent in several pieces.
+    ///
+    /// If the value is a hash with expiring fields, their expiry times are made relative to the current time and
+    /// rounded up, as a key's expiry is. The two groups have different clocks.
     #[doc(hidden)]
     pub fn first_moving_piece(&self, kind: Kind, piece: &[u8]) -> Bytes {
         let shifted = FieldTimes::shift(kind, piece, 1 - self.clock.millis().cast_signed());
@@ -129,8 +132,9 @@ impl Keyspace {
 
     /// The form in which a record migrates, or `None` if it stays behind.
     ///
-    /// An expired string is left to the sweep, unless its expiry is deferred (see `is_expiry_deferred`). An expired
-    /// collection migrates like a live one, because its key and its chunks must stay together.
+    /// An expired string stays behind for this group to delete, unless its deletion is deferred until the end of the
+    /// migration (see `is_expiry_deferred`). An expired collection migrates like a live one, because its key and its
+    /// chunks must stay together.
     fn as_moving<'a>(
         &self,
         key: KeyRef<'_>,
@@ -215,8 +219,8 @@ impl Keyspace {
         (1..DATABASES).find(|db| totals[*db].records > 0 || !self.deliveries_of(*db).is_empty())
     }
 
-    /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first`
-    /// at least.
+    /// Makes the transactions that `WATCH` keys of `slots` fail. Keys that are watched from now on get numbers (see
+    /// `watches`) of at least `first`.
     #[doc(hidden)]
     pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
         self.activity.changes.note(Change::SlotsMoved);
@@ -318,9 +322,10 @@ impl Keyspace {
         self.write_internal(&key.in_space(OVERDUE), Some(Value::default()));
     }
 
-    /// Takes up to `limit` keys off the list of overdue keys, and removes those that are still
-    /// expired. Returns how many it took. The caller has swept all keys that have a deadline
-    /// record.
+    /// Processes up to `limit` keys that expired while their slot was migrating, and were listed in the space
+    /// `OVERDUE`. Removes the keys that are still expired, and returns how many keys it processed.
+    ///
+    /// The caller has already swept the expired keys in the ordinary expiry index.
     pub(super) fn sweep_overdue(&mut self, limit: usize) -> usize {
         let mut swept = 0;
         while swept < limit

@@ -8,8 +8,10 @@ use crate::bytes::{Bytes, LogEntry};
 use crate::key::{Key, Kind, PIECES, Value, space_begin};
 
 impl Keyspace {
-    /// Keeps the `nth` piece of the request with the number `upload`. The first piece replaces those of any other
-    /// request. Returns false for a later one that does not follow the last piece.
+    /// Stores the `nth` piece of the request with the id `upload`. Piece 0 discards the pieces of any other request.
+    ///
+    /// Returns false, and stores nothing, if a later piece does not directly follow the last stored piece of the same
+    /// request.
     #[doc(hidden)]
     pub fn add_piece(&mut self, upload: u64, nth: u32, bytes: &[u8], entry: LogEntry<'_>) -> bool {
         let key_of = |nth: u32| {

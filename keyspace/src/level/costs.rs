@@ -1,7 +1,7 @@
 //! The cost of each kind of work that a command does.
 //!
 //! Costs decide whether a command or script exceeds its limit. So a cost may depend only on numbers that are the same
-//! on every replica, and never on which table holds a key.
+//! on every replica. For example, it must not depend on whether a key is in the memtable or in a snapshot file.
 //!
 //! Work that is bounded by the length of the command itself, such as looking up each of its keys, is not charged here,
 //! because the length of a request is limited, and a script is charged for each argument.
@@ -64,8 +64,8 @@ pub(crate) enum Work {
     Swap { keys: usize, len: usize },
     /// Making a key from a pattern of `SORT`, and finding it.
     FindKey { len: usize },
-    /// Building and comparing a key in the tree of a stream's consumer groups. Unlike the keys of other trees, these
-    /// seldom differ in their first eight bytes.
+    /// Building and comparing a key in the tree of a stream's consumer groups. This costs more than in other trees,
+    /// because a search first compares eight bytes, and these keys seldom differ in their first eight bytes.
     SearchGroups { len: usize },
     /// Finding a collection, or one of its chunks.
     FindChunk,
@@ -83,7 +83,8 @@ pub(crate) enum Work {
     BuildTree { len: usize },
     /// Changing the nodes of a tree from a leaf to the root, and going through the removed elements.
     EditTree { height: usize, removed: usize },
-    /// Copying and writing a chunk or a collection's value. If `is_kept`, the old version also stays in memory.
+    /// Copying and writing a chunk (a stored tree node) or a collection's value. If `is_kept`, the old version also
+    /// stays in memory.
     CopyChunk { len: usize, is_kept: bool },
     /// Remembering a written key, for a rollback and for a migration of its slot.
     KeepKey { len: usize },
@@ -115,7 +116,8 @@ pub(crate) struct Call {
     pub(crate) answer_bytes: usize,
 }
 
-/// The units of work per step, for each kind of loop. Filling new memory is slower than copying because of page faults.
+/// How many bytes, cells, registers or comparisons each kind of loop processes in one step. Filling new memory is
+/// slower than copying because of page faults.
 const COPIED_BYTES_PER_STEP: usize = 96;
 const FILLED_BYTES_PER_STEP: usize = 32;
 const SEARCHED_BYTES_PER_STEP: usize = 32;
@@ -126,7 +128,8 @@ const LCS_CELLS_PER_STEP: usize = 10;
 const REGISTERS_PER_STEP: usize = 10;
 const COMPARISONS_PER_STEP: usize = 6;
 
-/// A write may change three records: that of the key, and those of its old and its new deadline.
+/// The steps for writing one key. They cover up to three records: the key's own, and the expiry index records for its
+/// old and its new deadline.
 const WRITE_STEPS: usize = 70;
 
 /// The memory of a record besides its key and its value: in the memtable, and in the undo log.
@@ -169,7 +172,8 @@ const ELEMENT_BYTES: usize = 4;
 /// The time to parse and print a number is quadratic in its number of digits.
 const SQUARED_DIGITS_PER_STEP: usize = 512;
 
-/// A range in a class, such as `[a-z]`, sets the bits of up to 256 bytes.
+/// The steps for parsing one byte of a glob pattern. The cost is high because a range such as `[a-z]` sets up to 256
+/// bits, one for each byte that it matches.
 const STEPS_PER_PATTERN_BYTE: usize = 5;
 
 /// A script is charged a fixed cost for each call, which covers this many steps of the command's work.
@@ -244,8 +248,8 @@ pub(super) fn cost_of(work: Work) -> Cost {
 
 /// The steps that a script is charged for a call, in addition to the fixed cost of the call and of its arguments.
 pub(super) fn steps_of(call: Call) -> usize {
-    /// The rate of feature level 1. It caps the charge, so that an `MSET` script that ran at level 1 still fits its
-    /// limit.
+    /// The rate at which feature level 1 charged a script for the bytes that it wrote. The charge for `MSET` is capped
+    /// at this rate, so that a script that stayed within its step limit at level 1 still does.
     const WRITTEN_BYTES_PER_STEP: usize = 4;
 
     let steps = steps_beyond_prepaid(call);

@@ -4,9 +4,10 @@
 //! restart. So a release with a new command, a different cost or a different error text would replay an old log to a
 //! different state, and would disagree with replicas of older releases.
 //!
-//! To prevent that, each group's replicated state has a *feature level*. It selects the commands (by the field `level`
-//! of their rows), the [`Rules`] and the format of snapshots. A state begins at level 1. Once all members support a
-//! higher level, the leader raises it with an entry, [`Op::RaiseLevel`](crate::Op::RaiseLevel).
+//! To prevent that, each group's replicated state has a *feature level*. The level selects the available commands (by
+//! the field `level` in the command table), the [`Rules`] and the format of snapshots. A state begins at level 1. Once
+//! all members support a higher level, the leader raises the level with a log entry,
+//! [`Op::RaiseLevel`](crate::Op::RaiseLevel).
 //!
 //! A level never changes after its release. The tests in `kvserver/tests/replay` check that, and those in
 //! `shards/src/node/tests` check it for clusters with several groups.
@@ -114,7 +115,8 @@ pub struct UnknownLevel {
 }
 
 impl UnknownLevel {
-    /// Whether `message` contains the text of this error. A Raft peer that stops keeps only the text of the cause.
+    /// Whether `message` contains the text of this error. When a Raft replica stops because of an error, it keeps only
+    /// the error's text, so the caller cannot match on the type.
     pub fn is_reported_in(message: &str) -> bool {
         message.contains(", and this build knows levels up to ")
     }

@@ -14,7 +14,8 @@ use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 pub struct Rules {
     /// The version of the key-value state that snapshots are written in.
     pub state_version: u8,
-    /// Whether the sections of a snapshot have blocks with filters, and are merged in the background.
+    /// Whether snapshot files use the format with blocks and key filters (see `tree::section`), and are compacted in
+    /// the background.
     pub writes_blocks: bool,
     /// Whether keys can hold other types than strings.
     pub(crate) has_collections: bool,
@@ -31,8 +32,8 @@ pub struct Rules {
     /// The steps that a script pays for the work of one command.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
     pub(crate) steps_of: fn(Call) -> usize,
-    /// The most work that a request, or a unit of a batch, may do without credit. The memory limit is lower if the
-    /// smallest member has little memory.
+    /// The most work that a request, or one command or transaction of a batch, may do before it earns extra budget
+    /// (`budget::credit`). The memory limit is lower if the cluster's smallest member has little memory.
     pub(crate) work_max: Cost,
     /// A scan fails once its budget has spent more than this many steps.
     pub(crate) scan_steps_max: usize,
@@ -42,16 +43,18 @@ pub struct Rules {
     pub(crate) rolls_back_watches: bool,
     /// Whether keys and leases expire only in the group that serves their slot.
     ///
-    /// If not, a group continues to expire both after it has released a slot, and strings also expire in slots that it
-    /// does not own.
+    /// If not, a group continues to expire keys and leases in a slot that it has handed over to another group. It also
+    /// expires strings in slots that it does not own.
     pub expires_only_at_owner: bool,
-    /// Whether a blocking pop reports that there was no capacity for its lease. If not, it replies as if it had found
-    /// no element.
+    /// Whether a blocking pop reports it when the group has no capacity for a lease on the popped elements. If not, the
+    /// pop replies as if it had found no element.
     pub(crate) reports_no_delivery_capacity: bool,
-    /// Whether a receipt includes the `Terms` of its lease. A node reports a connection reset only if it does.
+    /// Whether the `Receipt` for a lease on popped elements includes the lease's `Terms`. Only then does a node report
+    /// to the group that the client has reset its connection.
     pub(crate) has_delivery_terms: bool,
-    /// Whether a full store can be drained: it still moves elements between keys, keeps a reserve for queue workers,
-    /// and does not count garbage towards its size.
+    /// Whether queue workers can drain a full store. If so, a full store still moves elements between keys, and lets
+    /// workers write somewhat beyond its limit. It also does not count the unfreed chunks of deleted collections
+    /// towards its size.
     pub(crate) can_drain_when_full: bool,
     /// Whether a full store executes a command, and rolls it back if the data grew too much. If not, it decides in
     /// advance, from the command's name and arguments.
@@ -63,14 +66,16 @@ pub struct Rules {
     pub(crate) keeps_shares_in_motion: bool,
     /// Whether a slow command earns extra steps and memory from the existing data that it reads.
     pub(crate) gives_credit: bool,
-    /// Whether long ranges are cut off as whole leaves, and large results are built in pieces.
+    /// Whether the removal of a long range from a collection detaches whole B+tree leaves without reading them, and
+    /// large results are built in pieces.
     pub(crate) works_in_bulk: bool,
     /// Whether `XREAD` and `XREADGROUP` return fewer entries if not all of them fit into the reply.
     pub(crate) reads_streams_in_portions: bool,
-    /// Whether a probe tells a consumer that its idle time should be reset.
+    /// Whether the read-only check (*probe*) that a blocked `XREADGROUP` makes for new entries can also report that the
+    /// consumer's idle time should be reset.
     pub(crate) refreshes_consumers: bool,
-    /// Whether every write to a stream wakes the clients that are blocked on it. Nodes of 0.2.0 have no other way to
-    /// wake the next consumer.
+    /// Whether every write to a stream wakes the clients that are blocked on it, even a write that gives them nothing
+    /// to read. Nodes of release 0.2.0 have no other way to wake the next consumer.
     pub(crate) wakes_at_every_write: bool,
     /// Whether exceeding the work limit has its own errors. If not, it is reported as `AnswerTooLarge`.
     pub(crate) has_work_limit_errors: bool,
@@ -79,8 +84,8 @@ pub struct Rules {
     pub(crate) names_unknown_command: bool,
     /// Whether `RESTORE` accepts only strings, and checks a compressed string less strictly.
     pub(crate) restores_only_strings: bool,
-    /// Whether `RESTORE` reads both forms of a listpack's back-lengths, and a stream of the first version whose
-    /// length is wrong.
+    /// Whether `RESTORE` accepts two irregularities in payloads: either encoding of the length that follows each
+    /// listpack element, and a wrong length in a stream of the first RDB stream format.
     pub(crate) restores_all_dialects: bool,
     /// Whether `HSCAN` takes `NOVALUES`, and `XREAD` the id `+`.
     pub(crate) has_options_of_redis_7_4: bool,

@@ -4,8 +4,9 @@
 //! rule that is not listed here is inherited from the highest level. If you change it there, add its old value here.
 //! `kvserver/tests/replay` checks the results, costs and states of this level.
 //!
-//! Up to this level, a full store refuses a command before executing it (`refusal`). The exception is a command whose
-//! keys or values look like those of a queue worker (`bookkeeping`), which may use the `reserve`.
+//! Up to this level, a full store refuses a command before executing it (`refusal`). It makes an exception for a
+//! command whose keys or values look like those of a job queue worker (`bookkeeping`). Such a command may use extra
+//! space above the limit (`reserve`).
 
 mod bookkeeping;
 pub(crate) mod refusal;

@@ -1,5 +1,5 @@
-//! The results of operations. Sessions store them, and so they are in snapshots. The order of the variants must
-//! therefore not change.
+//! The results of operations. Client sessions store results for deduplication, so results are part of snapshots. The
+//! order of the variants must therefore not change.
 
 use std::sync::Arc;
 
@@ -37,8 +37,9 @@ pub enum Answer {
     Reply(Bytes),
     /// The reply to a pop in a batch that [records leases](crate::Batch::notes_deliveries).
     Delivered(Box<Delivered>),
-    /// [`Reply`](Self::Reply), from a command or transaction that has taken elements out of a store with a limit. A
-    /// client gets this variant only if its [flags](crate::ClientFlags) ask for it.
+    /// Like [`Reply`](Self::Reply), but also says that the command or transaction has taken elements out of a store
+    /// with a size limit. The front end then treats the client as a queue consumer. A client gets this variant only if
+    /// its [flags](crate::ClientFlags) ask for it.
     #[doc(hidden)]
     Taken(Bytes),
 }
@@ -56,8 +57,8 @@ impl Answer {
 
     /// About how much memory this answer takes, in bytes.
     ///
-    /// This number decides which answers the sessions remember. So it must be the same at every peer,
-    /// and cannot use the sizes of types in this build.
+    /// Client sessions keep answers for deduplication up to a size limit, so this number decides which answers are
+    /// kept. It must therefore be the same on every replica, and cannot depend on the sizes of types in this build.
     #[doc(hidden)]
     pub fn cost_bytes(&self) -> usize {
         const OVERHEAD: usize = 32;
@@ -88,7 +89,8 @@ pub struct Answers(pub Arc<[Answer]>);
 impl Wire for Answers {
     const MAX_BYTES: usize = 64 << 20;
 
-    /// Without this hint, the encoding buffer would grow by doubling, and could take twice the memory of long answers.
+    /// Estimates the encoded length. Without this hint, the encoding buffer would grow by doubling, and could take
+    /// twice as much memory as long answers need.
     fn len_hint(&self) -> usize {
         self.iter().map(Answer::cost_bytes).sum()
     }

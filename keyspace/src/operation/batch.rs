@@ -17,11 +17,11 @@ use crate::operation::{Answer, Op};
 pub struct Batch {
     /// In the order of the operations.
     parts: Vec<Part>,
-    /// Whether the request asks for the slow-command slot, and so may run for a long time. The leader admits such
-    /// requests one at a time.
+    /// Whether the request asks for the *slow-command slot*: the leader's permission to run for a long time. The leader
+    /// admits such requests one at a time.
     pub takes_turn: bool,
-    /// Whether pops outside transactions record leases (*deliveries*), where the setting `redeliver-pops` asks for
-    /// them.
+    /// Whether pops outside transactions record leases (*deliveries*), if the setting `redeliver-pops` covers that kind
+    /// of pop. A lease keeps the popped elements until the client has received them.
     ///
     /// The sender must then [settle](Op::Settle) each lease, or its elements return to their key.
     pub notes_deliveries: bool,
@@ -38,14 +38,16 @@ struct Part {
 /// The lowest bit of a [`Part`]'s flags.
 const FLAGS_SHIFT: u32 = 29;
 
-/// A front end's flags for one client. Builds below [`LEVEL`](Self::LEVEL) cannot read a batch with any flag set.
+/// Flags that the front end sets for one client of a batch. A build that does not know the feature level
+/// [`LEVEL`](Self::LEVEL) cannot decode a batch in which any flag is set.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientFlags {
     /// Whether the client gets [`Answer::Taken`].
     pub wants_taken_answers: bool,
-    /// Whether it has recently removed, moved or claimed elements, and so may use the reserve of a full store.
+    /// Whether the client has recently removed, moved or claimed elements. It then counts as a queue consumer, whose
+    /// writes may somewhat exceed the size limit of a full store.
     pub is_consumer: bool,
     /// Whether it has sent `CLIENT NO-TOUCH ON`.
     pub touches_no_keys: bool,
@@ -86,10 +88,12 @@ impl Batch {
     #[doc(hidden)]
     pub const LEVEL_OF_LINKS: Level = Level::THREE;
 
-    /// The metadata for a fast attempt (*trial*) of an atomic request, such as a clerk's.
+    /// The metadata for a fast attempt (*trial*) of an atomic request, such as one from the Rust client (the clerk). A
+    /// fast attempt runs the request with a small budget.
     ///
-    /// The store either executes the whole request within a few milliseconds, or postpones it. The sessions do not
-    /// record a postponed attempt, so the leader can execute the same request again with the slow-command slot.
+    /// The store either executes the whole request within a few milliseconds, or postpones it. The client's session
+    /// does not record a postponed attempt as executed. So the leader can submit the same request again, this time as a
+    /// slow command (`takes_turn`).
     pub fn trial() -> Self {
         Self::default()
     }

@@ -1,4 +1,5 @@
-//! The request metadata that says on behalf of which users a node has admitted the operations of a request.
+//! The request metadata that names the ACL user behind each operation of a request. A node has *admitted* an operation
+//! when it has checked that this user may send it.
 
 use std::iter::repeat_n;
 
@@ -10,8 +11,8 @@ use crate::level::Level;
 
 /// The user of each operation of a request.
 ///
-/// A node checks a command against its own copy of the ACL, which may be stale. So the store that executes the command
-/// checks it again if it has a newer version.
+/// A node checks a command against its own copy of the ACL, which may be stale. So if the store that executes the
+/// command has a newer version of the ACL, it checks the command again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Callers {
     /// In the order of the operations.
@@ -41,8 +42,9 @@ pub struct Caller {
 
 /// What the store must check about a caller's login.
 ///
-/// As in Redis, a login stays valid when its password changes. So only a login that has not yet been verified against a
-/// current ACL is checked. Passwords are never sent, because a node reads the current ACL before it accepts one.
+/// As in Redis, a login stays valid when the user's password changes. So the store checks only a login that has not yet
+/// been verified against a current ACL. A login with a password needs no such check, and the password is never sent to
+/// the store, because a node reads the current ACL before it accepts a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LoginCheck {
@@ -52,8 +54,9 @@ pub enum LoginCheck {
     Anonymous,
     /// The client's certificate names the user, which must be enabled.
     Certificate,
-    /// A gateway that runs as a restricted user settles a lease, so that user must have permission to change the
-    /// lease's key. Logs contain this from feature level 4 on.
+    /// The caller is a gateway that runs as a restricted user, and acks, nacks or extends a lease on popped elements.
+    /// The user must have permission to change the key that the elements came from. Logs contain this variant from
+    /// feature level 4 on.
     Settlement,
 }
 

@@ -50,7 +50,8 @@ pub enum OpError {
     /// The front end sends the operation again, so clients do not see this error.
     #[error("the batch was full")]
     Deferred,
-    /// The operation is too slow for a batch that [has no slow-command slot](crate::Batch::takes_turn).
+    /// The operation is too slow for an ordinary batch. It needs a batch that has the leader's [permission to run for a
+    /// long time](crate::Batch::takes_turn), the slow-command slot.
     ///
     /// The front end sends it again in a batch that has the slot, so clients do not see this error.
     #[error("the command needs a turn of its own")]
@@ -83,7 +84,8 @@ pub enum OpError {
     /// An element of a collection would be longer than [`ELEMENT_BYTES_MAX`].
     #[error("element exceeds maximum allowed size ({ELEMENT_BYTES_MAX} bytes)")]
     ElementTooLong,
-    /// A pop would create a lease on its elements, and too many leases are still unacknowledged.
+    /// The pop would have to record a lease, which keeps its elements until the client has received them. But too many
+    /// leases are still unacknowledged.
     #[error(
         "too many popped elements have not reached their clients yet; nothing was done. Send it again in a second"
     )]
@@ -114,14 +116,16 @@ pub enum OpError {
         "its replies together would exceed {ANSWER_BYTES_MAX} bytes; nothing was done. Split it up"
     )]
     TransactionAnswersTooLarge,
-    /// A node admitted the operation, but its user has since lost the permission for it.
+    /// A node allowed the operation according to its copy of the ACL, but the user has since lost the permission for
+    /// it.
     #[error("the user has lost the right to this command, or to its keys or channels")]
     RightIsGone,
-    /// A node admitted the operation, but its user has since been deleted or no longer accepts this login.
+    /// A node allowed the operation according to its copy of the ACL, but the user has since been deleted or no longer
+    /// accepts this login.
     #[error("Authentication required.")]
     LoginIsGone,
-    /// The node omitted something from its request because it assumed a lower feature level. It sends the complete
-    /// request again, so clients do not see this error.
+    /// The node assumed a lower feature level than the group has, and therefore left something out of its request that
+    /// the lower level does not support. The node sends the complete request again, so clients do not see this error.
     #[doc(hidden)]
     #[error("the request was made for a lower level")]
     LevelIsHigher,

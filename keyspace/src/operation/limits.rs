@@ -1,5 +1,7 @@
-//! The limits on keys, values and results. The limits on values, results and work are the minimums of the
-//! [`SizeLimits`](crate::SizeLimits), which grow with the members' memory.
+//! The limits on keys, values and results.
+//!
+//! The actual limits on values, results and work are the [`SizeLimits`](crate::SizeLimits), which grow with the
+//! members' memory. The constants here are the lowest values that those limits can have.
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 << 10;
@@ -10,8 +12,8 @@ pub const VALUE_BYTES_MAX: usize = 4 << 20;
 /// The longest element of a collection, in bytes: a field with its value, or an entry of a stream.
 pub const ELEMENT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 1024;
 
-/// The longest pattern of `KEYS` and `SCAN`, in bytes. At worst each of its bytes is compared with each
-/// byte of each key, and all other commands wait meanwhile.
+/// The longest pattern of `KEYS` and `SCAN`, in bytes. It is limited because matching may compare each byte of the
+/// pattern with each byte of each key, and all other commands wait meanwhile.
 pub const PATTERN_BYTES_MAX: usize = 1024;
 
 /// The most bytes that the answers to one request may have together. An operation whose answer would
@@ -35,6 +37,6 @@ pub(crate) const DELIVERY_BYTES_MAX: u64 = 80 << 20;
 pub(crate) const DELIVERY_BYTES_RESERVED: u64 = 16 << 20;
 pub(crate) const SMALL_POP_BYTES_MAX: usize = 64 << 10;
 
-/// An answer, and each item in an answer, counts this many bytes more than it holds, because even an
-/// empty one takes memory.
+/// The overhead that is charged to the reply limit for each answer, and for each item in an answer, in addition to its
+/// length. Even an empty item takes memory.
 pub const ANSWER_ITEM_BYTES: usize = 16;

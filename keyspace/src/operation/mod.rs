@@ -185,8 +185,8 @@ pub enum Op<B = Bytes> {
     /// Guards a transaction: [`Answer::Ok`] if no watched key was written or has expired since its
     /// [`Op::Watch`].
     ///
-    /// Otherwise this operation and those that depend on it answer [`Answer::Nil`]. The store may
-    /// forget a watch after 65,536 later ones, which counts as a change.
+    /// Otherwise this operation and the `ops` operations after it answer [`Answer::Nil`]. The store may forget a watch
+    /// after 65,536 later watches. A forgotten watch is treated as if its key had changed.
     IfUnchanged {
         /// The keys.
         watched: Vec<Watched<B>>,
@@ -204,8 +204,8 @@ pub enum Op<B = Bytes> {
         /// The command's name and its arguments.
         words: Vec<B>,
     },
-    /// The leader's timestamp, which the leader adds as the last operation of a request. One that a client sends has no
-    /// effect.
+    /// The leader's timestamp, which the leader adds as the last operation of a request. A timestamp that a client
+    /// sends has no effect.
     Stamp(Box<Stamp>),
     /// A call to one group of a sharded cluster. It is the only operation of its request.
     #[doc(hidden)]
@@ -222,8 +222,8 @@ pub enum Op<B = Bytes> {
     },
     /// As the last operation of a request, marks the others as the commands of independent clients.
     Batch(Batch),
-    /// Settles a lease on popped elements (a *delivery*): [`Answer::Integer`], 1 if the lease was still pending and
-    /// otherwise 0.
+    /// Acks, nacks or extends a lease on popped elements (a *delivery*). The result is an [`Answer::Integer`]: 1 if the
+    /// lease was still pending, and otherwise 0.
     ///
     /// The operation may be sent any number of times. No limit of a [`Batch`] or of `maxmemory` refuses it.
     Settle {
@@ -232,15 +232,16 @@ pub enum Op<B = Bytes> {
         /// What becomes of the elements.
         settlement: Settlement,
     },
-    /// [`Op::Scan`] for the keys of the type with this number. Only a router makes it, from level 2 on.
+    /// Like [`Op::Scan`], but returns only keys of the type with the number `kind`. Only the router of a sharded
+    /// cluster creates this operation, from feature level 2 on.
     #[doc(hidden)]
     ScanKind { cursor: u64, count: u64, pattern: Option<B>, kind: u8 },
     /// [`Op::Command`] for a script whose commands are checked against the permissions of `user`. Nodes create it, from
     /// feature level 2 on.
     #[doc(hidden)]
     Restricted { db: u8, protocol: Protocol, writes: bool, words: Vec<B>, user: B },
-    /// Follows the batch, and names the users on whose behalf the operations were admitted. Nodes add it, from feature
-    /// level 3 on.
+    /// Names the ACL user on whose behalf each operation of the request runs. It comes after the `Batch` operation.
+    /// Nodes add it, from feature level 3 on.
     #[doc(hidden)]
     Callers(Callers),
     /// Replaces an operation for which its caller has lost the permission.
@@ -370,7 +371,8 @@ impl<B> Op<B> {
         self.added_keys().chain(values).map(|bytes| bytes.as_ref().len())
     }
 
-    /// Whether this is a settlement that a release which knows only feature levels up to `level` cannot decode.
+    /// Whether this is an `Op::Settle` whose kind of `Settlement` was introduced after the feature level `level`. A
+    /// release that knows only levels up to `level` cannot decode it.
     #[doc(hidden)]
     pub fn is_settlement_above(&self, level: Level) -> bool {
         matches!(self, Self::Settle { settlement, .. } if settlement.needs_level_three())
@@ -400,10 +402,11 @@ impl<B> Op<B> {
         )
     }
 
-    /// Whether a [`Batch`] may postpone this operation although it executes the same client's earlier ones.
+    /// Whether a [`Batch`] may postpone this operation because of its own cost. Any operation is postponed if an
+    /// earlier one of the same client was.
     ///
-    /// The cost of a put is bounded by its own size. It is exempt, so that the front end need not keep a copy to send
-    /// again.
+    /// An `Op::Put` is never postponed for its cost, which is bounded by its own size. So the front end need not keep a
+    /// copy of its value in order to send it again.
     #[doc(hidden)]
     pub fn can_be_postponed(&self) -> bool {
         !matches!(self, Self::Put { .. } | Self::Settle { .. })

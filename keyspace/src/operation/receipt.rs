@@ -1,7 +1,8 @@
 //! The receipt by which a node refers to a lease (*delivery*) on the elements that a pop has taken for its client.
 //!
-//! From feature level 3 on, a receipt also contains the lease's [`Terms`]. Clerks of earlier releases decode receipts
-//! and send them back, so the format cannot grow. The terms are stored in bits that those releases leave at 0:
+//! From feature level 3 on, a receipt also contains the lease's [`Terms`]. The Rust clients (clerks) of earlier
+//! releases decode receipts and send them back, so the format cannot grow. The terms are therefore stored in bits that
+//! those releases leave at 0:
 //!
 //! ```text
 //! slot:     1 bit whether there are terms, 1 bit whether it follows a reset, 14 bits the slot
@@ -23,7 +24,8 @@ const HAS_TERMS: u16 = 1 << 15;
 const FOLLOWS_RESET: u16 = 1 << 14;
 const RECORDS_BITS: u32 = 15;
 
-// A pop takes no more than fits into a reply, and any two consecutive records hold more than 4 KiB together.
+// The number of records in a lease must fit into `RECORDS_BITS`. A pop takes no more than fits into a reply, and any
+// two consecutive records hold more than 4 KiB together.
 const _: () = assert!(ANSWER_BYTES_MAX / 2048 < 1 << RECORDS_BITS);
 const _: () = assert!(CONFIRMATION_SECONDS_MAX + 1 < 1 << (u32::BITS - RECORDS_BITS));
 
@@ -37,8 +39,8 @@ pub struct Receipt {
     records: u32,
 }
 
-/// How a node must settle a lease. The store that executes the pop decides this, because the node's own copy of the
-/// settings may be stale.
+/// The conditions under which a node acks or nacks a lease. The store that executes the pop decides them, because the
+/// node's own copy of the settings may be stale.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -55,7 +57,8 @@ pub enum Confirmation {
     /// The reply has arrived at the other end of the connection.
     #[default]
     Arrival,
-    /// The client has sent a command after that, and within `timeout` of the pop if there is one.
+    /// The client has sent another command after receiving the reply. If there is a `timeout`, that command must arrive
+    /// within this time of the pop.
     NextCommand { timeout: Option<Duration> },
 }
 
@@ -129,7 +132,8 @@ pub enum Settlement {
     Prolong,
     /// Like `HandBack`, for a client that reset its connection after the reply had arrived.
     ///
-    /// The receipt of the next lease on these elements reports the reset. Logs contain this from feature level 3 on.
+    /// When these elements are popped again, the receipt of that pop says that they were already returned after a reset
+    /// (`Terms::follows_reset`). Logs contain this variant from feature level 3 on.
     #[doc(hidden)]
     Reset,
 }

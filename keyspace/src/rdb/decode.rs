@@ -80,7 +80,8 @@ pub(super) enum Packing {
     Listpack,
     /// A count, followed by that many ziplists.
     Ziplists,
-    /// A count, followed by that many nodes. Each is a listpack or a long string, preceded by a number that says which.
+    /// A count, followed by that many nodes. A node is either a listpack or a single long string, and begins with a
+    /// number that says which of the two it is.
     Listpacks,
 }
 
@@ -253,8 +254,8 @@ pub(super) fn unpack_scored<'b>(
     })
 }
 
-/// Reads a score in the format before Redis 4.0: a length byte and the text. The three highest lengths mean NaN and the
-/// infinities.
+/// Reads a score in the format before Redis 4.0: a length byte, followed by the score as text. The lengths 253, 254 and
+/// 255 have no text, and stand for NaN, infinity and negative infinity.
 fn take_text_score<'b>(reader: &mut impl Source<'b>) -> Result<f64, DecodeError> {
     match reader.array()? {
         [255] => Ok(f64::NEG_INFINITY),

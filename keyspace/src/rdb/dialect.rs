@@ -29,8 +29,8 @@ impl Dialect {
 
 /// The encoding of the length that follows each listpack item, with seven bits in each byte.
 ///
-/// The two forms differ only for the largest length that fits in two, three or four bytes. Each server crashes on the
-/// form that is not its own.
+/// The two forms differ only for three lengths: the largest that fits in two bytes, in three bytes and in four bytes. A
+/// server that uses one form crashes when it reads the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackLength {
     /// Such a length has a leading zero byte.

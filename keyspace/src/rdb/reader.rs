@@ -1,7 +1,7 @@
 //! Reads lengths, strings and numbers from the front of an untrusted byte slice.
 //!
-//! A count from the input never determines the size of an allocation, and a loop over such a count ends when the input
-//! does.
+//! A corrupt count in the input is harmless. Such a count never determines the size of an allocation, and a loop over
+//! it stops at the end of the input.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,8 @@ use crate::budget::Budget;
 use crate::level::costs::Work;
 use crate::operation::{ELEMENT_BYTES_MAX, OpError};
 
-/// The longest string after decompression. It may be a block that has one of the longest elements.
+/// The longest string that is accepted after decompression. It exceeds the limit for one element because the string may
+/// be a whole listpack or ziplist that contains an element of the maximum size.
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 2 * ELEMENT_BYTES_MAX;
 
 /// Where a decoder takes its input from: a payload in memory, or a file.

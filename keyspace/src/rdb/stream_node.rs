@@ -33,7 +33,8 @@ const LEADING_ITEMS: usize = 3;
 const ENTRIES_MAX: usize = 100;
 const FULL_BYTES: usize = 4096;
 
-/// The memory that an item of an entry takes while the entry is decoded, with its master field.
+/// The memory that one item (a field name or a value) takes while its stream entry is decoded. It includes the memory
+/// of the corresponding master field.
 const ITEM_MEMORY_BYTES: usize = 192;
 const UNCHARGED_ITEMS_MAX: usize = 100;
 
@@ -91,7 +92,8 @@ fn take_items<'a>(
     let mut items = Vec::new();
     for _ in 0..count {
         items.push(node.item()?);
-        // An entry's item lists are freed before the next entry is decoded, so only long lists are charged as memory.
+        // The items of an entry are freed before the next entry is decoded. So their memory is charged to the budget
+        // only if the entry has many items.
         if items.len() > UNCHARGED_ITEMS_MAX {
             budget.charge(Work::NewElement { len: ITEM_MEMORY_BYTES })?;
         }
@@ -102,8 +104,8 @@ fn take_items<'a>(
 /// Appends the entries of `stream`: the number of nodes, and for each its master id and its
 /// listpack.
 pub(super) fn encode_all(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    // The node count precedes the nodes. For a file, the nodes may not fit in memory, so they are encoded twice: once
-    // to count them, and once to write them.
+    // The format puts the number of nodes before the nodes. When writing a file, the nodes may not fit in memory. So
+    // they are then encoded twice: once to count them, and once to write them.
     let discard = |_: &[u8]| Ok(());
     let sink = writer.sink.map(|_| &discard as Sink<'_>);
     let mut nodes = Writer { sink, dialect: writer.dialect, ..Writer::new(writer.budget) };

@@ -1,7 +1,7 @@
 //! The items of a long reply, packed into one buffer.
 //!
-//! In a `Vec<Reply>` a short element takes several times the memory that the budget charges for it.
-//! So a command uses [`Items`] for each list whose length depends on the data.
+//! In a `Vec<Reply>`, a short element takes several times the memory that is charged to the command's budget for it. So
+//! a command uses [`Items`] for each list in its reply whose length depends on the data.
 //!
 //! The buffer holds *tokens*, each of which is a tag and a number. For a text, the number is its length, and the text
 //! follows. For a list, the number is its item count, and the items' tokens follow.

@@ -1,19 +1,21 @@
 //! The compaction policy: decides which files (*parts*) of a snapshot are rewritten.
 //!
 //! Writing all of a large state for each snapshot would keep the disk busy with unchanged data. So a snapshot keeps the
-//! parts of the previous one, and adds one part with the changes. Parts are merged for two reasons: a lookup may have
-//! to search each of them, and they contain values that have since been replaced.
+//! parts of the previous one, and adds one part with the changes. Parts are later merged, for two reasons: a lookup may
+//! have to search every part, and older parts contain values that have since been replaced.
 //!
-//! The snapshot thread merges parts in the background, a piece at a time, and a later snapshot lists the result instead
-//! of its inputs (`raft/src/peer/merges.rs`). A merge reads four bytes for each byte that a snapshot writes. So parts
-//! cannot pile up, and writers that are faster than the disk are slowed down evenly. Freeing memory never has to wait
-//! for a merge, and a restart discards an unfinished one. Up to feature level 2, and in offline tools, the snapshot
-//! itself merges the newest parts.
+//! The snapshot thread merges parts in the background, a piece at a time. A later snapshot then lists the merged part
+//! instead of its inputs (`raft/src/peer/merges.rs`). A merge reads four bytes for each byte that a snapshot writes. So
+//! parts cannot pile up, and writers that are faster than the disk are slowed down evenly.
 //!
-//! No merge produces a part larger than 4 % of the group's disk space (its snapshot plus its share of the free space),
-//! so a larger state is never rewritten as a whole. Instead, the parts with the most replaced records are rewritten
-//! without them (*purged*), a few at a time. Compaction therefore needs free space for only one part, and the data can
-//! fill more than half of the disk.
+//! The snapshots that free the memtable's memory never have to wait for a merge to finish. A restart discards an
+//! unfinished merge. Up to feature level 2, and in offline tools, there are no background merges: writing a snapshot
+//! also merges the newest parts.
+//!
+//! No merge produces a part larger than 4 % of the group's disk space, which is the size of its snapshot plus its share
+//! of the free space. So a state larger than that is never rewritten as a whole. Instead, the parts with the most
+//! replaced records are *purged*: rewritten without those records, a few parts at a time. Compaction therefore needs
+//! free space for only one part, and the data can fill more than half of the disk.
 
 use std::ops::Range;
 
@@ -23,7 +25,8 @@ const ALWAYS_WHOLE_BYTES: u64 = 64 << 20;
 /// A snapshot that merges parts itself leaves at most this many.
 const PARTS_MAX: usize = 6;
 
-/// The most sections in a snapshot. A snapshot that was received from a leader has several sections in one part.
+/// The most sections in a snapshot. A file (part) normally holds one section. But a snapshot that was received from a
+/// leader is stored as one file with several sections.
 pub(crate) const SECTIONS_MAX: usize = 64;
 
 /// The most sections that a node of level 1 or 2 reads.
@@ -32,12 +35,15 @@ pub(crate) const LEVEL_TWO_SECTIONS_MAX: usize = 10;
 /// From this many sections on, parts are merged whatever their sizes.
 const MANY_SECTIONS: usize = 16;
 
-/// This many parts indicate that background merges are failing, or that the persister does not support them.
+/// If a snapshot has this many parts, background merges must be failing, or the storage does not support them. The next
+/// snapshot then merges parts itself.
 const UNMERGED_PARTS_MAX: usize = 56;
 
-/// Parts are merged in the background only if the state is at least this many times as large as a new part.
+/// Parts are merged in the background only if the state is at least this many times as large as the part that a
+/// snapshot adds.
 ///
-/// The inputs of a merge stay on disk for two more snapshots, and with larger parts there would be no space for that.
+/// The inputs of a background merge stay on disk for two more snapshots. If each snapshot added a larger part, the disk
+/// would have no space for that.
 const WHOLE_PER_NEW_BYTE_MIN: u64 = 5;
 
 /// A part is merged once the newer parts together reach this percentage of its size.
@@ -50,7 +56,8 @@ const OUTGROWN_PERCENT: u64 = 150;
 const PARTS_PER_DISK: u64 = 25;
 const PART_LIMIT_BYTES_MIN: u64 = 1 << 20;
 
-/// Parts are purged once the replaced records take more than the free space divided by this number.
+/// Sets when parts are purged, that is, rewritten without their replaced records. That is due once the replaced records
+/// take more than the free disk space divided by this number.
 const FREE_PER_DEAD_BYTE: u64 = 8;
 
 /// Purging is worthwhile only if it writes at most this many bytes for each byte that it frees.
@@ -59,8 +66,8 @@ const WRITTEN_PER_FREED_BYTE_MAX: u64 = 8;
 /// From this many parts on, purging also joins short parts that lie between long ones.
 const CROWDED_PARTS: usize = 36;
 
-/// If the free space holds fewer than this many parts of the maximum size, merges run `TIGHT_SPEED` times as fast. They
-/// then free more space than writers use.
+/// Disk space counts as short if the free space holds fewer than this many parts of the maximum size. Merges then run
+/// `TIGHT_SPEED` times as fast, so that they free more space than writers use.
 const TIGHT_PARTS: u64 = 8;
 const TIGHT_SPEED: u64 = 4;
 
@@ -113,7 +120,8 @@ pub type Policy = fn(parts: &[u64], new: u64, whole: u64) -> usize;
 
 /// The [`Policy`] of a store whose parts are merged in the background.
 ///
-/// It keeps all parts, unless merging them at once takes little longer than writing the changes.
+/// It normally keeps all parts, and leaves merging to the background. It falls back to `parts_kept` if merging at once
+/// takes little longer than writing the changes, or if background merges have let too many parts pile up.
 pub fn parts_kept_with_background_merges(parts: &[u64], new: u64, whole: u64) -> usize {
     let is_quick = whole < ALWAYS_WHOLE_BYTES.max(new.saturating_mul(WHOLE_PER_NEW_BYTE_MIN));
     let is_neglected = parts.len() >= UNMERGED_PARTS_MAX;
@@ -145,7 +153,8 @@ pub(crate) enum MergePlan {
 
 /// Chooses the next merge among `parts`, if one is due. `whole` is the size of the state as a single part.
 ///
-/// `needed_bytes` estimates the live bytes in each part. That is expensive, so it is called only if purging is due.
+/// `needed_bytes` estimates the bytes in each part that later parts have not replaced. That estimate is expensive, so
+/// it is made only when a `MergePlan::Purge` is due.
 pub(crate) fn plan(
     parts: &[PartSize],
     whole: u64,
@@ -186,7 +195,8 @@ fn join(parts: &[PartSize], first: usize) -> Option<MergePlan> {
     (sections > 1).then_some(MergePlan::Join(first..parts.len()))
 }
 
-/// The consecutive parts that are most worth purging, if any are. The output must fit into `fitting_bytes`.
+/// Chooses the consecutive parts for which a purge, a rewrite without replaced records, gains the most. Returns `None`
+/// if no purge is worthwhile. The output must fit into `fitting_bytes`.
 fn best_to_purge(
     parts: &[PartSize],
     needed_bytes: &[u64],
@@ -196,8 +206,8 @@ fn best_to_purge(
     let gain_per_part = if parts.len() >= CROWDED_PARTS { room.part_bytes_max / 4 } else { 0 };
     let gain_of = |range: &Range<usize>| {
         let written: u64 = needed_bytes[range.clone()].iter().sum();
-        // A received or restored snapshot is a single part that may exceed the limit. Purging it alone is allowed,
-        // because it can only shrink.
+        // A snapshot that was received or restored is a single part, which may exceed the size limit for parts. Purging
+        // such a part on its own is allowed, because the part can only shrink.
         let is_short = written <= room.part_bytes_max || range.len() == 1;
         let is_free = parts[range.clone()].iter().all(|part| !part.is_busy);
         let freed = bytes_of(&parts[range.clone()]).saturating_sub(written);
@@ -222,8 +232,8 @@ pub fn wastes_space(snapshot_bytes: u64, whole: u64) -> bool {
 
 /// The [`Policy`] of a store without merges in the background.
 ///
-/// A part is merged into the new part once the newer data is at least as long as that part. So a record
-/// is written again about each time the state doubles.
+/// The snapshot merges an old part into its new part once all newer data together is at least as large as that old
+/// part. So a record is rewritten about once each time the state doubles.
 pub fn parts_kept(parts: &[u64], new: u64, whole: u64) -> usize {
     if whole < ALWAYS_WHOLE_BYTES {
         return 0;

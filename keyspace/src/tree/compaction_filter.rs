@@ -1,7 +1,7 @@
 //! Decides which records of a snapshot's sections are still needed.
 //!
-//! This lets compaction rewrite a part in the middle of a snapshot without its obsolete records, so the disk needs no
-//! space for a second copy of the state.
+//! This lets compaction rewrite a single file (part) in the middle of a snapshot without its obsolete records. Space is
+//! thus reclaimed one file at a time, and the disk needs no space for a second copy of the state.
 
 use std::io;
 
@@ -14,7 +14,8 @@ const SAMPLES: u64 = 64;
 /// Decides which records a merge keeps, from the sections before and after those that it merges.
 #[derive(Default)]
 pub(super) struct CompactionFilter {
-    /// Includes all sections before the merged ones. `None` if they are unknown, in which case every tombstone is kept.
+    /// At least all sections that are older than the merged ones. A tombstone is kept only if one of them has its key.
+    /// `None` if the older sections are unknown, in which case every tombstone is kept.
     pub(super) older: Option<Vec<Section>>,
     pub(super) newer: Vec<Section>,
 }
@@ -45,7 +46,8 @@ pub(super) fn needed_bytes(sections: &[Section], nth: usize) -> u64 {
     bytes * records.filter(|record| is_needed(*record, Some(older), newer)).count() as u64 / SAMPLES
 }
 
-/// A record is needed unless a `newer` section replaces it, or it is a tombstone for a key that no `older` one has.
+/// Whether a merge must keep `record`. It may drop the record if a `newer` section replaces it. It may also drop a
+/// tombstone if no `older` section has its key.
 fn is_needed(record: Record<'_>, older: Option<&[Section]>, newer: &[Section]) -> bool {
     let has_key = |section: &Section| section.get(record.key).is_some();
     let space = space_of(record.key.position);

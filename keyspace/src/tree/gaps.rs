@@ -1,11 +1,11 @@
 //! Skips runs of tombstones, so that the next live record is found quickly whatever was deleted.
 //!
-//! A *gap* is a range of positions that contains no live record. An iteration that has passed many consecutive
-//! tombstones records their range as a gap, and later iterations skip it. A process therefore visits each tombstone
-//! about once. A write into a gap splits it.
+//! A *gap* is a range of key positions (see `key`) that contains no live record. An iteration that has passed many
+//! consecutive tombstones records their range as a gap, and later iterations skip it. A process therefore visits each
+//! tombstone about once. A write into a gap splits it.
 //!
-//! A gap describes which keys exist, not which tables hold them, so it stays valid across snapshots. Replicas know
-//! different gaps, so no result or cost may depend on them.
+//! A gap describes which keys exist, not which memtables or files hold them, so it stays valid across snapshots.
+//! Replicas know different gaps, so no command's result or cost may depend on them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -126,7 +126,8 @@ impl<'a, I: Iterator<Item = Record<'a>>, F: Fn(u64) -> I> Iterator for LiveRecor
             }
         }
 
-        // The last position of all may hold the record that was just returned.
+        // If `first` is `u64::MAX`, the addition that set `rest` may have saturated. That position may then hold the
+        // record that was returned last, so it must not be recorded as a gap.
         if passed >= RUN_MIN && first < u64::MAX {
             self.gaps.add(first..=last);
         }

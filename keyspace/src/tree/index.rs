@@ -1,5 +1,5 @@
-//! The sparse index of a block. It says where some of the records begin, so that a search reads only
-//! a few of them.
+//! The sparse index of a block of records in a snapshot file. It stores the offsets of some of the records, so that a
+//! search has to read only a few records.
 //!
 //! There is one index entry for about each KiB of records. An entry has 16 bytes: the position of a
 //! record, and the record's offset from the first record. Entries are read in place, like the records.
@@ -109,7 +109,8 @@ impl<'a> SparseIndex<'a> {
     /// How many entries have a lower position than `position`.
     ///
     /// Positions are mostly distributed evenly, so this is an interpolation search. A binary search would have a cache
-    /// miss at each step. If the estimate is wrong, a binary search on the correct side of it follows.
+    /// miss at each step. If the interpolated estimate is wrong, a binary search follows, among the entries before or
+    /// after the estimate.
     fn count_below(&self, position: u64) -> usize {
         let len = self.entries.len();
         let (first, last) = self.positions.clone().into_inner();

@@ -1,7 +1,8 @@
 //! An ordered map from keys, with a hash index for single keys.
 //!
-//! A search in a large B-tree has a cache miss at each level, and a command makes several searches. So the entries are
-//! stored in a list, a hash table finds them by position, and the B-tree only keeps the positions in order.
+//! A search in a large B-tree has a cache miss at each level, and a command makes several searches. So lookups avoid
+//! the B-tree. The entries are stored in a list, and a hash table finds them by their key's 64-bit position. The B-tree
+//! only keeps the positions in order, for range scans.
 
 use std::collections::{BTreeMap, hash_map};
 use std::hash::{BuildHasher, Hasher, RandomState};

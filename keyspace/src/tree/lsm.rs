@@ -8,11 +8,14 @@
 //! 3. Once the new snapshot is published, the applier [rebases](LsmTree::rebase_on) the tree on it, and drops the
 //!    tables that it replaces.
 //!
-//! Taking a [view](LsmTree::view) for a digest also freezes the memtable if that is large, and the next snapshot
-//! includes it. So the tree needs memory only for the writes since the last snapshot, however large the state is.
+//! Taking a [view](LsmTree::view), from which a digest is computed to compare replicas, also freezes the memtable if it
+//! is large. The next snapshot includes that frozen memtable too.
 //!
-//! Replicas take snapshots at different times, so the same key may be in different tables. Results, digests and the
-//! bytes of a snapshot that is written in full must therefore not depend on which table holds a key.
+//! The tree thus needs memory only for the writes since the last snapshot, however large the state is.
+//!
+//! Replicas take snapshots at different times, so one replica may have a key in a memtable while another has it in a
+//! snapshot section. Results, digests and the bytes of a snapshot that is written in full must therefore not depend on
+//! which of these *tables* holds a key.
 
 use std::cell::LazyCell;
 use std::iter;
@@ -35,20 +38,23 @@ use crate::tree::section::Section;
 use crate::tree::totals::{Total, Totals};
 use crate::tree::view::TreeView;
 
-/// The applier frees a cleared space of up to this many records itself. Freeing a larger one would
-/// take too long, so it is left to the snapshot thread.
+/// When a space is cleared, as by `FLUSHDB`, the applier frees its memtable records itself if there are at most this
+/// many. Freeing more would take too long, so that is left to the snapshot thread.
 const FREED_AT_ONCE_MAX: usize = 4096;
 
-/// Values of at least this size may be spilled to a file, or shared with a snapshot. Shorter values are always copied.
+/// The size from which a value counts as large. A large value may be moved to a file when memory is short (*spilled*),
+/// or may point into a snapshot file. Shorter values are always copied.
 const LARGE_VALUE_BYTES: usize = 16 << 10;
 
-/// A value that was spilled to a file counts towards the unsaved bytes with its length divided by this number.
+/// A value that was moved from memory to a file (*spilled*) still counts towards `LsmTree::unsaved_bytes`, with its
+/// length divided by this number.
 ///
-/// The applier can therefore continue for a long time while a large snapshot is written, but cannot outrun the disk
-/// indefinitely.
+/// Because the value counts only a little, the applier can continue for a long time while a large snapshot is written.
+/// Because it counts at all, the applier cannot outrun the disk indefinitely.
 const SPILLED_BYTES_PER_UNSAVED_BYTE: u64 = 16;
 
-/// A view copies a memtable of up to this size, which takes a few milliseconds, and freezes a larger one.
+/// The largest memtable that `LsmTree::view` copies, which takes a few milliseconds. It freezes a larger memtable
+/// instead.
 ///
 /// If every view froze the memtable, a store with few writes would accumulate many tables before its next snapshot.
 const COPIED_BYTES_MAX: u64 = 4 << 20;
@@ -59,7 +65,8 @@ pub struct LsmTree {
     /// The newest writes. It has a tombstone only for a key that exists in `older`.
     memtable: MemTable,
     older: OlderTables,
-    /// How many of the frozen memtables are in the most recently started snapshot. It is 0 once that is published.
+    /// How many of the frozen memtables belong to the snapshot that was started last. It is 0 once that snapshot is
+    /// published.
     tables_being_saved: usize,
     /// The totals of the whole tree; while counting is off, those of `older` alone.
     totals: Totals,
@@ -68,8 +75,8 @@ pub struct LsmTree {
     garbage: Vec<Space>,
     /// Present while there is a [`Savepoint`].
     undo_log: Option<UndoLog>,
-    /// The field expiry times of the value that `take_value` last took. The next `put` reports them as overwritten,
-    /// because it can no longer read them from that value.
+    /// The field expiry times of the hash whose bytes `take_value` took last. The next `put` must report the old
+    /// value's field times to its caller, and can no longer read them from the emptied value.
     taken_field_times: Option<FieldTimes>,
     /// The number of records written since the tree was created. The count differs between replicas, but its increase
     /// during a command does not.
@@ -92,8 +99,8 @@ struct Memory {
     /// The amount that the values spilled since the last freeze add to the unsaved bytes.
     spilled_bytes: u64,
     spill: Option<Arc<dyn Spill>>,
-    /// The next write does not spill a value of up to this length, because it stores a value that was modified in
-    /// place.
+    /// The next write keeps a value of up to this length in memory, instead of spilling it to a file. This is set when
+    /// the write stores a value that was modified in place.
     ///
     /// More modifications are likely, and each would have to copy a spilled value back into memory.
     hot_bytes_max: usize,
@@ -156,14 +163,16 @@ impl LsmTree {
 
     /// Prefetches the records at these `positions` in `space` into the CPU cache.
     pub(crate) fn fetch_ahead(&self, space: u8, positions: Ahead<u64>) {
-        // While counting is off, writes must not read the snapshot from the disk.
+        // While the tree does not keep exact totals, as during log replay, writes must not read the snapshot from the
+        // disk. So only the memtable is prefetched then.
         let older = self.older_unless_cleared(space).filter(|_| self.is_counted());
         let frozen = older.into_iter().flat_map(|older| older.frozen_spaces(space));
         let sections = older.into_iter().flat_map(|older| older.sections(space));
         fetch_ahead::fetch(positions, iter::once(&self.memtable[space]).chain(frozen), sections);
     }
 
-    /// Sets a key, or deletes it if `write` is `None`. The result describes the old value only while counting is on.
+    /// Sets a key, or deletes it if `write` is `None`. The result describes the old value only while the tree keeps
+    /// exact totals (`set_counting`), because the old value is not looked up otherwise.
     pub(crate) fn put(&mut self, key: &Key, mut write: Write) -> Overwritten {
         self.write_count += 1;
         let hot_bytes_max = take(&mut self.memory.hot_bytes_max);
@@ -214,14 +223,14 @@ impl LsmTree {
     /// The bytes of the value of `key`, for a caller that writes the key next.
     ///
     /// The bytes are moved out of the memtable if they are there and no rollback can need them. Otherwise they are
-    /// copied. With `is_rewritten`, the caller guarantees that the key was written since the latest savepoint, so that
-    /// the undo log already has its earlier value.
+    /// copied. `is_rewritten` must be true only if the key was written since the latest savepoint. The undo log then
+    /// already has the key's earlier value, so a rollback does not need the current one.
     pub(crate) fn take_bytes(&mut self, key: &Key, is_rewritten: bool) -> Vec<u8> {
         self.take_value(key, is_rewritten).into_vec()
     }
 
-    /// Like [`take_bytes`](Self::take_bytes), for a caller that leaves the bytes as they are. A large
-    /// value that lies in an entry of the log or in a snapshot stays there.
+    /// Like [`take_bytes`](Self::take_bytes), for a caller that writes the bytes back unchanged. A large value that
+    /// points into a log entry or a snapshot file is not copied out of it.
     pub(crate) fn take_value(&mut self, key: &Key, is_rewritten: bool) -> Bytes {
         if self.totals.may_have_expiring_fields() && key.is_of_client() {
             self.taken_field_times = self.get(key).and_then(FieldTimes::of);
@@ -233,8 +242,8 @@ impl LsmTree {
                 self.totals[key.space()].bytes -= bytes.len() as u64;
             }
 
-            // A request is charged for a copy only the first time that it changes a key. Later changes must therefore
-            // not spill the value, which would force another copy.
+            // A request is charged for a copy only the first time that it changes a key. So after later changes the
+            // value must not be spilled to a file, because changing it again would then need another copy.
             let held_bytes = bytes.heap_bytes() as usize;
             self.memory.hot_bytes_max = if is_rewritten { usize::MAX } else { 2 * held_bytes };
             return bytes;
@@ -322,9 +331,9 @@ impl LsmTree {
 
 /// Counting records and bytes.
 ///
-/// To count a write, the tree searches the snapshot for the value that the write replaces. During the
-/// replay after a restart that would read most of a large snapshot from the disk. So the state machine
-/// turns counting off for the replay, and the tree catches up when counting is turned on again.
+/// To keep the totals exact, each write has to search the snapshot for the value that it replaces. During the log
+/// replay after a restart, those searches would read most of a large snapshot from the disk. So the state machine turns
+/// this *counting* off for the replay. The tree brings the totals up to date when counting is turned on again.
 impl LsmTree {
     /// The exact totals. While counting is off, this searches the snapshot for every key in the memtable.
     pub fn totals(&self) -> Totals {
@@ -365,7 +374,8 @@ impl LsmTree {
 impl LsmTree {
     /// The approximate memory used by the writes that are not yet in a snapshot.
     ///
-    /// It excludes the log entries that those writes point into, and includes a fraction of the spilled values.
+    /// It excludes the log entries that those writes point into. It includes a fraction of the size of the values that
+    /// were spilled to a file.
     pub fn unsaved_bytes(&self) -> u64 {
         let Memory { frozen_bytes, viewed_bytes, garbage_bytes, spilled_bytes, .. } = self.memory;
         let undo_bytes = self.undo_log.as_ref().map_or(0, |undo_log| undo_log.memory_bytes);
@@ -399,8 +409,8 @@ impl LsmTree {
 impl LsmTree {
     /// Whether the applier can write the whole state itself, without the snapshot thread.
     ///
-    /// For that, neither the state nor the last snapshot may have more than `bytes_max`, and the last
-    /// snapshot must still match its checksums.
+    /// That requires that neither the state nor the last snapshot is larger than `bytes_max`, and that the last
+    /// snapshot still matches its checksums.
     pub fn is_small(&self, bytes_max: u64) -> bool {
         let state_bytes = self.totals().sum(0..SPACES as u8).bytes;
         let snapshot_bytes: usize = self.older.part_files().map(|part| part.len()).sum();
@@ -419,8 +429,8 @@ impl LsmTree {
 
     /// Freezes the memtable, and returns the tables from which the next snapshot is written.
     ///
-    /// `policy` decides how many parts of `current`, the last snapshot, are kept. `head_bytes` is the size of the new
-    /// section's head.
+    /// `policy` decides how many files (parts) of `current`, the last snapshot, the next snapshot keeps. `head_bytes`
+    /// is the size of the header of the section that the next snapshot adds.
     pub fn freeze(
         &mut self,
         current: Option<&Snapshot>,
@@ -433,7 +443,8 @@ impl LsmTree {
         self.memory.frozen_bytes += take(&mut self.memory.viewed_bytes);
         let has_failed = self.tables_being_saved > 0;
         match self.older.frozen.last_mut().and_then(Arc::get_mut) {
-            // The previous snapshot failed. Extend its table, so that repeated failures do not add one table each.
+            // The previous snapshot failed, so its frozen memtable is still here. Add the new writes to that memtable,
+            // so that repeated failures do not add one memtable each.
             Some(newest) if has_failed => newest.extend(memtable),
             _ => self.older.frozen.push(Arc::new(memtable)),
         }

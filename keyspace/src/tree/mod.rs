@@ -1,12 +1,13 @@
 //! The log-structured merge (LSM) tree that stores the records.
 //!
 //! Recent writes are in memtables. Older records are in sorted *sections*, which are read in place from the
-//! memory-mapped files of the latest Raft snapshot. Each such file is a *part*, and corresponds to the sorted string
-//! table (SST) of other LSM stores. A section consists of blocks, each with an index and a Bloom filter.
+//! memory-mapped files of the latest Raft snapshot. Each such file is called a *part*, and usually holds one section.
+//! It corresponds to the sorted string table (SST) of other LSM stores. A section consists of blocks, each with an
+//! index and a Bloom filter.
 //!
 //! To start a snapshot, the applier only freezes the memtable, which takes the same short time whatever the size of the
-//! store. The snapshot thread then writes it, while the applier continues with a new memtable. For a large state, that
-//! new part is all that the snapshot writes.
+//! store. The snapshot thread then writes the frozen memtable as a new part, while the applier continues with a new
+//! memtable. For a large state, the snapshot writes nothing else, and keeps the older parts as they are.
 //!
 //! - `memtable`: the newest writes, in memory, with a `key_map` for each space (see `key`).
 //! - [`section`]: older writes, which are read in place from the last snapshot, through an `index`.

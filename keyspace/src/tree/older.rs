@@ -1,5 +1,5 @@
-//! The tables below the memtable: the frozen memtables, and the sections of the last snapshot. They do
-//! not change, so the snapshot thread and the verifier share them with the applier.
+//! The tables that are older than the active memtable: the frozen memtables, and the sections of the last snapshot.
+//! They do not change, so the applier can share them with the threads that write snapshots and compute digests.
 
 use std::cell::OnceCell;
 use std::io;
@@ -41,8 +41,8 @@ impl OlderTables {
         in_frozen.or_else(in_sections)?.value
     }
 
-    /// Returns `bytes`, the value of `key`, as an owned value. Bytes that are mapped from a file are shared. Others are
-    /// copied, so that they do not keep a log entry in memory.
+    /// Returns `bytes`, the value of `key`, as an owned value. If the bytes lie in a memory-mapped file, the result
+    /// points into that file. Any other bytes are copied, so that the result does not keep a log entry in memory.
     pub(super) fn share(&self, key: &Key, bytes: &[u8]) -> Bytes {
         let in_frozen = self.frozen_spaces(key.space()).find_map(|table| table.bytes_of(key));
         if let Some(mapped) = in_frozen.filter(|bytes| bytes.is_mapped()) {
@@ -59,8 +59,8 @@ impl OlderTables {
         tables.take_while(move |table| !replace(&mut is_hidden, table.is_cleared))
     }
 
-    /// The sections that may hold live records of `space`, newest first. A table that has cleared the
-    /// space hides all older tables.
+    /// The sections that may hold live records of `space`, newest first. If a frozen memtable or a section has cleared
+    /// the space, as `FLUSHDB` does, all older sections are left out.
     pub(super) fn sections(&self, space: u8) -> impl Iterator<Item = &Section> {
         let mut is_hidden = self.frozen.iter().any(|table| table[space].is_cleared);
         self.parts.iter().flatten().rev().take_while(move |section| {
@@ -70,8 +70,10 @@ impl OlderTables {
         })
     }
 
-    /// The content of the next snapshot's new section: a bit for each space that it clears, and its
-    /// records. These are the frozen writes, merged with the parts that are not kept.
+    /// The content of the section that the next snapshot adds.
+    ///
+    /// The first result has a bit for each space whose older records the section deletes. The second result yields its
+    /// records: the frozen memtables, merged with those files (parts) of the last snapshot that are not kept.
     ///
     /// If a part is damaged, the records end early, and the error is put into `damage`.
     pub fn to_write<'a>(
@@ -126,8 +128,9 @@ impl OlderTables {
 
     /// The merge that should start among `parts`, if any, and the positions of its inputs.
     ///
-    /// `parts` are the kept parts, with finished merges in place of their inputs. The ranges in `busy` are being
-    /// merged. `whole_bytes` is the size of the state as a single part.
+    /// `parts` are the snapshot files that the next snapshot keeps, except that the output of each finished merge
+    /// replaces its inputs. The ranges of `parts` in `busy` are being merged already. `whole_bytes` is the size of the
+    /// state as a single part.
     pub fn next_merge(
         &self,
         parts: &[Part],
@@ -135,7 +138,8 @@ impl OlderTables {
         whole_bytes: u64,
     ) -> Option<(Range<usize>, Box<dyn PartMerge>)> {
         let sections = self.sections_in(parts);
-        // The output copies the head of the last section, so that head must be of a feature level that has blocks.
+        // A merge writes the block format, and copies its header from the newest section. So that section must be of a
+        // feature level that uses the block format.
         let newest = sections.last()?.last().filter(|it| it.has_blocks())?.clone();
 
         let size = |(nth, it): (usize, &Vec<Section>)| PartSize {
@@ -168,9 +172,10 @@ impl OlderTables {
 
     /// The sections before `part` in the last snapshot, or `None` if that snapshot does not contain the part.
     ///
-    /// These sections decide which tombstones are still needed. The output of a finished merge must not replace its
-    /// inputs here: it has fewer keys, and is discarded if the next snapshot fails. A dropped tombstone could then let
-    /// a deleted key reappear from those inputs.
+    /// These sections decide which tombstones a merge still needs. They must be the sections of the last snapshot, even
+    /// if a finished merge is about to replace some of them. The output of that merge has fewer keys than its inputs,
+    /// and is discarded if the next snapshot fails. If a tombstone had been dropped because the output lacks its key,
+    /// the deleted key would then reappear from the inputs.
     fn sections_before(&self, part: &Part) -> Option<Vec<Section>> {
         let count = self.part_files().position(|ours| ours.is(part))?;
         Some(self.parts[..count].concat())
@@ -180,8 +185,8 @@ impl OlderTables {
         self.disk_room.unwrap_or(DiskRoom::UNLIMITED)
     }
 
-    /// The sections of each of `parts`. A part that these tables do not know was written by this replica, and so is a
-    /// single section.
+    /// The sections in each of the snapshot files `parts`. A file that is not among `self.parts` yet was just written
+    /// by this replica, and so consists of a single section.
     pub(super) fn sections_in(&self, parts: &[Part]) -> Vec<Vec<Section>> {
         let sections = |part: &Part| {
             let known = self.parts.iter().find(|sections| sections[0].part.is(part));
@@ -192,8 +197,8 @@ impl OlderTables {
 
     /// Lets `policy` decide how many parts the next snapshot keeps.
     ///
-    /// `current` is the snapshot that storage has. Every section has a head of `head_bytes`, and a
-    /// snapshot that keeps no part would take `whole_bytes`.
+    /// `current` is the latest snapshot in storage. `head_bytes` is the size of a section's header. `whole_bytes` is
+    /// the size that the next snapshot would have if it kept no part.
     pub(super) fn choose_kept_parts(
         &mut self,
         current: Option<&Snapshot>,
@@ -202,7 +207,8 @@ impl OlderTables {
         policy: Policy,
         sections_max: usize,
     ) {
-        // A snapshot received from a leader may have so many sections in its one part that too few could be added.
+        // A snapshot received from a leader is one file, which may have nearly `sections_max` sections. Too few
+        // sections could then be added to it, so it is rewritten instead of kept.
         let has_room = self.parts.first().is_none_or(|first| first.len() + 2 < sections_max);
         let may_keep = has_room && current.is_some_and(|it| self.are_parts_of(it));
         self.kept = if may_keep {

@@ -1,7 +1,8 @@
-//! Merges consecutive sections of a snapshot into one, a range of positions at a time.
+//! Merges consecutive sections of a snapshot into one. The merge proceeds in steps, each of which covers a range of
+//! keys.
 //!
-//! The snapshot thread writes other snapshots between these steps, so freeing memory never has to wait for a merge to
-//! end.
+//! The snapshot thread writes new snapshots between these steps. A snapshot that is needed to free the memtable's
+//! memory therefore never has to wait for a merge to end.
 
 use std::cell::{Cell, OnceCell};
 use std::io::{self, Write};
@@ -53,8 +54,8 @@ impl SectionMerge {
         Self { inputs, newest, compaction_filter, speed, cleared_spaces, writer: None }
     }
 
-    /// Writes a copy of the newest section's head. Its content does not matter: only the head of a snapshot's last
-    /// section is used, and a merged section is never the last.
+    /// Writes the header of the merged section, which is a copy of the newest section's header. Its content does not
+    /// matter: only the header of a snapshot's last section is used, and a merged section is never the last.
     fn write_head(&self, out: &mut dyn Write) -> io::Result<SectionWriter> {
         let newest = &self.newest;
         newest.verify_ends()?;
@@ -79,8 +80,8 @@ impl PartMerge for SectionMerge {
                 let used_bytes = ahead.offset - input.cursor.replace(ahead).offset;
                 read_bytes.set(read_bytes.get() + used_bytes as u64);
                 let record = input.section.next_verified(&mut ahead, input.hidden_spaces, damage);
-                // A long record may be read ahead in many steps before its turn comes. Remember that it is verified
-                // already.
+                // Each step of the merge reads the next record of every input, so a long record may be read in many
+                // steps before it is merged. Remember that its checksum is verified already.
                 input.cursor.set(input.cursor.get().verified_as_far_as(ahead));
                 record
             })

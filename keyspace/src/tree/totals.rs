@@ -55,8 +55,8 @@ impl Totals {
         (0..SPACES as u8).filter(|space| self[*space].records > 0)
     }
 
-    /// Whether any hash may have expiring fields. Every such hash is listed in one of these spaces, whose record counts
-    /// are always exact.
+    /// Whether any hash may have expiring fields. Every such hash has an index record in `FIELD_DEADLINES`,
+    /// `ABSOLUTE_DEADLINES` or `OVERDUE`, and the record counts of these spaces are always exact.
     pub(crate) fn may_have_expiring_fields(&self) -> bool {
         self[FIELD_DEADLINES].records + self[ABSOLUTE_DEADLINES].records + self[OVERDUE].records > 0
     }

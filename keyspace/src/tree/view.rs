@@ -3,12 +3,12 @@
 //! Taking a view is cheap: it shares the sections, and copies a small memtable or freezes a large one.
 //!
 //! Computing the digest of a large state may take minutes. The view must not keep memtables alive for that long,
-//! because the next snapshot is supposed to free their memory. So the thread reads in two phases. It reads the
-//! memtables first, keeps only 24 bytes for each key, and releases them. It then reads the sections, with pauses, and
-//! skips the keys that were in the memtables.
+//! because the next snapshot is supposed to free their memory. So the thread reads in two phases. First it reads the
+//! memtables, remembers a 24-byte fingerprint of each key, and releases the memtables. Then it reads the snapshot's
+//! sections, with pauses, and skips the keys that were in the memtables.
 //!
-//! Each live record is visited once, in an order that differs between replicas, so the digest does not depend on the
-//! order. Replicas of different releases compare their digests. The digest of a state at a released feature level must
+//! Each live record is visited once. The order differs between replicas, so the digest must not depend on the order.
+//! Replicas of different releases compare their digests. The digest of a state at a released feature level must
 //! therefore never change, which `kvserver/tests/replay` checks.
 
 use std::cell::OnceCell;
@@ -23,7 +23,8 @@ use crate::tree::older::OlderTables;
 #[derive(Debug)]
 pub struct TreeView(OlderTables);
 
-/// The second phase of a [`TreeView`]: its sections, and the keys and spaces in them that the memtables have replaced.
+/// What remains of a [`TreeView`] after its memtables have been read. It holds the snapshot's sections, and says which
+/// of their keys and spaces to skip because the memtables had replaced them.
 #[derive(Debug)]
 pub struct SectionsView {
     sections: OlderTables,

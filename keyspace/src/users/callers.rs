@@ -3,9 +3,9 @@
 //! A node's copy of the ACL may be stale. So each request names its *callers*: the users on whose behalf its commands
 //! run, and the version of the ACL that the node used. A store that has a newer version repeats the check.
 //!
-//! A change of the ACL is acknowledged only when every group has it. A command that begins after that acknowledgement
-//! is executed after the change, whichever node admitted it and however far that node lags. So a revoked permission is
-//! gone at all nodes at once, without relying on any clock.
+//! A change of the ACL is acknowledged only when every group has it. So a command that begins after that
+//! acknowledgement is executed by a store that has the change, even if the node that first checked the command lags far
+//! behind. A revoked permission is therefore gone at all nodes at once, without relying on any clock.
 
 use std::ops::Range;
 
@@ -14,7 +14,8 @@ use crate::keyspace::Keyspace;
 use crate::operation::{Batch, Caller, Callers, LoginCheck, Op, OpError};
 
 impl User {
-    /// This user as the caller of a request, or `None` for the rescue user, which the store does not know.
+    /// This user as the caller of a request. Returns `None` for `RESCUE_USER`, the emergency login that is configured
+    /// on a node, because the store's ACL does not contain that user.
     ///
     /// `settings_changes` is the version of the settings from which the node took the user.
     pub fn as_caller(&self, settings_changes: u64, login: LoginCheck) -> Option<Caller> {
@@ -47,8 +48,8 @@ impl Keyspace {
     /// Replaces each of `ops` that its caller is no longer permitted to send with an [`Op::Denied`]. A transaction is
     /// denied as a whole.
     ///
-    /// `batch` says which operations are transactions. The operations that it does not describe count as one
-    /// transaction.
+    /// `batch` says which operations are transactions. Any operations after those that it lists count as one
+    /// transaction, and so do all operations if there is no batch.
     #[doc(hidden)]
     pub fn check_callers<'a>(
         &self,
@@ -79,8 +80,8 @@ impl Keyspace {
     }
 
     fn check_caller(&self, caller: &Caller, op: &mut Op) -> Result<(), OpError> {
-        // A client that has received an element must be able to acknowledge it even if it has lost its permissions.
-        // Otherwise the element would be redelivered.
+        // A client that has received a popped element must be able to acknowledge it, even if the client has since lost
+        // its permissions. Otherwise the element would be redelivered.
         let is_trusted = matches!(op, Op::Settle { .. }) && caller.login != LoginCheck::Settlement;
         if caller.settings_changes >= self.settings().changes() || is_trusted {
             return Ok(());
@@ -104,8 +105,8 @@ impl Keyspace {
             return if has_key { Ok(()) } else { Err(OpError::RightIsGone) };
         }
 
-        // `WATCH` is not in the store's command table. Allowing it is safe, because the transaction that follows is
-        // checked.
+        // `WATCH` cannot be checked here, because it is not in the store's command table. Allowing it is safe, because
+        // the transaction that follows is checked.
         if matches!(op, Op::Watch { .. }) {
             return Ok(());
         }

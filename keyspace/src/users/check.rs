@@ -20,8 +20,10 @@ pub struct Denial {
     denied_at: DeniedAt,
 }
 
-/// The location of the denied object in the command. If several selectors deny the same kind of object, the
-/// greatest `DeniedAt` is reported, because it is the most informative.
+/// Where in the command the denied key or channel is.
+///
+/// A user can have several sets of permissions (selectors). If several of them deny the same kind of object, the denial
+/// with the greatest `DeniedAt` is reported, because it is the most informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum DeniedAt {
     /// At this position among the command's keys or channels.
@@ -32,7 +34,8 @@ enum DeniedAt {
 
 /// The kind of object for which a user can lack permission.
 ///
-/// If several selectors deny a command, the variant that is declared last is reported, as the most informative one.
+/// If several of a user's selectors (sets of permissions) deny a command for different reasons, the reason whose
+/// variant is declared last is reported, because it is the most informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Denied {

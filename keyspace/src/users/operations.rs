@@ -1,5 +1,5 @@
-//! Checks whether a user may send an operation. A typed operation needs the permissions of the equivalent Redis
-//! command.
+//! Checks whether a user may send an operation. An operation that is not a Redis command, such as `Op::Get`, needs the
+//! permissions of the equivalent Redis command.
 
 use std::borrow::Cow;
 use std::mem;

@@ -25,7 +25,8 @@ pub(crate) enum Rule {
     /// An additional selector, in parentheses.
     AddSelector(Vec<Permission>),
     ClearSelectors,
-    /// An empty rule, or one that controls Redis's validation of `RESTORE` payloads, which is always on here.
+    /// A rule without effect: an empty one, `sanitize-payload` or `skip-sanitize-payload`. In Redis the last two
+    /// control the validation of `RESTORE` payloads, which is always on in Oarlock.
     Ignored,
 }
 
@@ -93,7 +94,8 @@ impl Rule {
     /// Parses what follows the opening parenthesis.
     fn parse_selector(text: &str) -> Result<Self, &'static str> {
         let words = text.strip_suffix(')').ok_or("Unmatched parenthesis in acl selector")?;
-        // When the stored user is parsed again, a word that ends with a parenthesis would end the selector early.
+        // Refuse a word that ends with `)`. A user is stored as text, and when that text is parsed again, such a word
+        // would end the selector early.
         let parse = |word: &str| {
             if word.ends_with(')') { Err(SYNTAX_ERROR) } else { Permission::parse(word) }
         };

@@ -17,8 +17,8 @@ use super::selector::Selector;
 /// changed.
 pub const DEFAULT_USER: &str = "default";
 
-/// A reserved name that no stored user has. A node can be configured to let its operator log in with it when all
-/// passwords are lost.
+/// The name of the emergency login, which no stored user may have. A node can be configured to let its operator log in
+/// with this name when all passwords are lost.
 pub const RESCUE_USER: &str = "oarlock-rescue";
 
 /// The maximum total size of all user records. They are repeated in the header of every snapshot section.
@@ -203,8 +203,9 @@ impl Users {
         Arc::make_mut(&mut self.by_name).insert(user.name.clone(), Arc::new(user));
     }
 
-    /// The users that a gateway offers its clients: the first of these users with `password`, and a copy of it as the
-    /// default user, which needs no password.
+    /// Builds the two users that a gateway offers its clients. Both are copies of the first user in `self`, which is
+    /// the gateway's own user. One keeps that user's name and requires `password`. The other is the `default` user, and
+    /// requires no password.
     pub(crate) fn as_default_user(&self, password: Option<PasswordHash>) -> Self {
         let mut by_name = BTreeMap::new();
         if let Some(user) = self.iter().next() {

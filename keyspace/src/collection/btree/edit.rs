@@ -73,10 +73,11 @@ impl<'e, 'c> Edit<'e, 'c> {
         }
     }
 
-    /// Removes whole leaves from `location` on, with at most `count` elements in total and from one branch only. Also
-    /// returns their chunk numbers.
+    /// Prepares a *cut*: an edit that removes whole leaves, starting at `location`. The leaves are children of one
+    /// branch, and have at most `count` elements in total. Returns the edit and the chunk numbers of the leaves.
     ///
-    /// Returns `None` unless `location` is at the start of a leaf that is not the root, and that is removed entirely.
+    /// Returns `None` if no leaf can be cut: `location` is not at the start of a leaf, the leaf is the root, or the
+    /// leaf has more than `count` elements.
     pub(super) fn cutting(location: &Location<'_, 'c>, count: usize) -> Option<(Self, Vec<u64>)> {
         let (&(offset, _), path) = location.path.split_last().filter(|_| location.offset == 0)?;
         let mut cut = Self {
@@ -177,7 +178,8 @@ impl<'e, 'c> Edit<'e, 'c> {
         }
     }
 
-    /// Frees a subtree that loses its last elements. Each of its branches above the edited node has only one child.
+    /// Frees the subtree at `chunk`, whose last elements this edit removes. The subtree is a single path, because each
+    /// of its branches above the edited node has only one child.
     fn free_emptied(&self, chunks: &mut Chunks<'_>, chunk: u64, height: usize) {
         if height > self.height {
             let child = element_at(chunks.get(chunk), 0).child();
@@ -226,8 +228,8 @@ fn begin_leaf(
     join_neighbour(chunks, branch, new_offset, 0);
 }
 
-/// Splits `node` into new chunks, and returns them as the elements of a branch. The first one gets
-/// `separator`.
+/// Splits the oversized `node` into pieces, and stores each piece as a new chunk. Returns the encoded branch elements
+/// that point to these chunks. `separator` becomes the separator key of the first piece.
 pub(super) fn children_of_pieces(
     chunks: &mut Chunks<'_>,
     node: &[u8],
@@ -285,8 +287,8 @@ fn join_neighbour(chunks: &mut Chunks<'_>, branch: &mut Vec<u8>, offset: usize, 
     node::splice(branch, right_span, &[]);
 }
 
-/// Reduces the tree's height by one if the branch `root` has no child, or a single one that is short enough. Returns
-/// whether it did.
+/// Reduces the tree's height by one, if possible, and returns whether it did. That is possible if the branch `root` has
+/// no child, or has a single child that is short enough to become the root.
 fn replace_by_only_child(chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> bool {
     let Some(first) = Elements::of(root).next() else { return true };
     let chunk = first.child().chunk;

@@ -31,11 +31,12 @@ use edit::Edit;
 pub(crate) use iter::Iter;
 use search::{Root, Target};
 
-/// A removal of at least this many elements moves whole leaves to the garbage list without reading them.
+/// A removal of at least this many elements detaches whole leaves without reading them. The leaves go on the garbage
+/// list, from which later log entries free them.
 const CUT_LEN_MIN: usize = 256;
 
-/// A [`Builder`] buffers its elements in runs of this size, and splits one run at a time into leaves. It therefore
-/// never holds two copies of all elements.
+/// A [`Builder`] buffers its elements in pieces (*runs*) of this size. When it finishes, it splits one run at a time
+/// into leaves, and frees that run. It therefore never holds two copies of all elements.
 const RUN_BYTES: usize = 896 << 10;
 
 /// The root of a tree. Its other nodes are among the [`Chunks`] that each method takes.
@@ -160,8 +161,10 @@ impl BTree<'_> {
         Iter::new(self.root(), chunks, ranks.start..ranks.end.min(self.len))
     }
 
-    /// Copies the elements from the rank `first` on; `None` if the command would then have used more than `bytes_max`,
-    /// or if an element is too long.
+    /// Copies the elements from the rank `first` to the end into a builder for a new tree.
+    ///
+    /// Returns `None` if the copy would take the command's total memory above `bytes_max`, or if an element exceeds the
+    /// size limit.
     pub(crate) fn copy_tail(
         &self,
         chunks: &Chunks<'_>,
@@ -172,8 +175,8 @@ impl BTree<'_> {
         let mut copy = Builder::default();
         for element in self.range(chunks, first..self.len) {
             let element = element?;
-            // A builder is charged twice for each element. It also refuses an element that was stored while the size
-            // limit was higher.
+            // A builder charges the memory of each element twice. It also refuses an element that exceeds the current
+            // size limit, which can exist if the limit was higher when the element was stored.
             if budget.spent().bytes + 2 * element.len() > bytes_max
                 || element.len() > budget.limits.element_bytes()
             {

@@ -10,8 +10,8 @@ use crate::collection::node::{Elements, Located, SEPARATOR_BYTES_MAX, element_at
 use crate::level::costs::Work;
 use crate::operation::OpError;
 
-/// The path from the root to a leaf. For each branch, it has the offset of the chosen child, and the `Found` handle
-/// from the lookup of that child's chunk.
+/// The path from the root to a leaf, with one pair for each branch. The pair holds the offset of the chosen child
+/// within the branch, and a `Found` handle that saves looking up that child's chunk again.
 pub(super) type Path<'c> = SmallVec<[(usize, Found<'c>); 4]>;
 
 /// What a search looks for.
@@ -158,11 +158,12 @@ impl<'s> Root<'s> {
         }
     }
 
-    /// Continues [`child_with_key`](Self::child_with_key) from the child at `offset`, when truncated separators cannot
-    /// determine where `key` belongs.
+    /// Continues [`child_with_key`](Self::child_with_key) from the child at `offset`, when the branch's separator keys
+    /// cannot determine where `key` belongs. That happens if separators were truncated to `SEPARATOR_BYTES_MAX`, and
+    /// `key` begins with the same bytes.
     ///
-    /// It compares `key` with the first full key below the candidate children. The returned count of elements starts at
-    /// `offset`.
+    /// It does a binary search that compares `key` with the first full key in each candidate's subtree. Returns the
+    /// child, and the number of elements below the children that it skipped from `offset` on.
     #[cold]
     fn child_among_cut(
         self,
@@ -208,8 +209,8 @@ impl<'s> Root<'s> {
     }
 }
 
-/// Whether `separator` may have been truncated, and is a prefix of `key`. It then cannot determine on which side `key`
-/// belongs.
+/// Whether `separator` is long enough to have been truncated, and is a prefix of `key`. Such a separator cannot tell
+/// whether `key` belongs in the child before it or the child after it.
 #[inline]
 fn may_be_cut_from(separator: &[u8], key: &[u8]) -> bool {
     separator.len() >= SEPARATOR_BYTES_MAX && key.starts_with(separator)

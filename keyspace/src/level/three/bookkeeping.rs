@@ -1,11 +1,12 @@
-//! Recognises the keys in which job queue workers record their progress. A full store allows writes to them from its
-//! reserve.
+//! Recognises the *bookkeeping keys*, in which job queue workers record their progress. A full store still accepts
+//! writes to these keys, as long as they fit into the *reserve*: extra space above the store's limit.
 //!
 //! A command that [advances a job](advances_job) is accepted even if the reserve is used up, because refusing it would
 //! lose that job.
 //!
 //! A worker registers itself, locks its job and records the result with the same commands that producers use to add
-//! data. Only the key names, or the fields of a job, distinguish the two. These names are part of the feature level.
+//! data. Only the key names, or the fields of a job, distinguish a worker's commands from a producer's. The names in
+//! this file decide which log entries are refused, so they are part of the feature level and must not change.
 
 use super::reserve::{Full, Reserve};
 use crate::bytes::Bytes;
@@ -46,7 +47,8 @@ const TOKEN_BYTES_MAX: usize = 256;
 /// The length of the nonce in the name of a Sidekiq process, which is `HOST:PID:NONCE`.
 const NONCE_DIGITS: usize = 12;
 
-/// A Sidekiq producer pushes its job within this many seconds of creating it. An older job counts as already accepted.
+/// A Sidekiq producer pushes a new job within this many seconds of creating it. If the job is older, a worker is taken
+/// to be requeuing a job that the store has already accepted.
 const NEW_JOB_SECONDS: f64 = 0.25;
 
 /// Sidekiq 8 counts in milliseconds, and earlier versions in seconds. A time above this is in milliseconds.
@@ -136,8 +138,9 @@ fn is_bullmq_bookkeeping(words: &[impl AsRef<[u8]>]) -> bool {
         || (key.ends_with(b":meta") && first == b"opts.maxLenEvents")
 }
 
-/// Whether the command advances a job that the store has already accepted. The rest of its transaction may enqueue that
-/// job, or the jobs that depend on it.
+/// Whether the command moves a job that the store has already accepted to its next stage, such as from scheduled to
+/// queued. The rest of the command's transaction is then accepted too, because it may enqueue that job or the jobs that
+/// depend on it.
 pub(super) fn advances_job(words: &[impl AsRef<[u8]>]) -> bool {
     let [name, key, .., element] = words else { return false };
     let key = key.as_ref();
@@ -150,7 +153,7 @@ pub(super) fn advances_job(words: &[impl AsRef<[u8]>]) -> bool {
                 || key.starts_with(b"rq:ready:")
                 || key.ends_with(b"unacked_index")
         }
-        // Celery has popped the task, and drops it if one of these is refused.
+        // Celery has already popped the task, and drops it if this `ZADD` or the `LPUSH` of a retry is refused.
         b"zadd" if key.ends_with(b"unacked_index") => {
             words.len() == 4 && element.len() <= TOKEN_BYTES_MAX
         }

@@ -8,8 +8,8 @@ use super::reserve::{Full, Reserve};
 use crate::commands::{Context, Group, scripting};
 use crate::operation::{Op, OpError};
 
-/// The error for `unit`, a command or a transaction, if it is refused. It also records in `context` whether the store
-/// is full, for the commands that scripts call.
+/// Returns the error for `unit`, a command or a transaction, if a full store refuses it. It also records in `context`
+/// whether the store is full, so that the commands that a script calls can be checked too.
 pub(crate) fn refusal<B: AsRef<[u8]>>(
     context: &mut Context<'_>,
     unit: &[Op<B>],

@@ -1,13 +1,14 @@
-//! The reserve in which a full store accepts the bookkeeping writes of queue workers.
+//! The *reserve*: extra space above a full store's limit, in which the store still accepts the writes with which job
+//! queue workers record their progress.
 //!
-//! It begins at the size that the store had when it became full, which may be far above the limit.
+//! The reserve begins at the size that the store had when it became full, which may be far above the limit.
 
 use crate::key::FULL_SINCE;
 use crate::keyspace::Keyspace;
 use crate::operation::OpError;
 
-/// The reserve above `maxmemory`, as a multiple of the size at which the store became full. A failed job with its error
-/// report is much larger than a new job.
+/// The size of the reserve above `maxmemory`, as a multiple of the size at which the store became full. The factor is
+/// high because a failed job with its error report is much larger than a new job.
 const RESERVE_FACTOR: u64 = 7;
 
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
@@ -32,9 +33,10 @@ pub(crate) enum Reserve {
 impl Full {
     /// The fullness of `keyspace` for the next command; `None` if it does not count as full.
     ///
-    /// Deleted data must stop counting at once, but large collections are freed gradually, and the size of that garbage
-    /// is unknown. So while there is garbage, each command frees some of it. The store does not count as full then,
-    /// unless its size has doubled since it exceeded the limit, or the reserve is used up.
+    /// A client expects deleted data to stop counting at once. But large collections are freed gradually, and the size
+    /// of that garbage is unknown. So while there is garbage, each command frees some of it, and the store does not
+    /// count as full. It does count as full again if its size has doubled since it exceeded the limit, or if the
+    /// reserve is used up.
     pub(super) fn of(keyspace: &mut Keyspace) -> Option<Self> {
         if !keyspace.level().rules().can_drain_when_full {
             return keyspace.exceeded_limit().map(|error| Self { error, reserve: Reserve::Absent });

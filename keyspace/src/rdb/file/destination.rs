@@ -64,7 +64,8 @@ pub struct IncompatibleServers {
 }
 
 impl IncompatibleServers {
-    /// Chooses the oldest dialect that represents `stream` without loss, and records which servers cannot use it.
+    /// Chooses the oldest RDB encoding that represents `stream` without loss. Also records in `self` which servers
+    /// cannot load the stream in that encoding.
     pub(super) fn choose_dialect(&mut self, stream: &Stream<'_>) -> Result<Dialect, OpError> {
         for entry in stream.entries(0..stream.len()) {
             self.newest |= entry?.items().any(listpack::differs_by_version);

@@ -69,8 +69,8 @@ impl<W: Write> RdbWriter<W> {
 
     /// Writes a key whose value is in the `DUMP` payload `payload`, and consumes all `payload_len` bytes.
     ///
-    /// If the value's type is unknown, only the type number is written, because a reader of the file could not find the
-    /// value's end.
+    /// If the value's type is unknown, the value is replaced by a placeholder that holds only the type's number. A
+    /// reader of the file could not find the end of such a value.
     pub fn copy_payload(
         &mut self,
         (db, key): (u64, &[u8]),
@@ -159,7 +159,8 @@ impl<W: Write> RdbWriter<W> {
 pub struct Exported {
     /// How many keys the file has.
     pub keys: u64,
-    /// Whether some popped elements were still under an unacknowledged lease. The file does not contain them.
+    /// Whether some elements had been popped, but their clients had not yet acknowledged them. The file does not
+    /// contain those elements.
     pub lacks_deliveries: bool,
     /// The servers that cannot use the file.
     pub incompatible_servers: IncompatibleServers,

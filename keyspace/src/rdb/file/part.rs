@@ -16,7 +16,9 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// A part of a value. A stream has its entries, its history, and then its groups. Each group is
+/// One part of a value, as a reader returns it.
+///
+/// The parts of a stream come in this order: its entries, its `History`, and then its consumer groups. Each group is
 /// followed by its consumers, and each consumer by its pending entries.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]

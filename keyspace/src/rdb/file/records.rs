@@ -24,8 +24,8 @@ const HEADER_BYTES: usize = 9;
 /// Files end with a checksum from this version on.
 const CHECKSUM_VERSION: u32 = 5;
 
-/// A server ends a streamed snapshot with this many random hexadecimal digits, and `redis-cli --rdb -` includes them in
-/// its output.
+/// The length of the end marker of a streamed snapshot. A server ends such a snapshot with this many random hexadecimal
+/// digits, and `redis-cli --rdb -` includes them in its output.
 const MARK_BYTES: usize = 40;
 
 /// Why a file cannot be read.
@@ -305,8 +305,8 @@ impl<R: Read + Seek> RdbReader<R> {
         }))
     }
 
-    /// After the last record: reads the whole file again, and compares its checksum with the one at
-    /// its end. Returns the checksum.
+    /// Reads the whole file again, and compares its checksum with the one stored at its end. Returns the checksum. Call
+    /// this after the last record has been read.
     pub fn verify_checksum(&mut self) -> Result<u64, FileError> {
         let end = self.next + 1;
         let computed = self.checksum_up_to(end).map_err(|error| self.explain(error, self.next))?;
@@ -367,8 +367,8 @@ impl<R: Read + Seek> RdbReader<R> {
         }
     }
 
-    /// The reason why the store cannot hold the key, if there is one. The value is read only if its type or size does
-    /// not settle that.
+    /// The reason why the store cannot hold the key, if there is one. The value is read only if its type and size are
+    /// not enough to show that the store can hold it.
     pub fn obstacle(&mut self, record: &KeyRecord) -> Result<Option<Obstacle>, FileError> {
         let is_plain = kind_of(record.value_type).is_some()
             && record.value_type != value_type::STREAM_5

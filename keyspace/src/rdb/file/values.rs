@@ -22,8 +22,8 @@ const MODULE: u8 = 7;
 const HASH_ZIPMAP: u8 = 9;
 const ARRAY: u8 = 28;
 
-/// A type of our own, used in files that are copied from a running server. It replaces a value of an unknown type, and
-/// consists of one byte: that type's number.
+/// A value type that only Oarlock uses, in files that it copies from a running server. It replaces a value whose type
+/// is unknown. Its content is a single byte: the number of the unknown type.
 pub(super) const PLACEHOLDER: u8 = 200;
 
 /// Whether the reader can find the end of a value of this type. Valkey and Redis use different numbers for the types
@@ -136,8 +136,8 @@ impl<R: Read + Seek> Input<'_, R> {
         self.window.skip(if len < 253 { len.into() } else { 0 })
     }
 
-    /// An array has a count, perhaps the index of its last insertion, and for each element an index,
-    /// a tag and a value.
+    /// Skips a value of the type `ARRAY`. It consists of a count, optionally the index of the last insertion, and then
+    /// an index, a tag and a value for each element.
     fn skip_array(&mut self) -> Result<(), DecodeError> {
         const STRING: u64 = 0;
         const INTEGER: u64 = 1;

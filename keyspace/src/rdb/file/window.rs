@@ -107,8 +107,8 @@ impl<'b, R: Read + Seek> Source<'b> for Input<'b, R> {
     fn length(&mut self) -> Result<u64, DecodeError> {
         let begin = self.window.position;
         let available = (self.window.len - begin).min(LENGTH_BYTES_MAX as u64) as usize;
-        // The bytes are padded with zeros, so that a truncated length is reported as the end of the file, not as
-        // corruption.
+        // Near the end of the file, the bytes are padded with zeros. A truncated length then still decodes, and the
+        // `skip` below reports it as the end of the file instead of as corruption.
         let mut bytes = [0; LENGTH_BYTES_MAX];
         bytes[..available].copy_from_slice(self.window.at(begin, available)?);
 

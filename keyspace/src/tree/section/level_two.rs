@@ -14,8 +14,8 @@ const INDEX_PIECE_BYTES: usize = 4 << 10;
 /// Writes the sorted `records`, their index and the trailer. The caller has already written the header, which has
 /// `head_len` bytes.
 ///
-/// The index is up to 1/64 of the size of the records. About `index_bytes_max` bytes of it are built in memory, and the
-/// rest is built in a second pass over the remaining records.
+/// The index is up to 1/64 of the size of the records, so it may not fit in memory. About `index_bytes_max` bytes of it
+/// are built in memory while the records are written. The rest is built in a second pass over the remaining records.
 pub fn write<'a>(
     out: &mut dyn Write,
     head_len: usize,

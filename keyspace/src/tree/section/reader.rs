@@ -25,19 +25,20 @@ const RECORD_BYTES_MAX: usize = 128 + KEY_BYTES_MAX + SizeLimits::CEILING.elemen
 /// one checksum covers.
 const VERIFIED_AT_ONCE_BYTES: usize = 1 << 20;
 
-/// A scan starts prefetching once it has read this many bytes of a block. Each prefetch covers as many bytes as the
-/// scan has read so far, up to 1 MiB.
+/// A scan starts prefetching from disk once it has read this many bytes of a block. Each prefetch covers as many bytes
+/// as the scan has read so far, up to 1 MiB.
 const LONG_SCAN_BYTES: usize = 32 << 10;
 
-/// A block keeps read-ahead on if its index entries are on average further apart than this, because its values are then
-/// large.
+/// The kernel's read-ahead stays on for a block whose index entries are on average more than this many bytes apart.
+/// Such a block has large values, which read-ahead helps to load.
 const LOOKUP_BYTES_MAX: usize = 8 << 10;
 
-/// A block also keeps read-ahead on if a large last value has made it longer than this.
+/// The kernel's read-ahead also stays on for a block that is longer than this, which happens if its last value is
+/// large.
 const LOOKUP_BLOCK_BYTES_MAX: usize = BLOCK_BYTES + (256 << 10);
 
-/// The most ranges of a section for which read-ahead is turned off. Each range with its own `madvise` setting counts
-/// against the process's limit on memory mappings.
+/// The most ranges of a section for which the kernel's read-ahead is turned off. The number is limited because each
+/// range with its own `madvise` setting counts against the process's limit on memory mappings.
 const LOOKUP_RANGES_MAX: usize = 64;
 
 /// One section, open for reading.
@@ -127,8 +128,9 @@ impl Section {
             .find(|record| record.key.bytes == key.bytes)
     }
 
-    /// The rest of the block that may contain `position`, starting shortly before that position; `None` if the
-    /// directory or the filter rules it out.
+    /// The bytes in which to search for the record at `position`. They start shortly before that position, and extend
+    /// to the end of the block's records. Returns `None` if the block directory or the Bloom filter shows that the
+    /// section has no such record.
     #[inline]
     pub(crate) fn records_near(&self, position: u64) -> Option<&[u8]> {
         let block = self.blocks_from(position).first().filter(|block| block.first <= position)?;
@@ -147,8 +149,8 @@ impl Section {
             .map(|raw| raw.decode().expect(INTACT))
     }
 
-    /// The record that contains the byte at `offset`, counted from the first record. If that byte is between the
-    /// records of two blocks, the next record.
+    /// The record that contains the byte at `offset`, counted from the first record. If that byte belongs to a block's
+    /// index or filter, returns the first record of the next block.
     pub(crate) fn record_at(&self, offset: usize) -> Option<Record<'_>> {
         let wanted = self.layout.records.start + offset;
         let block = self.blocks.get(self.blocks.partition_point(|it| it.records.end <= wanted))?;
@@ -220,8 +222,8 @@ impl Section {
                 continue;
             }
 
-            // The length field is not verified yet. It lies within the range that is verified next, so corruption is
-            // detected before the record is decoded.
+            // The record's length field is read before its checksum is verified. That is safe: the field lies within
+            // the range that is verified next, so corruption is detected before the record is decoded.
             let mut rest = &self.part[offset..end];
             cursor.offset = offset + claimed_len(rest);
             if cursor.verified_end < cursor.offset {
