@@ -34,10 +34,12 @@ pub enum Error {
     /// The node cannot run with this directory or this memory. Starting it unchanged would fail again.
     #[error("{0}")]
     Unusable(String),
-    /// The node's peer of the first group has stopped: its disk has failed, or it was removed.
+    /// This node's replica of group 1 has stopped, because its disk has failed or because the node was removed from the
+    /// cluster.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// The node has lost a group other than the first, or its directory. Remove the cause, and start the node again.
+    /// This node's replica of a group other than group 1 has failed, or the data directory has disappeared. Remove the
+    /// cause, and start the node again.
     #[error("{0}")]
     Failed(String),
     /// A thread that the node needs has panicked or failed. Start the node again, and report the message
@@ -53,9 +55,9 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the node would fail again if it were started with this directory and this program: it was
-    /// removed, its cluster needs a later version, or its directory is damaged or another node's.
-    /// `oarlock serve` then exits with 3.
+    /// Whether restarting the node with the same directory and the same executable would fail again. That is the case
+    /// if the node was removed, if its cluster needs a later version, or if its directory is damaged or belongs to
+    /// another node. `oarlock serve` then exits with status 3.
     pub fn is_restart_useless(&self) -> bool {
         let is_permanent = match self {
             Self::Unusable(_) => true,

@@ -1,4 +1,5 @@
-//! [`Handle`]: how other threads see and stop a node, from before its start until after its end.
+//! [`Handle`]: lets other threads observe and stop a node. A handle can be created before the node starts, and remains
+//! valid after it has stopped.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,11 +9,12 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use oarlock_sync::threads::{LossHandler, LostThread, ThreadSupervisor};
 use parking_lot::{Condvar, Mutex};
 
-/// A second stop request interrupts the remaining wait of a removed node. Additional requests have no effect.
+/// The number of stop requests that can be queued. The first request stops the node. A node that was removed from the
+/// cluster keeps running for a short time, and a second request cuts that time short. Further requests have no effect.
 const STOP_REQUESTS_MAX: usize = 2;
 
-/// Lets any thread stop one node, such as a thread that waits for signals while another is in
-/// [`Server::wait`](crate::Server::wait). Clones refer to the same node.
+/// A handle through which any thread can stop one node. For example, a signal-handling thread can use it while the main
+/// thread is blocked in [`Server::wait`](crate::Server::wait). Clones refer to the same node.
 #[derive(Clone, Debug)]
 pub struct Handle(Arc<Shared>);
 
@@ -115,7 +117,8 @@ impl Handle {
 
     /// Whether the node has not opened its directory yet.
     ///
-    /// Until then, it may hang in a DNS lookup, and its process can simply exit, because every step is crash-safe.
+    /// Until then, the node may hang in a DNS lookup and not react to a stop request. The process may simply exit in
+    /// that case, because every step up to that point is crash-safe.
     #[doc(hidden)]
     pub fn is_opening(&self) -> bool {
         matches!(self.0.progress.lock().stage, Stage::Opening | Stage::Waiting)
@@ -127,8 +130,8 @@ impl Handle {
         !self.0.stop_requests.is_empty()
     }
 
-    /// The supervisor of the node's threads. A program enters it to start further threads that the node
-    /// needs.
+    /// The supervisor of the node's threads, which stops the node if a thread that it needs dies. To have its own
+    /// threads supervised in the same way, a program calls `enter` on the supervisor before it starts them.
     #[doc(hidden)]
     pub fn thread_supervisor(&self) -> &ThreadSupervisor {
         &self.0.supervisor
@@ -138,7 +141,8 @@ impl Handle {
         &self.0.stop_requests
     }
 
-    /// Pauses a node that waits for the listed nodes. Returns whether the node was asked to stop.
+    /// Sleeps for `pause` between two discovery attempts, and marks the node as waiting. Returns `true`, possibly
+    /// early, if the node was asked to stop.
     pub(crate) fn is_stopped_within(&self, pause: Duration) -> bool {
         self.enter(Stage::Waiting);
         self.0.stop_requests.recv_timeout(pause).is_ok()

@@ -1,6 +1,9 @@
-//! A whole Oarlock node as a library: the store with its groups and its Redis front end, discovery,
-//! health, HTTP, backups and TLS. `oarlock serve` parses its flags into a [`Config`], and calls
-//! [`Server::start`]. A [`Gateway`] is the other thing that this crate runs: one plain Redis address before the nodes.
+//! A complete Oarlock node as a library. It includes the store with its Raft groups and its Redis front end, discovery,
+//! health checks, the HTTP server, backups and TLS. `oarlock serve` parses its flags into a [`Config`], and calls
+//! [`Server::start`].
+//!
+//! The crate can also run a [`Gateway`], a proxy that presents the cluster to applications as one standalone Redis
+//! server.
 //!
 //! ```
 //! use oarlock_server::{Config, FixedMembers, Server};
@@ -19,9 +22,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The crate leaves alone what belongs to a process: signals, the allocator and the limit of open
-//! files. It logs through the crate `log`. Hidden modules are for the program `oarlock`, and any
-//! release may change them.
+//! The crate does not change process-wide settings, such as signal handlers, the allocator and the limit on open files.
+//! It logs through the `log` crate. Modules that are hidden from this documentation exist for the `oarlock` program,
+//! and may change in any release.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(clippy::print_stdout, clippy::print_stderr)]

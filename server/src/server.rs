@@ -10,7 +10,8 @@ use crate::error::Error;
 use crate::handle::{Handle, Serving, Stage};
 use crate::lifecycle;
 
-/// The thread `node` restores the snapshots, so its stack does not follow a small default.
+/// The stack size of the `node` thread. It is set explicitly because that thread restores the snapshots, for which a
+/// small default stack might not suffice.
 const STACK_BYTES: usize = 2 << 20;
 
 /// One running node. Dropping it is a [`shutdown`](Self::shutdown) whose error is only logged.
@@ -25,9 +26,10 @@ impl Server {
     /// Starts a node, and returns once it serves clients. It executes their commands as soon as a
     /// majority of its cluster runs.
     ///
-    /// An empty node with [`ListedMembers`](crate::ListedMembers) cannot serve before the other nodes
-    /// have answered. This returns when such a node begins to wait for them, so that one thread can start
-    /// several; see [`wait_until_serving`](Self::wait_until_serving).
+    /// A node with [`ListedMembers`](crate::ListedMembers) and an empty directory cannot serve before the other nodes
+    /// have answered. For such a node, this call returns as soon as the node begins to wait for them, so that one
+    /// thread can start several nodes. Use [`wait_until_serving`](Self::wait_until_serving) to wait for the rest of the
+    /// start.
     pub fn start(config: Config) -> Result<Self, Error> {
         Self::start_with(config, Handle::default())
     }
@@ -76,11 +78,12 @@ impl Server {
         self.handle.clone()
     }
 
-    /// Waits until the node has ended, and has released its addresses and its directory. That is a success
-    /// if a [`Handle`] has stopped it. Otherwise the error says why the node could not go on.
+    /// Waits until the node has stopped, and has released its addresses and its directory. Returns `Ok` if the node was
+    /// stopped through a [`Handle`]. Otherwise the error says why the node could not continue.
     ///
-    /// A scheduled backup that is under way is discarded. A thread that waits for another node, a name
-    /// server, or the disk or the verifier of backups, may end later.
+    /// A scheduled backup that is in progress is discarded. Some background threads may exit only after this call
+    /// returns: those that are blocked on another node, on a DNS lookup, on the backup disk, or on the process that
+    /// verifies a backup.
     pub fn wait(mut self) -> Result<(), Error> {
         self.join()
     }
@@ -95,7 +98,8 @@ impl Server {
         let Some(thread) = self.thread.take() else { return Ok(()) };
         let ended = thread.join();
 
-        // The loss of a thread stops the node's parts, whose errors then only follow from it.
+        // If a thread that the node needs has died, report that. Its death stops the node's components, so their errors
+        // are only consequences of it.
         match self.handle.thread_supervisor().lost() {
             Some(lost) => Err(Error::ThreadLost(lost)),
             None => ended.expect("the supervisor knows of a panic of the thread node"),
@@ -105,7 +109,8 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // A request to a node that has ended would look like one that the node has missed.
+        // Do not send a stop request if the node has already been joined. `Handle::has_pending_stop` would report it as
+        // a request that the node has missed.
         if self.thread.is_none() {
             return;
         }

@@ -41,9 +41,9 @@ pub struct SiteOptions {
     /// new cluster. A joining node must be given the id: a running member
     /// [tells it](crate::Node::cluster_id), and [`DiskPersister::read_identity`] reads it from a directory.
     pub cluster_id: Option<u64>,
-    /// Whether this node joins an existing cluster. It then waits until `change_membership` is
-    /// called with `Change::default().adding(id, address)`. Only its own address is needed in
-    /// `members`, and with a new directory it needs `cluster_id`.
+    /// Whether this node joins an existing cluster. Such a node waits until a member calls `change_membership` with
+    /// `Change::default().adding(id, address)`. `members` then needs to contain only this node's own address. If the
+    /// directory is new, `cluster_id` must be set too.
     pub joins: bool,
     /// The host to listen on, if it differs from this node's host in `members`: `0.0.0.0` in a
     /// container, for example. The port stays that of `members`.

@@ -85,8 +85,8 @@ impl Caller {
 /// address is `addr`. If the node's directory already has data, this returns `given_id` (from `--cluster-id`) instead,
 /// where `None` means that the id stored in the directory applies.
 ///
-/// Fails if the directory is empty and `id` is already a voter. That node has lost its data, and
-/// under its old id it would have forgotten votes and entries that other nodes rely on.
+/// Fails if the directory is empty and `id` is already a voter. Such a node has lost its data. If it returned under its
+/// old id, it would have forgotten votes and log entries that the other nodes rely on.
 pub(crate) fn cluster_to_join(
     dir: &Path,
     id: u64,

@@ -112,8 +112,8 @@ impl Wire for Ask {}
 
 /// Returns a sentence with the likely reason why a call to `addr` got no reply.
 ///
-/// It contacts the address again as a Redis client, because a Sentinel address, a gateway, or a node at its client
-/// limit explains itself only in that protocol.
+/// To find out, it contacts the address again as a Redis client. A Sentinel address, a gateway, and a node that has
+/// reached its client limit all send an explanatory error only in the Redis protocol.
 pub fn likely_cause(addr: &str) -> &'static str {
     let reply = reply_to(b"TIME\r\n", addr).unwrap_or_default();
     if reply.starts_with(b"-ERR unknown command 'time' at a Sentinel address") {

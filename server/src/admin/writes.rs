@@ -1,7 +1,8 @@
 //! Counts the writes that the clients of each node have made. `oarlock import` compares the counts with the number of
 //! writes that it has sent itself, to detect that other clients are writing too.
 //!
-//! A node also closes the connections that an import has abandoned, so that no more writes can arrive on them.
+//! An import can also ask a node to close the connections that the import has abandoned, so that no delayed writes can
+//! arrive on them.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -78,8 +78,9 @@ struct Witness {
 /// Returns an index that covers every write acknowledged so far, given each member's role and reply.
 ///
 /// An acknowledged write is stored on a majority of the voters, and any two majorities share a node. So the highest
-/// last index among any majority covers it. All members of that majority must agree on who the voters are. Otherwise
-/// they could be replicas that the group has removed, which form a majority only of an old configuration.
+/// last log index in any majority covers every acknowledged write. All members of that majority must agree on who the
+/// voters are. Otherwise they could be replicas that the group has since removed, which are a majority only of an old
+/// configuration.
 fn answered_through(members: &[(MemberRole, Option<Witness>)]) -> Result<u64, Obstacle> {
     let voters = || members.iter().filter(|(role, _)| *role != MemberRole::Learner);
     let witnesses = || voters().filter_map(|(_, witness)| *witness);

@@ -151,8 +151,8 @@ pub(crate) fn step_commits(node: &ShardedNode, call: CommitsCall, reply: ReplySl
 
     match (last, call.step) {
         (Some(last), CommitsStep::Hold) => answer(reply, &CommitIndex(last.index)),
-        // Confirm the leadership. If this peer still leads in the same term, no later leader can have committed
-        // anything while the commit index was frozen.
+        // Confirm with a majority that this replica is still the leader. If it still leads in the same term, no later
+        // leader can have committed anything while its commit index was frozen.
         (Some(last), CommitsStep::Release) => replicated.ask_read_index(move |confirmed| {
             if confirmed.is_ok_and(|confirmed| confirmed.term == last.term) {
                 answer(reply, &CommitIndex(last.index));

@@ -26,9 +26,10 @@
 //!
 //! # Why a leader's crash leaves no change unfinished
 //!
-//! Each step is derived from the committed configuration and one round of reports, so the next leader can continue
-//! where the previous one stopped. A learner is promoted if it replies and supports the cluster's feature level. It is
-//! retired if a node with a different id replies at its address, or if it has been unreachable for `remove_after`.
+//! Each step is derived only from the committed configuration and one round of reports from the nodes, so the next
+//! leader can continue where the previous one stopped. A learner is promoted if it replies and supports the cluster's
+//! feature level. A learner is retired if a node with a different id replies at its address, or if it has been
+//! unreachable for `remove_after`.
 //!
 //! # When a voter is removed
 //!

@@ -41,7 +41,7 @@ pub(crate) enum ExitReason {
     SetAside(&'static str),
     /// The node was removed, by an operator or by the leader. Its directory is to be set aside.
     Removed { is_by_hand: bool },
-    /// Most listed nodes belong to other clusters. The fields identify one of those clusters.
+    /// Most nodes in the member list belong to other clusters. The fields identify one of those clusters.
     Foreign { cluster: u64, address: String },
 }
 
@@ -398,8 +398,8 @@ fn describe(decision: &Decision) -> String {
     }
 }
 
-/// Returns a warning if the list contains a member's client address instead of its peer address, because that member
-/// would count as no longer listed.
+/// Returns a warning if the member list contains a member's client address instead of its peer address. That member
+/// would count as no longer listed, and so could be removed automatically while it is down.
 fn listed_client_addr(own: &Report, configuration: &Configuration) -> Option<String> {
     let listed = own.listed.as_ref()?;
     configuration.members().into_iter().find_map(|member| {

@@ -1,4 +1,6 @@
-//! Decides whether a data directory bootstraps a cluster with others, joins an existing cluster, or is set aside.
+//! Decides whether a node with an empty data directory bootstraps a cluster with other nodes or joins an existing
+//! cluster. Also decides when a node must *set aside* its directory: move the files into a subdirectory, and start over
+//! as an empty node.
 //!
 //! These rules read no clock and do no I/O. `leader.rs` contains the leader's side.
 //!
@@ -10,15 +12,17 @@
 //!
 //! - It *accepts* a proposal. It does so only if every listed address replies, at least the expected number of
 //!   directories reply, and none of them knows of an existing cluster.
-//! - Once it has seen that all founders have accepted it, it *founds* the cluster: it adopts the node id that the
-//!   proposal assigns to it. Raft's own bootstrap follows, and needs a majority of the founders.
+//! - It *founds* the cluster, once it has seen that all founders have accepted the proposal. To found a proposal means
+//!   to adopt the node id that the proposal assigns to the directory. Raft's own bootstrap follows, and needs a
+//!   majority of the founders.
 //!
-//! Each step is on disk before another node learns of it, so a crash only causes a step to be repeated. A wiped
-//! directory gets a new id, so a proposal that it accepted before the wipe does not count as accepted by it.
+//! Each step is written to disk before another node learns of it, so a crash only causes a step to be repeated. A wiped
+//! directory gets a new random id. It therefore counts as a different participant, which has not accepted any of the
+//! earlier proposals.
 //!
-//! A proposal must be replaced if a founder is wiped, changes its address, or was missing from a list. However, another
-//! founder may already have seen that all founders accepted the old proposal, and have founded it. Three rules prevent
-//! a split brain:
+//! A proposal must be replaced by a new one if a founder is wiped or changes its address, or if a node was missing from
+//! some member list. However, one of the founders may already have seen that all founders accepted the old proposal,
+//! and may have founded that cluster. Three rules prevent two clusters from forming (a split brain):
 //!
 //! 1. A directory accepts proposals in ascending order, and accepts no proposal after it has founded one.
 //! 2. It accepts a proposal only if that proposal includes a majority of the founders of every proposal that it
@@ -27,22 +31,29 @@
 //!    another directory that has founded P as its own latest proposal, and is included in every later proposal that
 //!    this directory has accepted.
 //!
-//! To see why this is safe, note that a proposal is founded only after all its founders have accepted it. Now let P < Q
-//! be two proposals that share a directory, and suppose that each has been accepted by all its founders. By rule 2, Q
-//! includes a majority of P's founders. Each directory in that majority has accepted Q, so by rule 3 it can found P
-//! only with a witness that is in Q. No such witness exists, because all of Q's founders have accepted Q, whereas a
-//! witness has not: its latest proposal was P when it founded P, and by rule 1 it accepts nothing afterwards. So P is
-//! never founded by a majority, and never elects a leader: P is *void*. A founder of P therefore holds no write. When
-//! it meets a founder of Q, it sets its directory aside and joins Q's cluster.
+//! To see why this is safe, note that a proposal is founded only after all its founders have accepted it. Let P and Q
+//! be two proposals that share a directory, where Q is the later one. Suppose that each has been accepted by all its
+//! founders.
 //!
-//! These rules do not constrain proposals that share no directory. The expected number of nodes must therefore be more
-//! than half of the nodes that start empty at the same time; with a fixed list, it is all of them. If all directories
-//! of a cluster are missing at once, even if their disks are only unmounted, these rules cannot tell that from a first
-//! start.
+//! By rule 2, Q includes a majority of P's founders. Each directory in that majority has accepted Q, so by rule 3 it
+//! can found P only if there is a witness among Q's founders. No such witness exists. All of Q's founders have accepted
+//! Q, but a witness has not: P was its latest proposal when it founded P, and by rule 1 it accepts nothing afterwards.
 //!
-//! Crashes alone cannot block the bootstrap forever. A later proposal keeps every founder that is merely unreachable,
-//! so the first directory that founds a proposal is a witness for all the others. A founder counts as gone only if it
-//! is also no longer listed, and the latest proposal is overdue (`is_proposal_overdue`).
+//! So P is never founded by a majority of its founders, and its cluster never elects a leader. Such a proposal is
+//! called *void*. A node that has founded P therefore holds no write. When it meets a node that has founded Q, it sets
+//! its directory aside and joins Q's cluster.
+//!
+//! These rules cannot prevent two clusters whose proposals share no directory. To rule that out, the expected number of
+//! nodes (`--expect`) must be more than half of the nodes that start empty at the same time. With a fixed member list,
+//! it defaults to all listed nodes.
+//!
+//! The rules also cannot tell a first start from the loss of all of a cluster's directories at once, even if the disks
+//! are merely not mounted.
+//!
+//! Crashes alone cannot block the bootstrap forever. A later proposal still includes every founder that is merely
+//! unreachable. So the first directory that founds a proposal is part of all later proposals, and serves as the witness
+//! for all other founders. An unreachable founder is left out only if it is also no longer in the member list, and the
+//! latest proposal has been pending for too long (`is_proposal_overdue`).
 //!
 //! # Joining
 //!
@@ -50,15 +61,16 @@
 //! a node id that a leader has committed for this particular directory, and starts as a learner. So two directories
 //! never share a node id, and an empty directory never votes or acknowledges entries in the name of an earlier one.
 //!
-//! A node requests and adopts a node id only while it appears in its own list. Its own list is sufficient, so that a
-//! node whose fixed list is longer than the members' can join. A node that an operator has removed must also appear in
-//! a member's list. Both conditions can only delay a step, so the safety arguments above do not depend on them.
+//! A node requests and adopts a node id only while its address is in its own member list. It need not be in the lists
+//! of the existing members, so a cluster can grow by starting a node with a longer list. The exception is a node that
+//! an operator has removed, which must also be in some member's list. Both conditions can only delay a step, so the
+//! safety arguments above do not depend on them.
 //!
 //! # Setting a directory aside
 //!
-//! A directory that may hold writes is set aside in only two cases, and in neither does a majority depend on it. Either
-//! the node's removal is committed and every group has a majority without it, or Raft has detected that the directory
-//! was rolled back.
+//! A directory that may hold writes is set aside in only two cases, and in both no majority depends on it. In the first
+//! case, the node's removal is committed, and every group has a majority without the node. In the second, Raft has
+//! detected that the directory was rolled back and has lost data that it had acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,12 +178,14 @@ pub(super) fn next_step(own: &Report, replies: &Replies, circumstances: Circumst
     }
 }
 
-/// Whether the node with the report `own` does not count as listed, in which case no leader may add it.
+/// Whether the node with the report `own` must stay out of the cluster, because it does not count as being in the
+/// member list (see `list_with_self`). No leader may add such a node.
 pub(super) fn stays_out(own: &Report, replies: &Replies) -> bool {
     list_with_self(own, replies).is_err()
 }
 
-/// Returns the member list from the report `own`, if that node counts as listed.
+/// Returns the member list from the report `own`, provided that the list contains that node's own address. If an
+/// operator has removed the node, some member's list must contain its address too.
 fn list_with_self<'a>(
     own: &'a Report,
     replies: &Replies,
@@ -194,8 +208,8 @@ fn list_with_self<'a>(
     Ok(listed)
 }
 
-/// Returns the cluster id and node id of `me` in a proposal that all founders have accepted, if rule 3 allows `me` to
-/// found that proposal.
+/// Returns the cluster id and node id that `me` may adopt as a founder, if any. That requires a proposal that all its
+/// founders have accepted, and that rule 3 in the module documentation allows `me` to found.
 fn identity_as_founder(me: &DurableState, replies: &Replies) -> Option<NodeIdentity> {
     let others = || replies.values().map(|report| &report.state);
     let latest = me.accepted.last()?;
@@ -277,7 +291,9 @@ fn next_proposal(
         return Err(Obstacle::FoundersGone);
     }
 
-    // Only a node whose own proposal is outdated raises the ballot. The others then adopt its proposal.
+    // Choose the ballot number. If another node has already accepted a proposal with the same founders, adopt its
+    // ballot, unless that proposal is older than this node's latest. Only otherwise raise the ballot, so that the nodes
+    // do not keep outbidding each other.
     let latest = replies.values().filter_map(|report| report.state.accepted.last());
     let same = latest.clone().filter(|other| other.founders == proposal.founders).max();
     match same.filter(|&same| Some(same) >= accepted.last()) {
@@ -295,8 +311,9 @@ pub(super) enum Verdict {
     Released,
     /// The node has founded a void proposal. It sets its directory aside.
     Void,
-    /// Most listed nodes belong to other clusters, and the node either reaches no other node of its own cluster, or too
-    /// few to form a majority of the expected nodes. The node stops. The fields identify one of the other clusters.
+    /// The node must stop, because most listed nodes belong to other clusters and its own cluster does not appear to
+    /// work. The latter means that the node reaches no other node of its cluster, or too few to form a majority of the
+    /// expected nodes. The fields identify one of the other clusters.
     Foreign { cluster: u64, address: String },
 }
 
@@ -330,11 +347,12 @@ pub(super) fn verdict_on(own: &Report, replies: &Replies) -> Option<Verdict> {
         return None;
     }
 
-    // A founder of a void proposal does not count as another cluster, because it will set its own directory aside.
+    // Do not count a node as belonging to another cluster if it has founded a proposal that this node's proposal
+    // superseded. That node's cluster can never elect a leader, and the node will set its own directory aside.
     let is_void =
         |other: &DurableState| other.founded().is_some_and(|proposal| supersedes(me, proposal));
-    // A serving node ignores nodes that are still starting. If it stopped because of them, they would no longer see a
-    // conflicting cluster, and would begin to serve in its place.
+    // A node that is already serving ignores nodes of other clusters that are still starting. If it stopped because of
+    // them, they would no longer see a conflicting cluster, and would begin to serve in its place.
     let counts = |other: &&Report| own.is_starting || !other.is_starting;
     let listed = own.listed.as_ref()?;
     let foreign = |address: &String| {

@@ -147,8 +147,9 @@ impl Discovery {
         }))
     }
 
-    /// Sets the initial members of `cluster` to the founders, and makes its connections redirectable. Call this after
-    /// the store is opened and before Raft starts.
+    /// Completes `cluster` with the results of discovery. Sets its initial members to those of the bootstrap proposal,
+    /// and wraps its connections so that they can follow a member to a new address. Call this after the store is opened
+    /// and before Raft starts.
     pub(crate) fn complete(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         self.record.mark(Store::Used)?;
 
@@ -163,7 +164,8 @@ impl Discovery {
         Ok(())
     }
 
-    /// Serves the peer address, also for nodes without an identity, and starts the thread `discovery`.
+    /// Starts serving the peer address, and starts the `discovery` thread. Besides Raft peers, the address also answers
+    /// discovery requests from nodes that have no id yet.
     pub(crate) fn run(
         self,
         groups: &Arc<ShardedNode>,

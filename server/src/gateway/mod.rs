@@ -18,8 +18,8 @@ use crate::handle::{Handle, Stage};
 use crate::http;
 use crate::lifecycle::open_files;
 
-/// The clients' buffers may use this fraction of the memory. Requests and replies are also copied as they pass through
-/// the gateway.
+/// The clients' buffers may use the memory limit divided by this number. The rest is left free because requests and
+/// replies are also copied as they pass through the gateway.
 const CLIENTS_FRACTION: u64 = 4;
 
 /// One running gateway. Dropping it is a [`shutdown`](Self::shutdown) whose error is only logged.
@@ -53,8 +53,9 @@ pub struct Gateway {
 
 /// The components of a gateway, in the order in which they are dropped.
 ///
-/// The client listener must stop before `_running`. As it closes, it acks or nacks the leases on popped elements, and
-/// needs the connections to the nodes for that.
+/// The client listener (`_port`) must be dropped before `_running`, which owns the connections to the nodes. While the
+/// listener closes, it still needs those connections: for each queue element that a client has popped, it tells the
+/// cluster whether the element was delivered (ack) or must be put back (nack).
 struct Parts {
     _http: Option<Accepting>,
     _port: RespListener,
@@ -105,8 +106,9 @@ impl Gateway {
         self.join()
     }
 
-    /// Replies to the commands that have already arrived, acks or nacks the leases on popped elements, and closes all
-    /// connections.
+    /// Stops the gateway gracefully. It replies to the commands that have already arrived. For each queue element that
+    /// a client has popped, it tells the cluster whether the element was delivered (ack) or must be put back (nack). It
+    /// then closes all connections.
     pub fn shutdown(self) -> Result<(), Error> {
         self.handle.stop();
         self.wait()
@@ -177,8 +179,8 @@ impl Parts {
     }
 }
 
-/// Computes the front end's options from the current memory limit. A single event loop is used, because that produces
-/// the largest batches.
+/// Computes the options of the Redis front end from the current memory limit. A gateway uses a single event loop,
+/// because that combines its clients' commands into the largest batches.
 fn limits(clients_max: usize) -> RespOptions {
     let defaults = RespOptions::default();
     let share = usize::try_from(memory::limit().bytes / CLIENTS_FRACTION).unwrap_or(usize::MAX);

@@ -21,11 +21,12 @@ pub struct Health {
     pub summary: String,
     /// The findings, most severe first.
     pub findings: Vec<Finding>,
-    /// The controller's current work on replicas, and what it is waiting for. None of these is a fault.
+    /// Descriptions of the replica changes that are in progress, and of what they are waiting for. They come from the
+    /// controller, which places the groups' replicas on nodes. They are not faults.
     #[serde(default)]
     pub under_way: Vec<String>,
     /// Conditions that the operator should know about, but may have chosen deliberately. They do not affect the exit
-    /// code, because rollouts wait on that.
+    /// code of `oarlock health`, because rolling upgrades wait for that command to succeed.
     #[serde(default)]
     pub advice: BTreeSet<String>,
     pub verdict: Verdict,
@@ -94,7 +95,8 @@ pub struct Member {
     pub state: State,
     /// How many committed entries the member's disk lacks, according to the leader.
     pub lag_entries: Option<u64>,
-    /// Whether the controller intends to remove this replica. It still counts until its group has removed it.
+    /// Whether this replica is due to be removed from its node. It still counts towards the group's majority until the
+    /// group has removed it.
     #[serde(default)]
     pub is_leaving: bool,
 }
@@ -105,7 +107,8 @@ pub struct Member {
 pub enum State {
     /// Its node has not answered for seconds.
     Dead,
-    /// It has lost its data, and neither votes nor counts. Or its data has diverged, and it does not lead.
+    /// The replica has lost its data, so it neither votes nor counts towards a majority. Or its data has diverged from
+    /// the other replicas, so it may not be the leader.
     Lost,
     /// Its node answers, but does not run the group.
     Missing,

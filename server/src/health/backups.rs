@@ -9,12 +9,12 @@ use crate::backup::schedule::Schedule;
 /// If the archive lags by more than this, its disk is assumed to hang.
 const ARCHIVE_LAG_MAX: Duration = Duration::from_secs(30);
 
-/// The same threshold for a bucket. A write should reach the bucket within 5 s, and a follower learns of that a few
-/// seconds later.
+/// If archiving to a bucket lags by more than this, that is reported. A write should reach the bucket within 5 s, and a
+/// follower learns of the upload a few seconds later.
 const BUCKET_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// A backup is overdue after two periods plus this grace time. A node that has just started also waits this long, so
-/// that it can learn about the other nodes' backups.
+/// A backup is reported as overdue once the newest one is older than two backup intervals plus this grace time. A node
+/// also reports nothing for this long after its start, so that it can first learn about the other nodes' backups.
 const BACKUP_GRACE: Duration = Duration::from_secs(60);
 
 /// Adds what node `me` knows of its `schedule`, if it makes backups.

@@ -1,8 +1,8 @@
 //! The calls that tools use to request a node's health, and permission to stop the node.
 //!
-//! The health is sent as JSON, so that a later version can add fields and findings. Permission to stop is requested at
-//! the HTTP address, because that address also responds while the node is starting, and regardless of the state of its
-//! certificate.
+//! The health is sent as JSON, so that a later version can add fields and findings. Permission to stop is requested
+//! over HTTP instead of RPC, because the HTTP address also responds while the node is starting, and even if its TLS
+//! certificate has expired.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;

@@ -4,8 +4,8 @@ use super::finding::{Finding, Kind};
 use super::monitor::{Gauge, Monitor, Notes};
 use crate::capacity::Meter;
 
-/// The finding appears above this percentage of the limit. From about that size, the disk has no space for a snapshot
-/// from the leader in addition to the node's own.
+/// A finding is raised when the data exceeds this percentage of the disk limit. From about that size on, the disk has
+/// no space to receive a snapshot from the leader while it still holds the node's own snapshot.
 const NEAR_PERCENT: u64 = 66;
 
 /// Measures the machine's capacity in each of the `monitor`'s rounds, and passes it to the store.

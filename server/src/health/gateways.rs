@@ -1,7 +1,8 @@
 //! The gateways as `oarlock status`, `oarlock health` and the console show them.
 //!
-//! A gateway connects to every node, so any node can list all gateways that reach it. Gateways never cause findings,
-//! because a gateway belongs to its application and must not block the upgrade of a node.
+//! A gateway connects to every node, so any node can list all gateways that reach it. A gateway's problems are never
+//! reported as health findings. A gateway is operated as part of its application, and a finding about it would block a
+//! rolling upgrade of the nodes.
 
 use oarlock_kvserver::resp::gateway::{ConnectedGateway, GatewayProfile};
 use oarlock_rpc::{Call, End, Method};

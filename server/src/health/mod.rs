@@ -1,15 +1,20 @@
 //! The health of a cluster, as one node sees it.
 //!
-//! Once a second, each node asks the others for a report (see the module `reports`). The latest reports and the node's
-//! own current state form its *view* of the cluster. A pure function turns the view into *findings*, a verdict on
-//! whether a node can be stopped safely, and the node's readiness. `oarlock health`, the HTTP endpoints and the front
-//! end's `INFO`, `CLUSTER` and `SENTINEL` all use the result of that function, so they agree with each other. Reading
-//! that result never waits for another node. Neither Raft nor the execution of a command on data depends on the view.
-//! The front end does use it to send Sentinel clients and subscribers away from a node that is cut off from a leader.
+//! Once a second, each node asks the other nodes for a report (see the module `reports`). The latest reports and the
+//! node's own current state form its *view* of the cluster. A pure function derives three things from the view: the
+//! *findings*, each of which describes one problem; a verdict on which nodes can be stopped safely; and whether this
+//! node is ready for clients.
 //!
-//! To add a finding, give it a `Kind` in `finding.rs`, and a rule, a message and advice in `rules`. Test it in
-//! `rules/tests.rs`, and list it in `docs/reference/findings-and-metrics.md`. If only one part of the node can detect
-//! the fault, that part adds its findings and gauges with `Monitor::add_source`, as `certificate.rs` does.
+//! `oarlock health`, the HTTP endpoints and the commands `INFO`, `CLUSTER` and `SENTINEL` all use the result of that
+//! function, so they agree with each other. Reading the result never waits for another node.
+//!
+//! Neither Raft nor the commands that read and write keys depend on the view. However, if the view shows that this node
+//! is cut off from a leader, the Redis front end sends its Sentinel clients and pub/sub subscribers to other nodes.
+//!
+//! To add a finding, give it a `Kind` in `finding.rs`. In the module `rules`, add the condition that raises it, its
+//! message and its advice. Test it in `rules/tests.rs`, and list it in `docs/reference/findings-and-metrics.md`. If
+//! only one component of the node can detect the fault, that component registers a callback with `Monitor::add_source`
+//! to add its findings and gauges, as `certificate.rs` does.
 //!
 //! | file | job |
 //! |---|---|

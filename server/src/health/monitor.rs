@@ -1,4 +1,5 @@
-//! Updates a node's view of the cluster after each round of reports. `oarlock health` triggers a round immediately.
+//! Updates a node's view of the cluster after each *round*, in which the node asks all other nodes for their reports. A
+//! round starts once a second, or immediately when `oarlock health` asks.
 //!
 //! Reading the health never waits for another node. The result combines the other nodes' latest replies with this
 //! node's current state.
@@ -150,7 +151,8 @@ impl Monitor {
         self.has_member_list.store(has_member_list, Ordering::Relaxed);
     }
 
-    /// Marks this node as not ready, so that no verdict counts on it for a majority.
+    /// Records that this node is stopping. It then reports itself as not ready, and other nodes no longer count on it
+    /// when they decide whether a group keeps its majority.
     pub(crate) fn set_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
@@ -229,8 +231,8 @@ impl Monitor {
 
     /// Answers a tool's health request after a new round of reports.
     ///
-    /// The last round is not good enough: a script that stops nodes one after another must not get a verdict that
-    /// predates its last stop.
+    /// The result of the previous round could be stale. A script that stops nodes one after another must not be told
+    /// that it is safe to continue based on reports from before its last stop.
     pub(crate) fn answer_health(&self, reply: ReplySlot) {
         if let Err(TrySendError::Full(reply)) = self.askers.0.try_send(reply) {
             reply.complete(serde_json::to_vec(&self.full_health()).ok());
@@ -323,7 +325,8 @@ impl Monitor {
         }
     }
 
-    /// The controller's overview, if it looks after the replicas of any group.
+    /// Returns the controller's overview of where the replicas should be, and of what it is waiting for. Returns `None`
+    /// if the controller does not manage replicas, which is the case with a single group or at feature level 1.
     fn overview(&self, view: &ClusterView) -> Option<Overview> {
         let reconciles =
             self.groups.first().level() >= Level::TWO && self.groups.slot_counts().len() > 1;
@@ -342,8 +345,9 @@ impl Monitor {
 
 /// Builds the report on one replica.
 ///
-/// A learner, or a member that has lost its data or diverged, never starts an election, so its status keeps naming a
-/// leader that may be long gone. Its report therefore names a leader only while it actually hears from that leader.
+/// The leader in a replica's status can be stale. A normal follower forgets its leader when it starts an election. But
+/// a learner, or a replica that has lost its data or diverged, never starts one, and so keeps naming a leader that may
+/// be long gone. For such a replica, the report names a leader only while the replica actually hears from it.
 fn report_of(server: &KvServer, tenure: SlotOwnership) -> MemberReport {
     let raft = server.replicated().raft();
     let mut status = server.status();

@@ -1,4 +1,4 @@
-//! The finding for a node whose cluster and another one are named in one list of `--peer`.
+//! The health finding for a misconfiguration in which the `--peer` flags name nodes of two different clusters.
 
 use oarlock_raft::{HealthIssue, Raft};
 use oarlock_rpc::tcp::ForeignPeers;
@@ -6,8 +6,9 @@ use oarlock_rpc::tcp::ForeignPeers;
 use super::finding::{Finding, Kind, capitalized};
 use super::monitor::Monitor;
 
-/// Adds a health check for nodes of another cluster. `raft` is this node's peer in group 1, and `dialers` are the
-/// foreign nodes whose connections it has rejected.
+/// Adds a health check that detects nodes of another cluster. `raft` is this node's Raft instance for group 1, whose
+/// members are all nodes of the cluster. `dialers` records the nodes whose connections this node has rejected because
+/// they belong to another cluster.
 pub(crate) fn watch(monitor: &Monitor, raft: Raft, dialers: ForeignPeers) {
     let me = monitor.me;
     monitor.add_source(move |notes| {

@@ -1,5 +1,6 @@
-//! Keeps the latest answers of the other nodes: a report on all groups of a node, or else the status of
-//! each of its groups.
+//! Stores the other nodes' latest replies to health requests. A reply is normally one report that covers all groups of
+//! a node. For a node that sends no report, such as one with an old version, the status of each of its replicas is
+//! stored instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +21,8 @@ struct Peer {
     heard_at: Instant,
     /// Whether a whole round has passed since then.
     has_missed_round: bool,
-    /// When the node last replied, or was last seen exchanging a long message with this node. The time for which it has
-    /// been unreachable is measured from then.
+    /// When the node last replied, or was last seen transferring a large message to or from this node. The time for
+    /// which the node has been unreachable is measured from this instant.
     alive_at: Instant,
     report: Option<Arc<NodeReport>>,
     /// For a node that sends no report: the status of its replica of each group.
@@ -29,8 +30,8 @@ struct Peer {
 }
 
 impl Peers {
-    /// Sets the nodes to track, which are those that share a group with this node, and forgets all others. Only the
-    /// `members` of group 1 are asked for reports.
+    /// Sets the `nodes` to track, which are those that share a group with this node, and forgets all others. Only the
+    /// `members` of group 1 are asked for full reports, so the stored report of any other node is dropped.
     pub(crate) fn expect(&self, members: &BTreeSet<u64>, nodes: &BTreeSet<u64>) {
         let mut peers = self.0.lock();
         peers.retain(|node, _| nodes.contains(node));
@@ -64,8 +65,8 @@ impl Peers {
         }
     }
 
-    /// Notes that bytes of a long message have moved to or from `node`. Its answers may wait behind that message, so it
-    /// is slow to reach but not dead.
+    /// Records that a large message is being transferred to or from `node`. The node's replies may be queued behind
+    /// that message, so it must not be considered down merely because they are late.
     pub(crate) fn note_transfer(&self, node: u64, at: Instant) {
         if let Some(peer) = self.0.lock().get_mut(&node) {
             peer.alive_at = peer.alive_at.max(at);
@@ -108,8 +109,8 @@ impl Peer {
     fn take_status(&mut self, group: u64, status: Option<NodeStatus>, at: Instant) {
         match status {
             Some(mut status) if self.report.is_none() => {
-                // A member that has lost its data keeps naming a leader that is long gone, so ignore the leader of a
-                // member that reports a problem.
+                // Ignore the leader that a replica names if the replica also reports a problem. A replica that has lost
+                // its data never starts an election, so it may keep naming a leader that is long gone.
                 status.leader = status.leader.filter(|_| status.trouble.is_none());
                 self.statuses.insert(group, status);
                 self.note_answer(at);

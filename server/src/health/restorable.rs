@@ -9,8 +9,8 @@ use super::finding::listed;
 /// The window for point-in-time recovery, and where the backups are. All times are Unix times in seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Restorable {
-    /// Any point in time after this one can be restored, up to `until`. `None` if only the backups themselves can be
-    /// restored.
+    /// The start of the window: any time after this one, up to `until`, can be restored. `None` if point-in-time
+    /// recovery is not possible, and only the backups themselves can be restored.
     pub from: Option<u64>,
     pub until: Option<u64>,
     /// The backup locations of the nodes that respond.

@@ -1,4 +1,5 @@
-//! The advice on old copies of the data, which a node sets aside before it joins anew.
+//! Reminds the operator to delete old copies of a node's data. Such a copy is left in a subdirectory when the node
+//! gives up its data and rejoins the cluster as a new member.
 
 use std::path::{Path, PathBuf};
 

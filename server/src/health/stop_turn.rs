@@ -1,15 +1,18 @@
 //! Coordinates nodes that are about to be stopped, so that every group keeps its majority
 //! (`oarlock health --before-stop`).
 //!
-//! The health verdict alone is not enough: two nodes that ask at the same moment could each be told that it is safe to
-//! stop, because each counts on the other. So a node first publishes a *claim* in its report. It grants the stop only
-//! after a later round of reports, and only if every group has a majority without all the nodes that have a claim. If
-//! two nodes claim concurrently, at least one of them sees the other's claim. If they cannot both stop, the one with
-//! the higher id withdraws.
+//! The health verdict alone is not enough. Two nodes that ask at the same moment could each be told that it is safe to
+//! stop, because each counts on the other. So a node first publishes a *claim*, its intention to stop, in the report
+//! that the other nodes poll. It then polls the other nodes' reports once more. It grants the stop only if every group
+//! has a majority without all the nodes that have a claim.
+//!
+//! If two nodes claim concurrently, at least one of them sees the other's claim. If they cannot both stop, the one with
+//! the higher id withdraws its claim.
 //!
 //! The exception is a shutdown of the whole cluster: if all nodes keep asking to stop, all of them may.
 //!
-//! A permission to stop is called a *turn*. Its only effect is on the turns of other nodes.
+//! A permission to stop is called a *turn*. It is advisory: it does not stop the node or change how it serves, and only
+//! makes other nodes wait for their own turns.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,11 +26,12 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
 /// Once a tool has been granted a turn, it has this long to stop the node.
 const TURN_LASTS: Duration = Duration::from_secs(30);
 
-/// The whole cluster may stop only after all nodes have been asking for this long. This exceeds `FORGOTTEN_AFTER`, so
-/// that the request of a tool that has given up does not count.
+/// If all nodes have been asking to stop for this long, the whole cluster is assumed to be shutting down, and all of
+/// them may stop. This exceeds `FORGOTTEN_AFTER`, so that the request of a tool that has given up does not count.
 const ALL_ASK_FOR: Duration = Duration::from_secs(6);
 
-/// A node that has been unreachable for less than this may only be slow, so it is assumed to keep running.
+/// How long a node must be unreachable before a shutdown of the whole cluster proceeds without its request. Until then,
+/// the node may only be slow, and is assumed to keep running.
 const ABSENT_AFTER: Duration = Duration::from_secs(10);
 
 /// The state of the stop requests for this node.
@@ -46,8 +50,8 @@ struct Stop {
     asked_at: Instant,
     /// Since when all reachable nodes have been asking to stop too.
     all_ask_since: Option<Instant>,
-    /// Whether the stop is granted because the whole cluster is shutting down. In that case, waiting for a majority to
-    /// remain would never end.
+    /// Whether the stop is granted because the whole cluster is shutting down. The usual condition, that every group
+    /// keeps a majority, could never be met for all nodes in that case.
     is_of_all: bool,
 }
 
@@ -83,7 +87,8 @@ impl StopTurn {
 
     /// Advances the pending request by one stage at most, unless the whole cluster is shutting down.
     ///
-    /// Call this once at the end of each round of reports, so that a complete round separates a claim from its grant.
+    /// Call this exactly once at the end of each round of reports. A node must poll the other nodes for a complete
+    /// round between publishing its claim and granting the stop, or it could miss their claims.
     pub(super) fn advance(&mut self, view: &ClusterView, now: Instant) {
         self.forget_old(now);
         let Some(stop) = &mut self.asked else { return };

@@ -11,7 +11,8 @@ use super::view::{ClusterView, Reconciliation, Release, Trend};
 /// A member lags if it has not applied what another member had applied this long ago.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
-/// Until this node has watched for [`LAG_MAX`], a member lags if it is this many entries behind.
+/// During the first [`LAG_MAX`] after this node starts observing a group, it has no history to measure lag in time. A
+/// member then counts as lagging if it is this many entries behind.
 const LAG_ENTRIES_MAX: u64 = 1000;
 
 #[derive(Debug, Default)]
@@ -19,7 +20,8 @@ pub(super) struct Trends {
     groups: BTreeMap<u64, GroupHistory>,
     /// During a slot migration: the number of slots of each group, and since when those numbers have not changed.
     moving: Option<(BTreeMap<u64, usize>, Instant)>,
-    /// The slot ranges that had been released but not yet taken over in the last round, and since when.
+    /// The slot ranges that, in the last round, a migration's source group had released but no group had taken over.
+    /// Each comes with the time since which that has been so.
     open_releases: Vec<(Release, Instant)>,
     /// The controller's latest overview, and since when it has been waiting for the same things.
     reconciliation: Option<(Overview, Instant)>,
@@ -27,8 +29,8 @@ pub(super) struct Trends {
 
 #[derive(Debug, Default)]
 struct GroupHistory {
-    /// The highest applied index of each round, the oldest first. Only the first may be older than
-    /// [`LAG_MAX`].
+    /// For each recent round of reports, its start time and the highest applied index among the group's replicas,
+    /// oldest first. Only the first element may be older than [`LAG_MAX`].
     applied: VecDeque<(Instant, u64)>,
     due_index: u64,
     changing_since: Option<Instant>,

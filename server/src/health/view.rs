@@ -26,7 +26,8 @@ pub(crate) struct NodeReport {
     pub(crate) is_stopping: bool,
     /// `None` unless a tool has asked for the node's turn to stop.
     pub(crate) stop_stage: Option<StopStage>,
-    /// Whether a tool waits for the node's turn, or has been told that all nodes may stop.
+    /// Whether a tool is waiting for permission to stop this node, or has been given it because the whole cluster is
+    /// shutting down.
     pub(crate) asks_to_stop: bool,
     /// The nodes that this node considers down. `None` if its version does not report that.
     pub(crate) unheard: Option<BTreeSet<u64>>,
@@ -46,8 +47,9 @@ pub(crate) struct NodeReport {
     pub(crate) replace_after: Option<Duration>,
     /// Whether the node runs without `--zone`.
     pub(crate) lacks_zone: bool,
-    /// The nodes that appear to be down or to have lost their data only because connections between them are refused.
-    /// One of `findings` reports that.
+    /// The nodes that only appear to be down or to have lost their data, because they and other nodes refuse each
+    /// other. That happens if they belong to different clusters, or have different secrets. One of the `findings`
+    /// reports the conflict.
     pub(crate) apart: BTreeSet<u64>,
     /// The size of the snapshots in the node's directory, including one that it is still receiving.
     pub(crate) snapshot_bytes: u64,
@@ -63,9 +65,11 @@ impl NodeReport {
 /// The stage of a node's request for permission to stop (see `stop_turn`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StopStage {
-    /// The node has not claimed a turn, so the other nodes may count on it for their majorities.
+    /// The node has not announced its intention to stop yet, so the other nodes may still count on it for their
+    /// majorities.
     Waiting,
-    /// The node intends to stop. It is granted the turn unless its next round of reports shows a conflicting claim.
+    /// The node has announced its intention to stop. It gets permission unless its next poll of the other nodes shows a
+    /// conflicting announcement.
     Claimed,
     Granted,
 }
@@ -96,10 +100,11 @@ pub(crate) struct MemberReport {
     /// The name of the long command that the member is executing, and for how long it has done so.
     #[serde(default)]
     pub(crate) long_command: Option<(String, Duration)>,
-    /// The state size that the group's disks have space for. Set only if the state is larger than that.
+    /// The largest data size that the group's disks have space for, in bytes. It is set only if the data exceeds that
+    /// size.
     #[serde(default)]
     pub(crate) exceeded_disk_limit: Option<u64>,
-    /// Why the node is too small for a limit that the operator has chosen, if it is.
+    /// An explanation, if the node has too little memory for a limit that the operator has configured.
     #[serde(default)]
     pub(crate) lack_of_memory: Option<String>,
 }
@@ -119,7 +124,8 @@ impl MemberReport {
     }
 }
 
-/// What one replica knows from the digest comparisons of its group.
+/// What one replica knows from its group's consistency checks, in which the replicas compare digests (hashes) of their
+/// data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Integrity {
@@ -131,7 +137,8 @@ pub(crate) struct Integrity {
     pub(crate) round: Option<RoundId>,
     /// The nodes whose replicas diverged according to that comparison, and that are still members.
     pub(crate) diverged: Vec<u64>,
-    /// Likewise, the nodes whose replicas differ, where no majority shows which of them is right.
+    /// The nodes whose replicas differed in that comparison without a majority showing which one is right, and that are
+    /// still members.
     pub(crate) disputed: Vec<u64>,
 }
 
@@ -196,8 +203,8 @@ pub(crate) struct Release {
     pub(crate) slots: Slots,
 }
 
-/// The controller's desired placement and current work. From feature level 2 on, it manages the replicas of all groups
-/// except the first.
+/// Where the controller wants the replicas to be, and what it is currently doing. From feature level 2 on, the
+/// controller creates and deletes the replicas of all groups except group 1.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reconciliation {
     pub(crate) overview: Overview,
@@ -227,7 +234,8 @@ pub(crate) struct ClusterView {
     pub(crate) trends: BTreeMap<u64, Trend>,
     /// For how long slots have been due to move while none has.
     pub(crate) move_stalled_for: Duration,
-    /// The [open releases](Self::open_releases) that earlier views had too, and for how long.
+    /// The [slot ranges without an owner](Self::open_releases) that were already ownerless in earlier rounds, each with
+    /// how long that has lasted.
     pub(crate) ownerless_for: Vec<(Release, Duration)>,
     /// `None` with one group, and at level 1.
     pub(crate) reconciliation: Option<Reconciliation>,
@@ -239,8 +247,9 @@ impl ClusterView {
         let (Some(first), Some(second)) = (self.report(one), self.report(other)) else {
             return false;
         };
-        // After a node returns, others may briefly still report it as down, while it reports none of them as down. So
-        // the link counts as cut only if neither side says that it works.
+        // After a node comes back, the other nodes may briefly still report it as down, although it reports none of
+        // them as down. So the link counts as cut only if at least one side reports the other as down, and neither side
+        // reports the other as reachable.
         let answers = [first.misses(other), second.misses(one)];
         answers.contains(&Some(true)) && !answers.contains(&Some(false))
     }
@@ -340,8 +349,8 @@ impl ClusterView {
         releases
     }
 
-    /// All groups with the numbers of their slots, according to the node that has applied the most of
-    /// the first group's log, which has the controller.
+    /// Returns all groups, each with its number of slots. The assignment of slots is stored in group 1's log, so the
+    /// answer is taken from the node that has applied the most of that log.
     pub(crate) fn slots(&self) -> BTreeMap<u64, usize> {
         let informed = self.reports().filter(|(_, report)| !report.slots.is_empty());
         let applied = |node| self.status(node, FIRST).map(|status| status.last_applied);

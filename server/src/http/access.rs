@@ -31,9 +31,9 @@ pub(super) fn check(
 
 /// Whether `host` may be the domain of a third party's website.
 ///
-/// This guards against DNS rebinding, in which a site's owner points its domain at this node so that the site's script
-/// can read the console. The node's `own` addresses, IP addresses, and names that cannot be registered publicly are not
-/// foreign.
+/// This guards against DNS rebinding. In that attack, the owner of a website points its domain at this node, so that
+/// the site's script can read the console from a visitor's browser. A host is safe if it is one of the node's `own`
+/// addresses, an IP address, or a name that cannot be registered publicly.
 pub(super) fn is_foreign<'a>(host: &str, mut own: impl Iterator<Item = &'a str>) -> bool {
     const PRIVATE_ENDINGS: [&str; 5] = ["localhost", "local", "internal", "svc", "arpa"];
 

@@ -1,8 +1,9 @@
 //! `/metrics`, in Prometheus's text format. Every number is read when Prometheus asks, from counters that
 //! the node keeps anyway. No label holds a key or a client's name, so the page needs no password.
 //!
-//! To add a metric, add a line here, or a gauge to a source of the monitor.
-//! `docs/reference/findings-and-metrics.md` lists them all, and a test compares the two.
+//! To add a metric, add a line in this file, or push a `Gauge` from a callback that is registered with
+//! `Monitor::add_source`. `docs/reference/findings-and-metrics.md` lists all metrics, and a test checks that list
+//! against the real output.
 
 use std::fmt;
 
@@ -49,7 +50,8 @@ struct LocalMember {
     status: NodeStatus,
     counters: Counters,
     level: Level,
-    /// The log index of the latest digest comparison, if this replica agreed with the majority in it.
+    /// The log index at which the group's replicas last compared digests of their data. `None` unless this replica
+    /// agreed with the majority.
     verified_index: Option<u64>,
 }
 

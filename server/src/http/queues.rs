@@ -1,10 +1,13 @@
 //! Finds the longest queues for the console. It runs only when the page requests it, and does a limited amount of work
 //! each time.
 //!
-//! Requests that arrive within `LOOK_INTERVAL_MIN` of a pass (a *look*) share its result. Each pass measures the
-//! longest known queues again, and advances two incremental scans in each of this node's groups: one that looks for
-//! long queues and skips most keys, and one that visits all keys. Each step runs on the group's applier, between two
-//! entries. It reads this node's local state, without contacting a leader.
+//! The work is done in *passes*, which the code calls looks. Requests that arrive within `LOOK_INTERVAL_MIN` of a pass
+//! share its result. A pass first measures the longest known queues again. It then advances two incremental scans in
+//! each of this node's groups: a fast scan that skips most keys and finds only long queues, and a full scan that visits
+//! all keys.
+//!
+//! A scan advances in short steps, which run between two log entries on the thread that applies the group's log (the
+//! applier). It reads this node's local state, without contacting a leader.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +21,8 @@ use serde::Serialize;
 
 const QUEUES_MAX: usize = 10;
 
-/// One step occupies the applier for the work of this many keys, which takes less than a millisecond.
+/// The amount of work in one step of a scan, measured in keys. A step blocks the thread that applies the log, and at
+/// this size takes less than a millisecond.
 const STEP_KEYS: usize = 1000;
 
 /// A pass takes up to this many steps in total, or up to two per group if that is more.

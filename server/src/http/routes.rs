@@ -162,8 +162,8 @@ impl RunningNode {
     /// Serves the console without keys and user names: only what `oarlock health` and `/metrics` also reveal without a
     /// password.
     ///
-    /// A node that has had no leader since it started cannot authenticate users, and that is when the console is needed
-    /// most.
+    /// This is the fallback for a node that cannot authenticate users because it has had no leader since it started.
+    /// The console is needed most in that situation.
     fn console_without_keys(&self, path: &str, why: &str) -> Response {
         match path {
             "/api/state" => console::state(&self.monitor, &self.history, Err(why)),

@@ -15,8 +15,8 @@ use crate::admin::gateways::GatewayGate;
 use crate::admin::writes::WriteCounter;
 use crate::config::Config;
 
-/// The clients' memory budget allows one event loop per this many bytes. Each loop has its own requests in flight, and
-/// their replies need memory.
+/// The front end runs at most one event loop for each this many bytes of the clients' memory budget. Each loop has its
+/// own requests in flight, and their replies need memory.
 const CLIENTS_BYTES_PER_EVENT_LOOP: usize = 64 << 20;
 
 /// The limits on connections that apply in addition to the node's memory limit.
@@ -83,10 +83,11 @@ pub(super) fn rpc_on_client_address(
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, server)
 }
 
-/// Enables the user `oarlock-rescue` if it is configured, and warns about the access that the node's own password
-/// options leave open.
+/// Enables the user `oarlock-rescue` if it is configured, and logs a warning that this user has all permissions. Also
+/// warns if the node has a password but the cluster has no ACL users, because local programs then need no password.
 ///
-/// At this point the node may not have applied the log entries that create the cluster's users.
+/// The second warning can be a false alarm, because the node may not have applied the log entries that create the
+/// cluster's users yet.
 pub(super) fn allow_own_passwords(config: &Config, front: &FrontEnd) {
     if config.password.is_some() && !front.has_users() {
         log::warn!(

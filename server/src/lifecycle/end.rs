@@ -30,7 +30,8 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a removed node keeps answering the programs that are connected to it.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// How long a removed node keeps running for another group that still needs it but has no leader.
+/// How long a node that was removed from the cluster keeps running for a group that still counts it as a voter, while
+/// that group has no leader.
 const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
 /// Blocks until the node is told to stop, or stops by itself. An error says why it cannot continue.
@@ -104,9 +105,10 @@ pub(super) fn stop_reason(groups: &ShardedNode, config: &Config) -> Option<Stopp
     reason.filter(|reason| !config.has_listed_members() || *reason != Stopped::removed())
 }
 
-/// Keeps a removed node running a little longer. The `oarlock member` command that removed it may
-/// know no other node to ask for the result, and the other groups may need its vote until they have
-/// removed it too.
+/// If the node has stopped because it was removed from the cluster, keeps it running a little longer. There are two
+/// reasons. The `oarlock member` command that removed it may know no other node to ask for the result. Also, the
+/// removal is committed in group 1 first, and the other groups may need this node's vote until they have removed it
+/// too.
 pub(super) fn linger_if_removed(
     reason: Option<&Stopped>,
     groups: &ShardedNode,
@@ -126,8 +128,9 @@ pub(super) fn linger_if_removed(
     }
 }
 
-/// Transfers this node's leaderships and its role as the named master, and keeps serving while its Sentinel clients
-/// move to the new master.
+/// Prepares for a graceful stop. Transfers this node's Raft leaderships to other nodes. If the Sentinel interface
+/// currently directs clients to this node, it makes another node the master, and keeps serving while those clients move
+/// there.
 fn hand_over(
     groups: &ShardedNode,
     naming: &MasterNaming,

@@ -1,5 +1,5 @@
-//! Warns at a node's start if programs on other machines could use it without a password or a secret,
-//! and keeps the other users of its own machine out of its directory.
+//! Security checks at a node's start. Warns if programs on other machines could use the node without a password or a
+//! shared secret. Also denies other local users access to the data directory.
 
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
@@ -89,7 +89,8 @@ pub(super) fn warn_if_open(
         .map_err(|reason| Error::io("cannot start the thread that checks for a password", reason))
 }
 
-/// Adds the same warning to the health report, for as long as the cluster is open to clients without a password.
+/// Adds advice to the health report for as long as clients without a password have all permissions. Does nothing if
+/// only this machine can reach the `bound` addresses.
 pub(super) fn advise_if_open(bound: &[SocketAddr], front: &Arc<FrontEnd>, monitor: &Monitor) {
     if exposed(bound).is_none() {
         return;

@@ -15,9 +15,11 @@ use crate::error::Error;
 /// The pause between two checks of the leader and the users.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A follower waits for this many checks before it creates the users itself, so that normally the leader does.
+/// How many checks a follower waits before it creates the initial users itself. The delay lets the leader create them
+/// in the normal case.
 ///
-/// A follower's request could arrive so late that it would undo an administrator's first change.
+/// The leader is preferred because a follower's request has to be forwarded. It could arrive so late that it would undo
+/// an administrator's first change to the users.
 const FOLLOWER_LOOKS: u32 = 60;
 
 /// Starts the thread that creates the users. Call this before `front` accepts clients. The thread exits once the store

@@ -50,8 +50,8 @@ impl MemberList {
         Ok(Self { members, listen_host })
     }
 
-    /// The known client addresses of all members. This node's may be a port without a host, which
-    /// tells cluster-aware clients to use the host that they already connected to.
+    /// Returns the known client addresses of all members. If this node's own address cannot be advertised, its entry is
+    /// just `:port`. That tells Redis Cluster clients to use the host that they already connected to.
     pub(crate) fn client_addrs(&self, me: u64, listens_on: &str) -> BTreeMap<PeerId, String> {
         let known = |(&id, member): (&PeerId, &Member)| Some((id, member.client_addr.clone()?));
         let mut addrs: BTreeMap<_, _> = self.members.iter().filter_map(known).collect();

@@ -1,5 +1,5 @@
-//! Checks how much memory a node has, and derives from it what the node's clients may hold.
-//! [`oarlock_raft::memory`] has the shares of the log and the state.
+//! Checks how much memory the node has, and derives the limits for client buffers and RPC connections from it. The
+//! memory budgets of the log and the state machine are defined in [`oarlock_raft::memory`].
 
 use oarlock_raft::memory::{self, Limit, Source, Watch};
 use parking_lot::Mutex;
@@ -14,14 +14,15 @@ pub const NODE_BYTES_MIN: u64 = 128 * MIB;
 /// With less memory, the largest transactions and scripts may not fit in addition to everything else.
 const NODE_BYTES_ADVISED: u64 = 512 * MIB;
 
-/// Clients' buffers may take this fraction of the memory, and so may the stacks of the threads for
-/// RPC connections.
+/// The clients' buffers may use the memory limit divided by this number. The thread stacks of the RPC connections have
+/// a separate budget of the same size.
 const CLIENTS_FRACTION: u64 = 8;
 
 /// The stack memory that is budgeted for each permitted RPC connection.
 ///
-/// A connection has a reader thread with 2 MiB, and sometimes a writer thread with 256 KiB. The remainder roughly
-/// covers each gateway's second connection, which does not count towards the connection limit.
+/// A connection has a reader thread with a 2 MiB stack, and sometimes a writer thread with a 256 KiB stack. The
+/// remainder roughly covers the second connection that a gateway opens for bulk traffic, which does not count towards
+/// the connection limit.
 const RPC_CONNECTION_BYTES: u64 = 4 * MIB;
 
 /// Fails if the process has too little memory for a node.
@@ -88,8 +89,8 @@ pub(crate) fn clients_bytes_max() -> usize {
 
 /// The maximum number of RPC connections that memory allows.
 ///
-/// It applies only under a resource limit (`ulimit`), because only such a limit counts the unused part of the threads'
-/// stacks.
+/// There is a maximum only if the process runs under a memory `ulimit`. Such a limit counts the full size of each
+/// thread's stack, whereas other memory limits count only the pages in use.
 pub(crate) fn rpc_connections_max() -> usize {
     if memory::reservable().is_none() {
         return usize::MAX;

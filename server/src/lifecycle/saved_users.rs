@@ -1,7 +1,8 @@
 //! Ensures that this node's snapshot contains the current ACL users.
 //!
-//! A node that restarts without a majority applies no log entries, so it knows only the users in its snapshot. If those
-//! were stale, it could answer commands about itself for clients that have not authenticated.
+//! A node that restarts without a majority applies no log entries, so it knows only the ACL users in its snapshot. It
+//! still answers commands that need no leader, such as those that report its own state. If the snapshot lacked the
+//! current users, the node could answer those commands for clients that have not authenticated.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
 //! The work behind `SAVE`, `BGSAVE` and `redis-cli --rdb`.
 //!
-//! An RDB file is made from a backup, as that of `oarlock export` is. Both lie in the node's directory meanwhile.
+//! An RDB file is produced in the same way as by `oarlock export`: the node makes a backup, and converts that backup.
+//! Both the backup and the RDB file are stored temporarily in the node's data directory.
 
 use std::fs::File;
 use std::io::{self, Seek as _};
@@ -22,7 +23,8 @@ use crate::backup::source::{Source, TIME_LIMIT};
 /// The free disk space that an export requires, as a multiple of the data size. It covers the backup, the RDB file and
 /// the node's own snapshots.
 const COPIES: u64 = 4;
-/// Replaying the backup's log may use this fraction of the node's memory for unsaved changes.
+/// While the backup's log is replayed, changes that are not yet written to disk may use the node's memory limit divided
+/// by this number.
 const MEMORY_DIVISOR: u64 = 16;
 
 pub(super) struct NodeSaver {

@@ -1,8 +1,8 @@
 //! The report that a node sends to the other nodes, and the RPC methods that request it.
 //!
-//! A report is one JSON object, so that a later version can add fields. It has the fields of the health module's
-//! [`NodeReport`], and the field `sections`. A node of a version without sections ignores that field, and uses a
-//! separate method to request and to serve each section.
+//! A report is one JSON object, so that a later version can add fields. It contains the fields of the health module's
+//! [`NodeReport`], plus a field `sections` with all other data: the TLS address, and the state of backups and
+//! archiving. Earlier versions ignore `sections`. They request and serve that data through separate methods instead.
 
 use oarlock_rpc::Method;
 use serde::{Deserialize, Serialize};

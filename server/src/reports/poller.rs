@@ -1,11 +1,13 @@
 //! Sends the requests of a round, and passes each reply to the component that uses it.
 //!
-//! Normally, one call fetches a node's whole report. Nodes of earlier versions need more calls. If a node's last report
-//! had no sections, each section that this node uses is requested separately. If a node gives no report at all, the
-//! status of each group is requested, which every version supports.
+//! Normally, one call fetches a node's whole report. Nodes that run earlier versions need more calls. If a node's last
+//! report lacked the `sections` field, its TLS address and its backup state are requested separately, as far as this
+//! node needs them. If a node gives no report at all, the Raft status of each of its groups is requested, which every
+//! version supports.
 //!
-//! Replies about health and TLS addresses are used whenever they arrive. The state of a node's backup schedule is
-//! used only in the round that requested it.
+//! Replies about health and TLS addresses are used whenever they arrive. A reply with the state of a node's backup
+//! schedule is used only in the round that requested it, because the decision on which node makes a backup needs fresh
+//! data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

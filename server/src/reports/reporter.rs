@@ -19,8 +19,8 @@ pub(crate) struct Reporter {
 impl Reporter {
     /// Builds the sections from the current state.
     ///
-    /// They must not be cached for a later request. Once a node has announced a backup, every node that asks afterwards
-    /// must see the announcement.
+    /// The result must not be cached for a later request. Once this node has announced that it is starting a backup,
+    /// every node that asks afterwards must see the announcement. Otherwise two nodes could both start one.
     pub(super) fn sections(&self) -> Sections {
         let backups = self.schedule.every.map(|_| self.schedule.schedule_state());
         Sections { tls: self.tls_address.clone(), backups, archive: self.schedule.archive_report() }

@@ -24,8 +24,8 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// Starts the thread, which stops when the result is dropped.
 ///
-/// A node uses only those sections of the other nodes' reports that its own `reporter` fills in. Their TLS addresses
-/// are passed to `front`.
+/// This node uses the other nodes' TLS addresses only if it has one itself, and then passes them to `front`. Likewise,
+/// it uses their backup state only if it makes backups itself. `reporter` shows which of the two apply.
 pub(crate) fn start(
     reporter: &Reporter,
     rounds: Arc<Rounds>,
@@ -50,7 +50,9 @@ pub(crate) fn start(
 fn run(mut poller: Poller, monitor: &Monitor, rounds: &Rounds, stop: &Receiver<()>) {
     loop {
         Thread::checkpoint();
-        // `rounds.begin` comes first, so that a tool that asks too late to be among `askers` requests the next round.
+        // The order matters. `rounds.begin` clears all pending requests for a round, and `begin_round` then collects
+        // the health requests that this round will answer. A health request that arrives too late to be collected
+        // therefore still triggers the next round.
         let number = rounds.begin();
         let began = Instant::now();
         let askers = monitor.begin_round();

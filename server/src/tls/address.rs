@@ -1,4 +1,5 @@
-//! A node's `--tls-addr` as its report tells it. The cluster's configuration does not hold that address.
+//! A node's `--tls-addr`, in the form in which it is sent to the other nodes. It travels in the node's periodic report,
+//! because the Raft configuration does not store that address.
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};

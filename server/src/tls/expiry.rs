@@ -1,11 +1,13 @@
 //! Determines when a node's TLS will stop working, because its certificate or a certificate authority (CA) expires.
 //!
-//! Among the CAs in `--tls-ca`, only those that have signed the node's certificate are considered, or all of them if
-//! none has. The latest expiry among these is used. So during a CA rotation, the old CA causes no warning once the node
-//! has a certificate from the new one.
+//! If `--tls-ca` contains several CAs, only those that have signed the node's certificate are considered. If none has,
+//! all are considered. The latest expiry among the considered CAs is used. So during a CA rotation, the old CA causes
+//! no warning once the node has a certificate from the new one.
 //!
-//! An intermediate CA is *spare* if the node's certificate can be verified using only intermediates that expire later.
-//! If the chain's root is not in `--tls-ca`, it is assumed that clients may trust any of those later intermediates.
+//! An intermediate CA certificate is called *spare* if clients can do without it when it expires. That is the case if
+//! the node's certificate can be verified using only intermediates that expire later. If the chain's root is not in
+//! `--tls-ca`, this module does not know what the clients trust, and assumes that they may trust any of those later
+//! intermediates.
 
 use std::fs;
 use std::path::Path;
@@ -28,8 +30,8 @@ pub(super) struct Expiries {
 }
 
 impl Expiries {
-    /// The expiry to report. A spare CA that expires first must not hide the imminent expiry of a certificate that is
-    /// needed.
+    /// Returns the expiry to report. That is normally the earliest one. But if a certificate that clients need is about
+    /// to expire, its expiry is reported, even if a spare intermediate expires earlier.
     pub(super) fn most_urgent(&self, now: SystemTime) -> Expiry {
         if self.earliest_needed.at < now + WARNING_PERIOD {
             self.earliest_needed
@@ -84,7 +86,8 @@ fn roots_of(authorities: &[CertificateDer<'_>]) -> RootCertStore {
     roots
 }
 
-/// Whether a certificate of `chain` names one of the `authorities`. Unlike a verification, this works after an expiry.
+/// Whether the subject name of one of the `authorities` appears in a certificate of `chain`. This approximates whether
+/// the chain leads to one of them. Unlike a real verification, it still works after a certificate has expired.
 fn is_any_named(authorities: &[CertificateDer<'_>], chain: &[CertificateDer<'_>]) -> bool {
     let is_named = |name: &[u8]| {
         !name.is_empty() && chain.iter().any(|it| it.windows(name.len()).any(|bytes| bytes == name))

@@ -52,8 +52,9 @@ impl Host {
 
 /// Returns the certificate that `server` presents to clients.
 ///
-/// The rustls configuration returns it only for a `ClientHello`, so this function generates one in memory. Reading the
-/// files instead would be wrong, because they may have changed since the server loaded them.
+/// rustls hands out the certificate only in response to a `ClientHello`, so this function generates such a message in
+/// memory. Reading the certificate files instead would be wrong, because they may have changed since the server loaded
+/// them.
 pub(super) fn shown_by(server: &TlsServer) -> Option<Arc<CertifiedKey>> {
     let config = server.config();
     let client = ClientConfig::builder_with_provider(Arc::clone(config.crypto_provider()))

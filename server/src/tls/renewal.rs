@@ -84,8 +84,8 @@ impl Renewal {
     pub(super) fn look(&mut self, now: SystemTime) {
         let renewed = self.server.renew();
         let earlier = self.validity.refusal();
-        // Files that have just changed are validated only at the next check, so an earlier rejection is kept until
-        // then.
+        // `renew` does not validate files that have just changed until the next check, and returns `Ok(false)`
+        // meanwhile. Keep reporting an earlier rejection until then.
         let was_refused = std::mem::replace(&mut self.was_refused, renewed.is_err());
         if renewed != Ok(false) || !was_refused {
             *self.validity.refusal.lock() = renewed.clone().err();

@@ -16,8 +16,8 @@ impl<M: StateMachine> Node<M> {
     /// The backup contains every command that any node acknowledged before this call. [`restore`](crate::restore)
     /// creates a new cluster from it.
     ///
-    /// Any node can make a backup while a majority is running, and keeps serving meanwhile. The directory gets its name
-    /// only when the backup is complete and durable.
+    /// Any node can make a backup while a majority is running, and keeps serving meanwhile. The backup is written under
+    /// a temporary name, and is renamed to `dir` only when it is complete and durable.
     ///
     /// ```
     #[doc = include_str!("example_setup.txt")]

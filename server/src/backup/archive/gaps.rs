@@ -281,8 +281,9 @@ impl Suspect {
     /// Whether this possible gap still matters, which it does until a backup begins after the run. `newest` is the Unix
     /// time at which the newest backup began.
     ///
-    /// Comparing times is not enough, because this node's clock may be ahead. So this also counts completed backups: if
-    /// two have completed since the run began, the second one also began after it.
+    /// Comparing times is not enough, because this node's clock may be ahead of the clock that dated the backup. So
+    /// this also counts completed backups. If two have completed since the run began, the second one must also have
+    /// begun after the run.
     fn still_matters(&mut self, newest: u64) -> bool {
         let (seen, changes) = self.backups_seen.get_or_insert((newest, 0));
         *changes += u32::from(newest > *seen);

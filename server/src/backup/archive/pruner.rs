@@ -111,7 +111,8 @@ impl Pruner {
 
     /// Removes this node's files whose entries are also in closed files of nodes with lower ids.
     ///
-    /// The ordering by id prevents two nodes from each deleting its copy because the other one has it.
+    /// Only the node with the higher id deletes its copy. Otherwise two nodes could each delete their copy because the
+    /// other node has one.
     fn remove_doubles(&mut self, files: &[ArchiveFile], deadline: Instant) -> io::Result<()> {
         let lower: Vec<_> =
             files.iter().filter(|it| it.node < self.node && it.last.is_some()).cloned().collect();

@@ -193,7 +193,8 @@ impl Inventory {
         for outline in &old {
             log::info!("removed the old backup {}", backups.address_of(&outline.object.name));
         }
-        // A manifest that could not be read may be intact, and may need any chunk or entry.
+        // Delete no chunks and no log objects if a manifest could not be read. That manifest may be intact, and its
+        // backup may need any of them.
         if self.outlines.iter().any(|it| it.origin == Origin::Schedule && it.content.is_none()) {
             self.doomed.clear();
             return Ok(());
@@ -280,8 +281,8 @@ impl Inventory {
 /// Selects the backups to keep, given their ascending Unix `times`. Time is divided into periods of `every` seconds. Of
 /// the newest `keep` periods that have a backup, the first and the last backup of each period are kept.
 ///
-/// Counting periods instead of backups ensures that extra backups, which are made after a gap in the log, do not
-/// displace older ones.
+/// Counting periods instead of backups ensures that the unscheduled backups that are made after a gap in the log do not
+/// cause older backups to be deleted.
 fn kept(times: &[u64], every: u64, keep: usize) -> BTreeSet<u64> {
     let periods = times.chunk_by(|one, next| one / every == next / every).rev().take(keep);
     periods.flat_map(|times| [times[0], times[times.len() - 1]]).collect()

@@ -1,12 +1,13 @@
 //! The thread that uploads a node's log entries to the bucket.
 //!
-//! Requests cost money, so normally only a group's leader uploads. Every replica keeps its entries until it learns from
-//! the other nodes' reports that the bucket has them. If that does not happen in time, it uploads them itself. So a
-//! change of leader, membership or groups needs no handover, and no entries are lost because one node cannot reach the
-//! bucket.
+//! Requests to a bucket cost money, so normally only a group's leader uploads. Every follower keeps its entries until
+//! the other nodes' reports show that the bucket has them. If that does not happen in time, the follower uploads the
+//! entries itself. A change of leader, membership or groups therefore needs no handover, and no entries are lost
+//! because one node cannot reach the bucket.
 //!
-//! Writes are uploaded within a second. The heartbeat entries (*ticks*) of an idle group are held much longer. The
-//! exception is the ticks that directly follow a write, because they allow a restore to a time just after that write.
+//! Writes are uploaded within a second. An idle group logs only heartbeat entries, called *ticks*, and those are held
+//! back much longer to save requests. The exception is the ticks that directly follow a write. They are uploaded at
+//! once, because they allow a restore to a time just after that write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

@@ -1,8 +1,8 @@
 //! Scheduled backups to a bucket.
 //!
 //! The node that is responsible for the next backup lists the bucket periodically, and the other nodes rely on its
-//! report. It starts a backup immediately if the current period has none, if the newest backup is lost, or if the
-//! archived log has a gap since the newest backup.
+//! report. That node starts a backup immediately in three cases: there is none for the current backup interval, the
+//! newest backup is lost, or the archived log has a gap since the newest backup.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -14,7 +14,8 @@ use crate::backup::archive::queue::Queue;
 use crate::config::{BackupConfig, Config};
 use crate::health::restorable::Restorable;
 
-/// How long the background threads retry a request to a bucket. After that, their next round tries again.
+/// How long the scheduler and the log uploader retry a request to a bucket. The time is short, because both run in a
+/// loop and try again in their next iteration.
 pub(super) const BUCKET_PATIENCE: Duration = Duration::from_secs(2);
 
 /// If the scheduler thread is overdue by this much, the disk for backups is assumed to hang, and the node reports that
@@ -56,7 +57,8 @@ impl Schedule {
         let state = State {
             reported: ScheduleState::default(),
             expected_by: Instant::now() + CHECK_TIME_MAX,
-            // The other nodes must learn which bucket this node uses before they learn what it has uploaded there.
+            // Report the bucket's address from the start. The other nodes must know which bucket this node uses before
+            // they receive its reports of what it has uploaded there.
             holding: bucket.as_ref().map(Holding::for_bucket),
             restorable: None,
             place_error: None,

@@ -222,7 +222,8 @@ impl World {
             self.outsider.is_some_and(|it| it.at == at && it.lists_itself);
     }
 
-    /// All directories here come from one bootstrap, so only the founder of a void proposal can be foreign.
+    /// All directories in the model stem from one bootstrap. So a node may stop for being in the wrong cluster only if
+    /// it has founded a proposal that was superseded.
     fn stop_as_foreign(&mut self, at: usize) {
         let identity = self.machines[at].disk.identity.unwrap();
         let is_of_cluster = self.cluster.as_ref().is_some_and(|it| it.id == identity.cluster);

@@ -15,7 +15,7 @@ use crate::health::view::{ClusterView, FIRST};
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 
 /// Returns all findings, the most severe first. Their advice never tells the operator to stop a working node, unless
-/// that node is in `may_stop`.
+/// that node is in `may_stop`, the list of nodes that every group can do without.
 pub(super) fn all(view: &ClusterView, groups: &[Group], may_stop: &[u64]) -> Vec<Finding> {
     let mut faults: BTreeMap<(Kind, Option<u64>), Vec<&Group>> = BTreeMap::new();
     for group in groups {
@@ -37,7 +37,8 @@ pub(super) fn all(view: &ClusterView, groups: &[Group], may_stop: &[u64]) -> Vec
             Some(node) => fault.node_finding(kind, node),
             None => fault.empty_nodes_finding(kind).unwrap_or_else(|| fault.group_finding(kind)),
         };
-        // For a fault of one node, the only command ever suggested is its replacement, which uses up the proposed id.
+        // If a finding about one node suggests a command, that command replaces the node by a new one with `unused_id`.
+        // The next finding must therefore propose a different id.
         unused_id += u64::from(node.is_some() && finding.command.is_some());
         if kind.is_damage() {
             finding.severity = Severity::Critical;
@@ -102,7 +103,9 @@ fn faults_of_member(
     group: &Group,
     member: &Member,
 ) -> impl Iterator<Item = Kind> {
-    // A node learns about the other groups from group 1, and one directory holds the data of all its groups.
+    // Use the node's state in group 1 to interpret its other replicas. If it has lost the data of group 1, it has lost
+    // all groups, because they share one data directory. If it has not yet learnt of this group from group 1's log, a
+    // missing replica is not a fault.
     let first = view.status(member.node, FIRST);
     let has_lost_all = first.is_some_and(|first| first.trouble.is_some());
     let is_informed = view
@@ -110,7 +113,8 @@ fn faults_of_member(
         .is_some_and(|report| report.version.is_none() || report.slots.contains_key(&group.id));
     let is_diverged = view.is_diverged(member.node, group.id);
     let by_state = match member.state {
-        // Such a node may be the only one with the data, so no advice may suggest removing or replacing it.
+        // This node only appears faulty because it and other nodes refuse each other's connections. It may be the only
+        // node with the data, so raise no finding that suggests removing or replacing it.
         State::Dead | State::Lost | State::Missing if view.is_apart(member.node) => None,
         State::Dead => Some(Kind::DeadNode),
         State::Lost if is_diverged => None,
@@ -144,8 +148,9 @@ struct Fault<'a> {
 }
 
 impl Fault<'_> {
-    /// The finding for a lost majority when no responding node has a log. The usual advice requires a directory with a
-    /// log, so the node's own advice is used instead.
+    /// Builds the finding for a lost majority in the special case that all responding nodes are empty. The usual
+    /// advice, to recover from a surviving node's directory, does not apply then. The finding uses the advice from a
+    /// node's own Raft status instead.
     fn empty_nodes_finding(&self, kind: Kind) -> Option<Finding> {
         let statuses = || self.view.statuses(FIRST);
         if kind != Kind::LostMajority || statuses().any(|status| status.last_index > 0) {
@@ -398,8 +403,8 @@ impl Fault<'_> {
         }
     }
 
-    /// Adds advice to the finding for a node that has lost its data. Without a leader no node can be replaced, so the
-    /// node's own advice is used instead.
+    /// Adds advice to the finding for a node that has lost its data. The usual advice is to replace the node. That is
+    /// impossible without a leader, so in that case the advice from the node's own Raft status is used instead.
     fn lost(&self, finding: Finding, node: u64) -> Finding {
         let statuses = self.affected.iter().filter_map(|group| self.view.status(node, group.id));
         let mut unled = statuses.filter(|status| status.leader.is_none());
@@ -414,7 +419,8 @@ impl Fault<'_> {
 
     /// Appends advice on how to replace `node`. `verb` is the start of that sentence.
     ///
-    /// If an affected group has no leader to make the replacement, a finding that already has advice is left unchanged.
+    /// A replacement needs a leader in every affected group. If one is missing and the finding already has other
+    /// advice, the finding is returned unchanged.
     fn with_replacement(&self, mut finding: Finding, node: u64, verb: &str) -> Finding {
         if !self.has_leaders() && !finding.cure.is_empty() {
             return finding;

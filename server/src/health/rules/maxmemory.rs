@@ -1,5 +1,5 @@
-//! The findings for data that nears or exceeds the setting `maxmemory`. Each group has a share of that
-//! limit, by its slots.
+//! The health findings for data that approaches or exceeds `maxmemory`. Each group gets a share of that limit in
+//! proportion to its number of hash slots.
 
 use oarlock_kvserver::SLOTS;
 
@@ -10,7 +10,8 @@ use crate::health::view::ClusterView;
 /// A group is near its share of `maxmemory` above this percentage of that share.
 const NEAR_PERCENT: u128 = 90;
 
-/// At most one finding for the groups that are beyond their shares, and one for those near them.
+/// Returns at most two findings: one for all groups that exceed their share of `maxmemory`, and one for all groups that
+/// are close to it.
 pub(super) fn findings(view: &ClusterView, groups: &[Group]) -> Vec<Finding> {
     let limit = view.report(view.me).map_or(0, |own| own.maxmemory);
     let exceeds = |group: &Group, percent: u128| {

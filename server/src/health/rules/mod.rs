@@ -1,8 +1,9 @@
 //! Computes the health from a node's view of the cluster. [`assess`] is a pure function: it uses no clock, lock or I/O.
 //!
-//! It first assigns a state to each member of each group, and then derives the findings, the verdict and the readiness
-//! from those states. A member counts as healthy only if it replied to the latest request, but a finding is raised only
-//! once a fault has persisted for a short time.
+//! It first assigns a `State` to each replica of each group. From those states it derives the findings (the problems to
+//! report), the verdict (which nodes may be stopped) and this node's readiness for clients. A replica counts as healthy
+//! only if it replied to the latest request. A finding, in contrast, is raised only once a fault has persisted for a
+//! short time.
 
 mod findings;
 mod listing;
@@ -120,7 +121,8 @@ fn group(view: &ClusterView, id: u64, slots: usize) -> Group {
     }
 }
 
-/// Whether this node reaches `group` through a local replica. It does not use a replica that is being added or removed.
+/// Whether this node sends its requests for `group` through its own replica of that group, as opposed to directly to
+/// another node. A local replica that is being added or removed is not used.
 fn relies_on_own_member(view: &ClusterView, group: u64, members: &[Member]) -> bool {
     let own = members.iter().find(|member| member.node == view.me);
     if view.is_reconciled(group) {
@@ -149,8 +151,9 @@ fn state(
     let trend = view.trends.get(&group);
     let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&node));
     let lacks_leader = has_leader && status.leader.is_none();
-    // Normally only a leader can tell a replica that it has lost its data. But the controller's replicas have a log by
-    // the time they become voters, so an empty log shows the loss even without a leader.
+    // Detect a replica that has lost its data while the group has no leader. Normally only a leader can tell a replica
+    // of that loss. But a replica that the controller has added always has log entries by the time it becomes a voter,
+    // so a voter with an empty log must have lost them.
     let is_emptied = !has_leader && view.is_reconciled(group) && status.last_index == 0;
     if status.trouble.is_some() || is_emptied || view.is_diverged(node, group) {
         State::Lost
@@ -169,8 +172,8 @@ fn state(
     }
 }
 
-/// Whether the file system is full. This is checked separately, because the log has preallocated segments and keeps
-/// working for a while without free space.
+/// Whether the node's file system is full. Raft's own status does not show that in time, because the log has
+/// preallocated segment files and keeps working for a while without free space.
 fn is_disk_full(resources: Resources) -> bool {
     resources.disk_bytes > 0 && resources.disk_free_bytes < DISK_FREE_BYTES_MIN
 }
@@ -292,8 +295,9 @@ fn verdict(view: &ClusterView, nodes: &[Node], groups: &[Group]) -> Verdict {
 
 /// Decides whether this node should receive client traffic: it should if it serves clients as well as any other node.
 ///
-/// This includes a learner and a member that has lost its data, because they forward requests. Groups without a leader
-/// do not make a node unready as long as it can serve another group, since no other node would do better.
+/// A learner or a member that has lost its data can be ready too, because it forwards requests to the leader. A group
+/// without a leader does not make the node unready, as long as the node can serve some other group. No other node could
+/// serve the leaderless group either.
 fn readiness(view: &ClusterView, groups: &[Group]) -> Readiness {
     let me = view.me;
     let own_members = || groups.iter().filter_map(|group| group.member(me));
@@ -348,7 +352,8 @@ fn readiness(view: &ClusterView, groups: &[Group]) -> Readiness {
 
 /// Whether a group has a leader that this node has not reached for longer than an election takes.
 ///
-/// The front end asks at every heartbeat, so this avoids the findings and the verdict of a full assessment.
+/// The Redis front end calls this frequently, so it skips the findings and the verdict that `assess` would also
+/// compute.
 pub(crate) fn is_cut_off(view: &ClusterView) -> bool {
     let groups = view.slots().into_iter().map(|(id, slots)| group(view, id, slots));
     groups.filter(Group::is_needed).any(|group| {

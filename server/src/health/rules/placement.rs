@@ -1,4 +1,5 @@
-//! Health findings about slot migrations and replica placement, which the controller manages.
+//! Health findings about slot migrations and replica placement. Both are managed by the *controller*, whose state is
+//! replicated in group 1.
 //!
 //! They report slots that no group serves, migrations and replica moves that have stalled, and nodes without a zone.
 //! This module also supplies the advice on a lost replica, and on what will happen to the replicas of a dead node.
@@ -14,7 +15,8 @@ use crate::health::view::{ClusterView, FIRST, Reconciliation};
 /// same time.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(60);
 
-/// Requests for slots without an owner fail after this long. A leader election takes less time.
+/// Slots that have been without an owning group for this long are reported, because requests for them then fail. A
+/// leader election takes less time.
 const OWNERLESS_AFTER: Duration = Duration::from_secs(3);
 
 /// Whether a replica count is set, as opposed to every group having a replica on every node.
@@ -102,8 +104,8 @@ pub(super) fn stuck_replicas(view: &ClusterView, groups: &[Group]) -> Option<Fin
     Some(Finding::new(Kind::StuckChange, sentence, cure).with_command(command))
 }
 
-/// A finding for each node without a zone, if other nodes have one. Such a node may really be in the same zone as they
-/// are.
+/// Returns a finding for each node that runs without `--zone` while other nodes have a zone. Such a node may physically
+/// be in the same zone as another node, so two replicas of a group could end up in one zone unnoticed.
 pub(super) fn missing_zones(view: &ClusterView) -> Vec<Finding> {
     let has_zones = view.reconciliation.as_ref().is_some_and(|it| !it.overview.zones.is_empty());
     if !has_zones || !is_placed(view) {
