@@ -10,9 +10,10 @@ const RPC_CONNECTIONS_MAX: u64 = 1024;
 
 /// The file descriptors budgeted for each RPC connection.
 ///
-/// A connection uses two descriptors. When the node is at its connection limit, a new connection closes an older one,
-/// and both may be open briefly, which makes four. A gateway's connection is never closed in that way, so its two spare
-/// descriptors cover the gateway's second connection, which carries bulk traffic.
+/// A connection uses two descriptors. When the node is at its connection limit, a new connection may replace an older
+/// one that has not authenticated. Both are then open briefly, which makes four. A gateway's connection is never
+/// replaced in that way, so its two spare descriptors cover the gateway's second connection, which carries bulk
+/// traffic.
 const FILES_PER_RPC_CONNECTION: u64 = 4;
 
 /// How many connections a node accepts.
