@@ -47,8 +47,8 @@ impl Change {
         self
     }
 
-    /// Whether `configuration` is the goal of this change, or the joint configuration that leads to
-    /// the goal.
+    /// Whether `configuration` already has the members and addresses that this change asks for. A
+    /// joint configuration counts too, if its new set of voters is the requested one.
     pub(crate) fn is_reached_by(&self, configuration: &Configuration) -> bool {
         let stays = |peer: &PeerId| {
             configuration.voters().contains(peer) || configuration.is_learner(*peer)

@@ -33,8 +33,8 @@ impl Connect for Peers {
 /// The description of a cluster that a peer is started with.
 #[derive(Clone)]
 pub struct Cluster {
-    /// The members, until the log or a snapshot names them. All initial voters must start with the
-    /// same value.
+    /// The initial membership, which the peer uses until its log or its snapshot contains a
+    /// configuration. All initial voters must start with the same value.
     ///
     /// A peer that joins an existing cluster takes the default, which has no members. It waits
     /// until a leader contacts it, and does not campaign before it is made a voter.

@@ -1,9 +1,10 @@
 //! The result of comparing the replicas' states at one log index, and the verdict on each replica.
 //! `rules/verification.rs` describes the protocol.
 //!
-//! The leader is trusted no more than any other voter: the correct state is the one that a majority
-//! of the voters has. These types are sent between peers, so the order of their fields and variants
-//! must not change.
+//! The correct state is the one that a majority of the voters has, so the leader is trusted no more than any other
+//! voter.
+//!
+//! These types are sent between peers, so the order of their fields and variants must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +23,15 @@ pub struct RoundId {
     pub(crate) number: u64,
 }
 
-/// A leader's request that each replica compute its digest and verify its files.
+/// One round of comparison, as the leader announces it. It asks each replica to compute the digest of its state, and to
+/// verify the checksums of its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Round {
     pub(crate) id: RoundId,
     /// The digests are those of the state after this entry.
     pub(crate) index: Index,
-    /// Whether a caller is waiting for the result. The replicas then throttle their work less.
+    /// Whether a caller requested this round and is waiting for the result. The replicas throttle their work less in
+    /// such a round than in a periodic one.
     pub(crate) is_asked: bool,
 }
 
@@ -40,8 +43,8 @@ pub enum Outcome {
     Silent,
     /// The replica has not yet applied the entry at which the states are compared.
     Behind,
-    /// The replica could not capture its state at that entry, for example because a snapshot
-    /// skipped the entry, or because the replica was starting.
+    /// The replica could not capture its state at the entry where the states are compared. For example, the replica
+    /// skipped that entry by installing a snapshot, or it was still replaying its log after a restart.
     Missed,
     /// The replica is still reading its state or its files.
     Working {
@@ -61,10 +64,10 @@ pub enum Outcome {
 pub(crate) struct Examination {
     pub(crate) outcome: Outcome,
     pub(crate) damaged_files: Vec<String>,
-    /// Whether an earlier round has found that it has diverged.
+    /// Whether an earlier round has found that this replica has diverged.
     pub(crate) was_diverged: bool,
-    /// The [`Comparison::copies`] that this replica knows of. The leader needs them if it has
-    /// restarted since they were recorded.
+    /// The members that received their state from a disputed leader ([`Comparison::copies`]), as far as this replica
+    /// knows. The list is kept only in memory, so a leader that has restarted recovers it from these reports.
     pub(crate) copies: BTreeSet<PeerId>,
 }
 
@@ -80,8 +83,9 @@ impl From<Outcome> for Examination {
 pub enum Verdict {
     /// A majority of the voters have this state.
     Agrees,
-    /// A majority of the voters has a different state, or had one in an earlier round. A damaged
-    /// state also gets this verdict, if another voter can serve in its place.
+    /// The replica's state is wrong: a majority of the voters has a different state, or had one in an earlier round. A
+    /// replica whose state is stored in a damaged file also gets this verdict, provided that another voter has an
+    /// intact state.
     Diverged,
     /// The replicas' states differ, and none of them has a majority.
     Disputed,
@@ -113,8 +117,9 @@ pub struct Comparison {
     pub index: Index,
     /// All voters and learners, in the order of their ids.
     pub replicas: Vec<ComparedReplica>,
-    /// The members that were sent the snapshot of a [disputed](Verdict::Disputed) leader. They agree with
-    /// that leader even if it is wrong, so they cannot decide the dispute.
+    /// The members that were sent a snapshot by a leader whose own state was [disputed](Verdict::Disputed). Their state
+    /// is a copy of the leader's, so they agree with the leader even if it is wrong. Their digests therefore do not
+    /// count towards a majority.
     pub(crate) copies: BTreeSet<PeerId>,
 }
 
@@ -146,12 +151,13 @@ impl Comparison {
         };
         let right = distinct.iter().copied().find(is_of_majority);
 
-        // A voter that stays in quarantine cannot serve in the place of a damaged one.
+        // A damaged replica is declared diverged only if an intact voter can serve in its place. A voter that diverged
+        // in an earlier round stays in quarantine, so it is not intact.
         let is_intact = |id: &PeerId| members.is_voter(*id) && !examinations[id].was_diverged;
         let has_intact_voter = right.is_some() || digests.keys().any(is_intact);
 
-        // A replica that was outvoted earlier stays diverged, even if part of that majority is now
-        // unavailable.
+        // A replica that diverged in an earlier round keeps that verdict while its digest differs from an intact
+        // voter's. This holds even if too few voters are available now to form a majority.
         let stays_diverged = |id: &PeerId| {
             examinations[id].was_diverged
                 && digests.iter().any(|(other, digest)| is_intact(other) && *digest != digests[id])
@@ -190,8 +196,8 @@ impl Comparison {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Consistency {
-    /// Whether this peer has [diverged](Verdict::Diverged). That holds, also after a restart, until a
-    /// comparison finds that it agrees.
+    /// Whether this peer has [diverged](Verdict::Diverged). The flag survives a restart, and is cleared only when a
+    /// later comparison finds that the peer's state agrees with the majority's.
     pub is_diverged: bool,
     /// A description of each of this peer's files that was damaged at the last check.
     pub damaged_files: Vec<String>,
@@ -204,7 +210,7 @@ pub struct Consistency {
 pub enum VerifyState {
     /// The peer that was asked cannot begin one.
     NotLeader,
-    /// The caller is to ask again, with the `ticket`.
+    /// The comparison has not finished. The caller should ask again, and pass the `ticket`.
     Running {
         /// The first round that begins after the caller's first request.
         ticket: RoundId,

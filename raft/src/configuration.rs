@@ -34,8 +34,9 @@ pub struct Configuration {
     addresses: BTreeMap<PeerId, String>,
     /// Former voters, and retired learners. Their ids are never given to other peers.
     retired: BTreeSet<PeerId>,
-    /// The storage id of each voter that a leader has heard from. A voter counts in a majority only
-    /// with this storage id (`rules/storage_identity.rs`).
+    /// The recorded storage id of each voter that a leader has heard from. A storage id is a random
+    /// number that identifies a data directory. A voter counts in a majority only while it runs
+    /// with the recorded directory (`rules/storage_identity.rs`).
     #[serde(rename = "seats")]
     storage_ids: BTreeMap<PeerId, StorageId>,
     #[serde(rename = "founding")]
@@ -47,11 +48,12 @@ impl Wire for Configuration {
     const SCHEMA: u8 = 3;
 }
 
-/// Identifies a cluster's bootstrap, and says whether the bootstrap is complete.
+/// Identifies a cluster's bootstrap, and says whether the bootstrap is complete. The bootstrap is
+/// the first formation of the cluster from peers with empty logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bootstrap {
-    /// The storage id of the cluster's first leader. It is 0 before the bootstrap, and in clusters
-    /// of Oarlock 0.1.
+    /// A number that identifies the bootstrap: the storage id of the cluster's first leader. It is
+    /// 0 before the bootstrap begins, and in clusters that Oarlock 0.1 created.
     number: u64,
     /// Whether the first leader's first entry is committed.
     is_done: bool,
@@ -141,7 +143,8 @@ impl Configuration {
         self.is_voter(peer) || self.is_learner(peer)
     }
 
-    /// Whether `peer` is a former voter that has been removed.
+    /// Whether the id `peer` is retired: it belonged to a voter that has been removed, or to a
+    /// learner that was removed permanently.
     pub fn is_retired(&self, peer: PeerId) -> bool {
         self.retired.contains(&peer)
     }
@@ -173,7 +176,8 @@ impl Configuration {
         &self.learners
     }
 
-    /// All former voters.
+    /// The ids that are never used again: those of all former voters, and of the learners that were
+    /// removed permanently.
     pub fn retired(&self) -> &BTreeSet<PeerId> {
         &self.retired
     }
@@ -283,8 +287,8 @@ impl Configuration {
         Self { bootstrap, ..self.clone() }
     }
 
-    /// Whether `peer` is a voter for which no leader of this cluster has recorded a storage id,
-    /// although others have one.
+    /// Whether `peer` is a voter without a recorded storage id, in a configuration that has
+    /// recorded the storage ids of other voters.
     pub(crate) fn lacks_recorded_storage_id(&self, peer: PeerId) -> bool {
         self.has_storage_ids() && self.is_voter(peer) && !self.storage_ids.contains_key(&peer)
     }
@@ -314,17 +318,19 @@ impl Configuration {
         self.is_voter(peer) && self.storage_ids.get(&peer) == Some(&storage_id)
     }
 
-    /// Whether `storage_id` may be recorded for `peer`: the peer is a voter without a recorded id,
-    /// and may have had this data directory all along.
+    /// Whether `storage_id` may be recorded for `peer`. The peer must be a voter without a recorded
+    /// id, and the id must not reveal that the peer's original data directory has been replaced.
     ///
-    /// In a cluster of Oarlock 0.1, a directory made by a later version must have replaced a lost
-    /// one, so its id is not accepted.
+    /// The id reveals a replacement in a cluster that Oarlock 0.1 created. All original directories
+    /// of such a cluster date from 0.1, so a directory that a later version created must have
+    /// replaced a lost one.
     pub(crate) fn may_record_storage_id(&self, peer: PeerId, storage_id: StorageId) -> bool {
         let is_of_same_version = storage_id.is_former() == (self.bootstrap == Bootstrap::LEGACY);
         self.is_voter(peer) && !self.storage_ids.contains_key(&peer) && is_of_same_version
     }
 
-    /// The sets of voters of which a decision needs a majority each. An empty set has no majority.
+    /// The sets of voters: two in a joint configuration, and otherwise one. A decision needs a
+    /// majority of each set. An empty set has no majority.
     fn voter_sets(&self) -> impl Iterator<Item = &BTreeSet<PeerId>> {
         let outgoing = self.is_joint() && !mistake!(CountsNewVotersOnly);
         std::iter::once(&self.voters).chain(outgoing.then_some(&self.outgoing))
@@ -433,12 +439,12 @@ pub fn first_of_new_cluster(
     Ok(Entry { id, tag: EntryKind::Configuration.tag(), data: new.encode().into() })
 }
 
-/// Replaces every configuration in `snapshot` and `entries` by that of `first`, the result of
-/// [`first_of_new_cluster`].
+/// Replaces every configuration in `snapshot` and `entries` by the configuration in the entry
+/// `first`, which [`first_of_new_cluster`] has returned.
 ///
-/// A peer that joins the new cluster receives this history before it receives `first`. With the old
-/// configurations, it would consider itself part of the old cluster in the meantime, connect to the
-/// old members, and ignore its leader from then on.
+/// A peer that joins the new cluster receives the snapshot and the old entries before it receives
+/// `first`. If they still held the old configurations, the peer would consider itself part of the
+/// old cluster. It would connect to the old members, and ignore its new leader from then on.
 pub fn adopt_history(first: &Entry, snapshot: Option<&mut SnapshotMeta>, entries: &mut [Entry]) {
     if let Some(meta) = snapshot {
         meta.configuration = (*first.data).into();

@@ -11,17 +11,18 @@ use std::io::{self, Write};
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-/// A digester may pause after this many bytes.
+/// The number of bytes that are hashed between two opportunities to pause.
 const STEP_BYTES: u64 = 256 << 10;
 
 /// Each call of [`Digester::pace`] counts as this many bytes, to account for the overhead of small
 /// records.
 const BYTES_PER_CALL: u64 = 32;
 
-/// The state of a [`StateMachine`](crate::StateMachine) at one moment, for another thread to digest.
+/// A read-only view of the state of a [`StateMachine`](crate::StateMachine) at one moment. Another thread computes the
+/// digest of the view while the state machine goes on applying commands.
 pub trait StateView: Send + 'static {
-    /// Feeds the whole state to `digester`. Equal states must produce the same input, even if one
-    /// of them was restored from a snapshot, and in all builds that share a log.
+    /// Feeds the whole state to `digester`. Equal states must feed it the same data, even if one of the states was
+    /// restored from a snapshot. This must also hold across all builds of the program that run in one cluster.
     ///
     /// An error from `digester` must be returned. An error of the kind
     /// [`io::ErrorKind::InvalidData`] means that the state is damaged.
@@ -69,8 +70,8 @@ impl fmt::Display for Digest {
     }
 }
 
-/// Makes a [`Digest`] of bytes that are [written](Write) in order, and of records that are
-/// [added](Self::add) in any order.
+/// Computes a [`Digest`] from two kinds of input: a stream of bytes that is [written](Write) to it, whose order
+/// matters, and records that are [added](Self::add) to it, whose order does not.
 pub struct Digester<'a> {
     ordered: SipHasher13,
     /// The sum of the records' hashes.
@@ -92,8 +93,8 @@ impl Digester<'_> {
         self.sum = self.sum.wrapping_add(hasher.finish128().as_u128());
     }
 
-    /// Sleeps now and then, so that clients keep most of the processor. Call it after each record of a
-    /// large state. It fails if the digest is no longer wanted.
+    /// Throttles the computation of the digest by sleeping now and then, so that most of the CPU remains available for
+    /// clients. Call it after each record of a large state. Returns an error if the digest has been cancelled.
     pub fn pace(&mut self) -> io::Result<()> {
         self.step_bytes += BYTES_PER_CALL;
         if self.step_bytes < STEP_BYTES || (self.goes_on)(std::mem::take(&mut self.step_bytes)) {

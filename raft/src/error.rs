@@ -178,8 +178,10 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    /// Converts an error from finishing a snapshot. At that point, a checksum error means that
-    /// spilled data was damaged, so the state itself may be wrong.
+    /// Converts a storage error that occurred while a snapshot was being finished.
+    ///
+    /// Finishing a snapshot verifies the data that was spilled, that is, moved from memory to temporary files. That
+    /// data may be part of the state, so a checksum error is reported as a damaged state.
     pub(crate) fn from_finish_error(error: oarlock_storage::StorageError) -> Self {
         match error {
             oarlock_storage::StorageError::Damaged { .. } => Self::Damaged(error.to_string()),

@@ -9,8 +9,9 @@ use std::collections::VecDeque;
 use crate::mistake;
 use crate::types::{Entry, EntryId, Index, Term};
 
-/// The approximate memory use of an entry, excluding its payload: its slot in the log's buffer,
-/// which doubles as it grows, and the allocations that hold and share the payload.
+/// The approximate memory use of an entry, excluding its payload. It covers the entry's slot in the
+/// log's buffer, and the allocations that hold and share the payload. The buffer doubles when it
+/// grows, so it may also have unused slots.
 pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 160;
 
 /// About how much memory `entry` takes.
@@ -125,7 +126,8 @@ impl Log {
         self.entries.range(at(after)..at(through)).map(Entry::logical_bytes).sum()
     }
 
-    /// The first index of the longest suffix of the log that has at most `bytes_max` logical bytes.
+    /// Finds the longest suffix of the log whose size is at most `bytes_max`, and returns the index
+    /// of its first entry. Sizes are in logical bytes: an entry's payload plus its fixed fields.
     pub(crate) fn first_index_of_last_bytes(&self, bytes_max: u64) -> Index {
         let mut bytes = 0;
         let newest_first = self.entries.iter().rev().take_while(|entry| {

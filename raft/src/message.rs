@@ -39,8 +39,9 @@ pub(crate) struct RequestVoteArgs {
     /// Whether this is a pre-vote, which only asks whether the receiver would vote in `term`, and
     /// changes nothing at the receiver.
     pub pre_vote: bool,
-    /// Whether the leader asked for this candidacy, in a leadership transfer. Voters then consider
-    /// it although they hear from that leader (dissertation 4.2.3).
+    /// Whether the current leader asked the candidate to campaign, in a leadership transfer. A
+    /// voter normally refuses candidates while it hears from a leader, but it considers this
+    /// request (dissertation 4.2.3).
     pub is_transfer: bool,
     /// The candidate's term; in a pre-vote, the term in which it would campaign.
     pub term: Term,
@@ -119,7 +120,8 @@ pub(crate) enum AppendOutcome {
     Conflict {
         /// The term of the receiver's entry at that index, if it has one.
         term: Option<Term>,
-        /// The receiver's first index of that term; without a term, the index after its last entry.
+        /// The index of the receiver's first entry with that term. If `term` is `None`, this is the
+        /// index after the receiver's last entry.
         first_index: Index,
     },
 }
@@ -128,8 +130,9 @@ impl AppendOutcome {
     /// The outcome for a receiver that has `prev_log`, but refuses entries for now because too many
     /// of its entries are unapplied.
     ///
-    /// It is encoded as a conflict just after `prev_log`, which a real conflict never is. A leader
-    /// of an older release treats it as an ordinary conflict, and probes again.
+    /// The outcome is encoded as a `Conflict` whose `first_index` is the index after `prev_log`. A
+    /// real conflict never has that index, so the leader can tell the two apart. A leader of an
+    /// older release treats the outcome as an ordinary conflict, and probes the follower again.
     pub(crate) fn backlogged(prev_log: EntryId) -> Self {
         Self::Conflict { term: None, first_index: prev_log.index.saturating_add(1) }
     }

@@ -3,8 +3,9 @@
 //! The feature `mistakes` compiles the mutants in, and the environment variable `OARLOCK_MISTAKE`
 //! activates one of them. No release has the feature.
 //!
-//! A mutant is one expression at the place that it breaks, such as `of_own_term ||
-//! mistake!(CommitsOlderTerms)`. Without the feature the macro is plain `false`.
+//! A *mutant* is a single expression in the code that it breaks. For example,
+//! `of_own_term || mistake!(CommitsOlderTerms)` disables the check of the term when that mutant is
+//! active. Without the feature, the macro expands to `false`.
 
 /// Whether this mutant is active.
 #[cfg(feature = "mistakes")]
@@ -75,7 +76,8 @@ mod planted {
         VotesTwice,
         /// A peer that steps down within its term forgets its vote of that term.
         ForgetsVoteOnStepDown,
-        /// The consistency check looks at the index before the entries, not at its term.
+        /// The consistency check of `AppendEntries` compares only the index of the preceding entry,
+        /// and not its term.
         ChecksIndexOnly,
         /// A follower commits up to `leader_commit`, even beyond the entries known to match.
         CommitsBeyondMatch,
@@ -91,14 +93,14 @@ mod planted {
         InstallDropsTail,
         /// An installed snapshot keeps a log that conflicts with it.
         InstallKeepsConflict,
-        /// A read is served without a round of messages that proves leadership.
+        /// The leader serves a read without first confirming with a majority that it still leads.
         ReadsWithoutRound,
         /// A new leader serves reads before it has committed anything in its term.
         ReadsBeforeOwnCommit,
         /// A peer that was given a read index reads before it has applied that index.
         LooksBeforeReadIndex,
-        /// A peer that was given a read index commits its own entry there, whatever the entry's
-        /// term.
+        /// A follower that was given a read index commits its own entry at that index, even if the
+        /// entry has a different term than the leader's.
         CommitsAnyEntryThere,
         /// An `AppendEntries` of an older term puts off the election.
         StaleAppendResetsTimer,
@@ -116,8 +118,9 @@ mod planted {
         SendsAllAgain,
         /// The log before a snapshot is kept.
         NeverCompacts,
-        /// A change of one voter is one step, and a leader begins it before it has committed
-        /// anything in its term (the flaw found in the dissertation's method in 2015).
+        /// A single voter is added or removed without joint consensus, and a leader may begin that
+        /// change before it has committed an entry of its term. This is the flaw that was found in
+        /// the dissertation's method in 2015.
         ChangesInOneStep,
         /// A change of any voters is one step: old and new majorities need not overlap.
         SkipsJointConsensus,

@@ -1,9 +1,9 @@
 //! The queue of changes to durable state (*mutations*), between the rules and the log writer.
 //!
-//! The rules must not wait for the disk, so they change their state in memory at once and queue a
-//! mutation. Memory can therefore be ahead of the disk, and a crash loses the difference. That is
-//! safe as long as no other peer relies on the lost part. A message that makes a promise is wrapped
-//! in [`AfterDurable`], and is sent only once the mutations behind that promise are on disk.
+//! The rules must not wait for the disk, so they change their state in memory at once, and queue a mutation for the log
+//! writer. Memory can therefore be ahead of the disk, and a crash loses the changes that were not written yet. That is
+//! safe as long as no other peer relies on those changes. So a message that another peer will rely on, such as a vote,
+//! is wrapped in [`AfterDurable`]. It is sent only once the mutations that it reports are on disk.
 //!
 //! | message | waits for | reason |
 //! |---|---|---|
@@ -29,10 +29,10 @@ use crate::types::Index;
 /// The sequence number of a mutation. Each is one more than the last.
 pub(crate) type Seq = u64;
 
-/// A value, usually a message, that must not leave this peer before `until` is on disk.
+/// A value, usually a message, that must not be sent until the mutations named by `until` are on disk.
 ///
-/// The rules create it, and [`crate::peer::Shared`] releases the value. The rules themselves unwrap
-/// only values that are to be dropped.
+/// The rules create this wrapper, and [`crate::peer::Shared`] unwraps the value once those mutations are durable. The
+/// rules unwrap a value themselves only if it is garbage that will be dropped.
 #[must_use]
 #[derive(Debug)]
 pub(crate) struct AfterDurable<T> {
@@ -45,8 +45,8 @@ pub(crate) struct AfterDurable<T> {
 pub(crate) enum Until {
     /// Everything up to this mutation.
     All(Seq),
-    /// Only the term and the vote as of this mutation. They can be written ahead of entries, which
-    /// matters when the disk has no room for entries.
+    /// Only the changes of the term and the vote, up to this mutation. The log writer can write those ahead of queued
+    /// entries, so the value is released even if the disk has no space for entries.
     HardState(Seq),
 }
 
@@ -59,8 +59,8 @@ pub(crate) enum WriteStep {
     Receive { meta: SnapshotMeta, first: bool, data: Vec<u8> },
     /// Discard the partly received snapshot: its remaining chunks will never come.
     Abandon,
-    /// Make the received snapshot current. The step carries the entries that the snapshot replaced
-    /// in memory, so that the log writer frees them outside the lock.
+    /// Make the snapshot that was received from the leader the current one. The step also carries the in-memory entries
+    /// that the snapshot has replaced, so that the log writer can free them outside the peer's lock.
     Install(VecDeque<Entry>),
     /// Make a snapshot of this peer's own state current.
     Compact(StagedSnapshot),
@@ -68,7 +68,8 @@ pub(crate) enum WriteStep {
     SetStorageId(StorageId),
 }
 
-/// The steps that the log writer takes at once, and the sequence number of the last mutation.
+/// The work that the log writer takes from the queue at one time: the `steps` to write, and `through`, the sequence
+/// number of the last mutation that they include.
 #[derive(Debug)]
 pub(crate) struct WriteWork {
     pub(crate) steps: Vec<WriteStep>,
@@ -145,8 +146,8 @@ impl Mutations {
 
     pub(crate) fn truncate_from(&mut self, index: Index) {
         let batch = self.batch();
-        // A batch truncates first and appends second. If entries of the batch remain, the
-        // truncation lies among them and need not reach the disk.
+        // Storage performs a batch's truncation before it appends the batch's entries. If some of the queued entries
+        // survive this truncation, it removes only entries that were never written, so the disk need not be truncated.
         let kept = batch.entries.partition_point(|entry| entry.id.index < index);
         batch.entries.truncate(kept);
         if batch.entries.is_empty() {
@@ -169,8 +170,9 @@ impl Mutations {
     /// Queues the installation of a received snapshot, which replaces the log up to
     /// `last_included`.
     ///
-    /// If the snapshot replaces the whole log, `same_through` is the last index at which the disk
-    /// is known to agree with the new log until the snapshot is written.
+    /// `same_through` is set if the snapshot conflicts with the log, so that the whole log is discarded. The disk keeps
+    /// the old log until the snapshot is written, and only its entries up to `same_through` are known to match the
+    /// leader's. Later entries stop counting as durable.
     pub(crate) fn install(
         &mut self,
         last_included: Index,
@@ -192,7 +194,8 @@ impl Mutations {
         )
     }
 
-    /// Returns empty work, so that the log writer retries the steps for which the disk had no room.
+    /// Returns work without any new steps. It makes the log writer retry the steps that it still holds because the disk
+    /// was full.
     pub(crate) fn take_again(&mut self) -> WriteWork {
         self.taken_index = self.queued_index;
         WriteWork { steps: Vec::new(), through: self.last }

@@ -13,9 +13,9 @@ pub struct Options {
     /// A follower that hears from no leader campaigns after a random time from this range (section
     /// 5.2).
     ///
-    /// The lower end is also how long a peer refuses to vote after it heard from a leader. The
-    /// upper end is also how long a leader stays in office without hearing from a majority.
-    /// Default: 250 to 500 ms.
+    /// The minimum of the range is also how long a peer refuses to vote after it has heard from a
+    /// leader. The maximum is also how long a leader waits to hear from a majority before it steps
+    /// down. Default: 250 to 500 ms.
     pub election_timeout: RangeInclusive<Duration>,
     /// Whether a freshly started peer uses a shorter election timeout until it hears from a leader
     /// or a candidate. This speeds up the start of a whole cluster.
@@ -26,8 +26,8 @@ pub struct Options {
     pub quick_first_election: bool,
     /// The seed of the random election timeouts; 0 takes a seed from the operating system.
     pub seed: u64,
-    /// Whether a new leader appends a no-op entry at once (section 8). Linearizable reads need it.
-    /// The labs' interface must do without, because the labs' tests count indexes.
+    /// Whether a new leader appends a no-op entry at once (section 8). Linearizable reads need that
+    /// entry. The labs turn it off, because their tests expect each command at a particular index.
     /// Default: true.
     pub no_op_on_election: bool,
     /// Whether a peer with an empty log may bootstrap a new cluster with the other voters.
@@ -42,15 +42,15 @@ pub struct Options {
     /// How long a leader delays every command and every read, to batch it with later ones. This
     /// adds latency, and saves messages, syncs and wake-ups under load.
     ///
-    /// With zero, a command waits only for the callers that shared the previous log write.
-    /// Default: zero.
+    /// With zero, the leader delays a command only briefly for group commit: it waits until as many
+    /// callers have submitted commands as shared the previous log write. Default: zero.
     pub linger: Duration,
-    /// How long a leader waits for new entries to carry a new commit index to the followers, before
-    /// it sends the commit index alone.
+    /// How long a leader waits before it sends a new commit index in a message of its own. If new
+    /// entries are sent within this time, their `AppendEntries` carries the commit index instead.
     ///
-    /// Commands that follow each other within this time cost one message per follower instead of
-    /// two. Followers apply the last such command this much later.
-    /// Default: 5 ms.
+    /// When commands follow each other within this time, each costs one message per follower
+    /// instead of two. In exchange, followers apply the last command of such a series this much
+    /// later. Default: 5 ms.
     pub commit_news_delay: Duration,
     /// Has no effect, and is kept for programs that set it. A leader sends entries to all followers
     /// at once.
@@ -65,9 +65,12 @@ pub struct Options {
     /// whose log may not match the leader's.
     /// Default: 16 KiB.
     pub probe_bytes_max: usize,
-    /// The most unanswered `AppendEntries` with entries to one follower. The window must hold one
-    /// message per log write for a whole round trip, even with a fast disk and a distant follower;
-    /// otherwise commands wait for the replies to earlier ones.
+    /// The maximum number of unacknowledged `AppendEntries` messages to one follower, not counting
+    /// heartbeats.
+    ///
+    /// The leader sends about one message per log write, so this limit must exceed the number of
+    /// log writes during one round trip. That number is high with a fast disk and a distant
+    /// follower. If the limit is too low, commands wait for the replies to earlier messages.
     /// Default: 1024.
     pub in_flight_max: usize,
     /// The most unanswered payload bytes to one follower. Further entries wait for a reply.
@@ -81,9 +84,9 @@ pub struct Options {
     /// raises it.
     /// Default: 8 MiB.
     pub command_bytes_max: usize,
-    /// The most payload bytes that a leader may have appended but not yet applied. They pile up
-    /// when the followers or the state machine are slow. Beyond the limit, commands are refused.
-    /// Default: 256 MiB.
+    /// The maximum payload size of the entries that a leader has appended but not yet applied. Such
+    /// entries accumulate when the followers or the state machine are slow. Above this limit, the
+    /// leader refuses commands. Default: 256 MiB.
     pub unapplied_bytes_max: u64,
 }
 
@@ -127,11 +130,13 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The settings for the labs' tests: at most ten heartbeats a second, a new leader well within
-    /// five seconds, no quick first election, and no entries but the tests' own.
+    /// The settings for the labs' tests. The leader sends at most ten heartbeats per second, and a
+    /// new leader is elected well within five seconds. The quick first election is off, and so is
+    /// the new leader's no-op, so the log holds only the entries that the tests submit.
     ///
-    /// Commands linger for a millisecond. The labs' clients call in a tight loop over a network
-    /// without delay, and would otherwise occupy every core while suites run side by side.
+    /// Commands are delayed by one millisecond (`linger`). The labs' clients send requests in a
+    /// tight loop over a network without latency. Without the delay, they would saturate all CPU
+    /// cores when several test suites run in parallel.
     pub fn lab() -> Self {
         Self {
             heartbeat_interval: Duration::from_millis(100),
@@ -139,8 +144,8 @@ impl Options {
             quick_first_election: false,
             no_op_on_election: false,
             linger: Duration::from_millis(1),
-            // The labs count messages, and on a busy machine the pause between two commands of a
-            // test can be long.
+            // The labs' tests limit the number of messages, so the commit index should travel with
+            // the next command. On a busy machine, a test can take a while to submit that command.
             commit_news_delay: Duration::from_millis(15),
             ..Self::default()
         }

@@ -1,8 +1,9 @@
 //! The peer header, which accompanies every request and reply between peers.
 //!
-//! The header names the sender's storage id and cluster, and repeats what the receiver last
-//! acknowledged to the sender. `rules/storage_identity.rs` uses it to detect lost and rolled-back
-//! data directories.
+//! The header identifies the sender's cluster, and carries the sender's storage id, a random number
+//! that identifies its data directory. It also echoes the term, vote and log index that the
+//! receiver last acknowledged to the sender. `rules/storage_identity.rs` uses these fields to
+//! detect data directories that were lost, or rolled back to an older copy.
 //!
 //! On the wire the header comes after the message, as its last [`PeerHeader::BYTES`] bytes.
 
@@ -24,10 +25,13 @@ pub(crate) struct PeerHeader {
     pub(crate) voters: VoterSet,
     /// The state that the receiver last acknowledged to the sender.
     pub(crate) receiver: LastAcknowledged,
-    /// Whether the sender saw the receiver's storage id while the sender was still in term 0.
+    /// Whether the sender saw the receiver's current storage id while the sender was still in term
+    /// 0. The bootstrap uses this to rule out that the receiver's data directory has replaced a
+    /// lost one (`rules/storage_identity.rs`).
     pub(crate) met_early: bool,
-    /// The last entry on the sender's disk. A leader sends no acknowledgements, so its followers
-    /// record this index instead, to detect a later rollback of the leader's data directory.
+    /// The index of the last entry on the sender's disk. Followers record this index for their
+    /// leader, because a leader does not acknowledge entries as a follower does. The record reveals
+    /// it if the leader's data directory is later rolled back.
     pub(crate) durable_index: Index,
 }
 
@@ -40,8 +44,8 @@ pub(crate) struct LastAcknowledged {
     pub(crate) term: Term,
     /// The last entry that the peer acknowledged in that term; for a leader, the last on its disk.
     pub(crate) index: Index,
-    /// Whether the peer voted in that term, either for the holder of this record or, as the leader,
-    /// for itself.
+    /// Whether the peer is known to have voted in that term. Either it voted for the peer that
+    /// keeps this record, or it was the leader and so voted for itself.
     pub(crate) has_voted: bool,
 }
 

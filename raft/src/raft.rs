@@ -126,8 +126,8 @@ pub struct Raft {
 struct Inner {
     shared: Arc<Shared>,
     stage: Arc<dyn SnapshotStage>,
-    /// Whether the log belongs to a state machine. Then only that machine may add entries and
-    /// snapshots.
+    /// Whether this peer belongs to a `Replicated`. If so, only the state machine's interface may add entries and
+    /// snapshots, and `Raft::start` and `Raft::snapshot` are refused.
     is_replicated: bool,
 }
 
@@ -163,8 +163,8 @@ impl Raft {
         })
     }
 
-    /// Starts a peer and its threads. Committed work goes to `sink`; `is_replicated` says whether
-    /// that sink is a state machine's.
+    /// Starts a peer and its threads. The applier passes committed entries and snapshots to the value that `sink`
+    /// builds. `is_replicated` is true if that value runs a state machine, and false if it is the labs' apply channel.
     pub(crate) fn launch<S: Sink>(
         me: PeerId,
         cluster: Cluster,
@@ -186,7 +186,7 @@ impl Raft {
         let inner = Inner { shared: Arc::clone(&shared), stage, is_replicated };
         let raft = Self { inner: Arc::new(inner) };
 
-        // The threads of the connections belong to this peer's node, too.
+        // Connections may start threads of their own. Put those under the same thread supervisor as the peer's threads.
         let _entered = shared.supervisor.enter();
         let sink = sink(&shared);
         spawn(&shared, me, "log-writer", move |shared| log_writer_thread(shared, writer))?;
@@ -219,7 +219,7 @@ impl Raft {
         started.unwrap_or_else(|_| refused())
     }
 
-    /// The supervisor that stops this peer when its node loses a thread.
+    /// The supervisor of the node's threads. It stops this peer if an essential thread of the node fails.
     #[doc(hidden)]
     pub fn thread_supervisor(&self) -> &ThreadSupervisor {
         &self.inner.shared.supervisor
@@ -251,8 +251,9 @@ impl Raft {
         Ok(())
     }
 
-    /// Always returns true, because a snapshot is delivered only if nothing newer has been. The
-    /// method exists for services written for the labs of 2021 and 2022.
+    /// Always returns true. In the labs of 2021 and 2022, a service calls this method to ask whether it should install
+    /// a snapshot from the apply channel. This implementation delivers a snapshot only if it has delivered nothing
+    /// newer, so the service always should.
     pub fn cond_install_snapshot(&self, _term: Term, _index: Index, _bytes: &[u8]) -> bool {
         true
     }
@@ -291,7 +292,8 @@ impl Raft {
         self.inner.shared.look(Rules::has_live_leader)
     }
 
-    /// Whether the leader's next message may be waiting behind bytes that are arriving from its node.
+    /// Whether a large message is arriving from the leader's node. The leader's next heartbeat may be queued behind
+    /// that message, so its absence does not mean that the leader is down.
     #[doc(hidden)]
     pub fn is_receiving_from_leader(&self) -> bool {
         self.inner.shared.look(Rules::is_receiving_from_leader)
@@ -303,8 +305,8 @@ impl Raft {
         self.inner.shared.look(|rules, _| rules.is_established_leader())
     }
 
-    /// How long this peer has been missing entries that its leader has committed, without making
-    /// progress.
+    /// If this follower lacks entries that its leader has committed, and its commit index is not advancing, returns how
+    /// long that has lasted.
     #[doc(hidden)]
     pub fn stall(&self) -> Option<crate::rules::Stall> {
         self.inner.shared.look(Rules::stall)
@@ -343,8 +345,8 @@ impl fmt::Debug for Raft {
 }
 
 impl Inner {
-    /// Stops the peer and joins its threads. A thread's panic is raised again, but a panic of the
-    /// state machine only with `raises_all`.
+    /// Stops the peer and joins its threads. If one of the threads has panicked, the panic is raised again here. A
+    /// panic in the state machine is raised again only if `raises_all` is true.
     fn end(&self, raises_all: bool) {
         self.shared.stop(Stopped::killed());
         let Some(panic) = self.shared.join_threads() else { return };
@@ -395,7 +397,8 @@ fn status_of(rules: &Rules, now: std::time::Instant) -> Status {
     }
 }
 
-/// Serves other peers' requests: decodes one, takes a step, and replies once the result is durable.
+/// The RPC service for requests from other peers. It decodes each request, passes it to the rules, and replies once the
+/// state that the reply reports is on disk.
 struct RaftService {
     shared: Arc<Shared>,
 }
@@ -458,8 +461,8 @@ impl Service for RaftService {
         drop(self.shared.step(|rules, now| rules.on_transfer_from(PeerId(peer), sent_at, now)));
     }
 
-    /// A handler takes one step under the lock and never waits for the disk. The log writer sends
-    /// the replies that must wait.
+    /// Returns true because no handler blocks. A handler only calls the rules once under the peer's lock. If its reply
+    /// has to wait for the disk, the log writer sends the reply later.
     fn is_prompt(&self) -> bool {
         true
     }

@@ -17,8 +17,9 @@ pub use crate::raft::{CommittedState as Holdings, LeadershipTransferError as Han
 #[doc(no_inline)]
 pub use crate::rules::HealthIssue as Trouble;
 
-/// A peer's state at the time it forwarded a read to the leader. It has no effect: before a leader
-/// serves any read, it confirms its leadership with a majority.
+/// A peer's state at the time when it forwarded a read to the leader. The type exists only for
+/// compatibility with earlier releases, and its value is ignored: a leader always confirms its
+/// leadership with a majority before it serves a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vouch {
     /// The peer.

@@ -18,9 +18,10 @@ pub type Index = u64;
 )]
 pub struct PeerId(pub u64);
 
-/// A node may leave a Raft group and join it again, but a peer id is never reused. So each of a
-/// node's successive peers in a group has a *generation*. In generation 0, the peer id is the node
-/// id. In later generations, it consists of a marker, the generation and the node id.
+/// A node may leave a Raft group and join it again, but a peer id is never reused. So the node gets
+/// a new peer id each time, and a *generation* number distinguishes these ids. In generation 0, the
+/// peer id equals the node id. In later generations, the peer id packs a fixed bit pattern, the
+/// generation and the node id into its 64 bits.
 #[doc(hidden)]
 impl PeerId {
     const NODE_BITS: u32 = 32;

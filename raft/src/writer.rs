@@ -1,5 +1,5 @@
-//! Writes the steps that the rules have queued to storage, in order. It has no thread or lock of
-//! its own, so the log writer thread and the simulation can both use it.
+//! Performs the disk writes (`WriteStep`) that the rules have queued, in order. This module has no
+//! thread or lock of its own, so both the log writer thread and the simulation can use it.
 //!
 //! When the disk is full, the step that does not fit waits here with all later steps, and no reply
 //! that depends on them is sent. Two kinds of writes may overtake the waiting steps:
@@ -29,7 +29,8 @@ pub(crate) struct LogWriter {
     waiting: VecDeque<WriteStep>,
     /// The storage's count of written log bytes at the last report.
     written_bytes: u64,
-    /// The error of a write by another thread, which the log writer has yet to report.
+    /// An error that occurred while another thread wrote entries in the log writer's place, which
+    /// happens with a non-blocking persister. The log writer thread has yet to report the error.
     pub(crate) failure: Option<StorageError>,
 }
 
@@ -67,7 +68,8 @@ impl LogWriter {
                 Err(StorageError::NoSpace { .. }) => {}
                 Err(error) => return Err(error),
             }
-            // The disk is full. Write what may overtake, and retry if that frees space.
+            // The disk is full. Write the term, the vote and this peer's own snapshot ahead of the
+            // waiting steps. If a snapshot was made current, it may have freed space, so try again.
             let overtaken = self.write_hard_state().and_then(|()| self.compact_first());
             match overtaken {
                 Ok(Some(newest)) => snapshot = Some(newest),
@@ -148,9 +150,11 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Makes this peer's own snapshot current ahead of the waiting batches, so that the entries it
-    /// covers need not be written. Returns `None` unless such a snapshot waits directly after
-    /// batches.
+    /// Makes this peer's own snapshot current ahead of the batches of entries that are waiting for
+    /// disk space. The entries that the snapshot covers then need not be written at all.
+    ///
+    /// Returns `None` unless such a snapshot is waiting, with nothing but batches ahead of it in
+    /// the queue.
     fn compact_first(&mut self) -> Result<Option<Snapshot>, StorageError> {
         let before = self.waiting.iter().take_while(|s| matches!(s, WriteStep::Persist(_))).count();
         if !matches!(self.waiting.get(before), Some(WriteStep::Compact(_))) {
@@ -164,7 +168,8 @@ impl LogWriter {
             }
         }
 
-        // The merged batch replaces its steps in the queue, even if the next call fails.
+        // Put the merged batch back into the queue first, so that its entries are not lost if the
+        // next call fails.
         self.waiting.push_front(WriteStep::Persist(merged));
         self.persister.make_room(&Batch::default())?;
         let Some(WriteStep::Compact(staged)) = self.waiting.remove(1) else {

@@ -1,9 +1,9 @@
-//! Deduplication for any state machine: [`Once`] makes the answers to its commands part of the
-//! replicated state.
+//! Deduplication for any state machine. [`Once`] stores the result of each command in the replicated state, and returns
+//! the stored result when the command is submitted again.
 //!
-//! A program gives each command a request id, which this API calls its [number](Numbers). While the
-//! program does not know whether a command took effect, it may submit that command again with the
-//! same number, at any node. The rules are those of the store's [sessions](crate::table).
+//! A program gives each command a request id, which this API calls its [number](Numbers). If the program does not know
+//! whether a command took effect, it may submit that command again with the same number, at any node. Duplicates are
+//! detected in the same way as in the key-value store's [sessions](crate::table).
 
 use std::io::{self, Write};
 use std::ops::Deref;
@@ -24,8 +24,9 @@ use crate::table::{Admission, CachedAnswer, ClientId, Limits, Refused, SessionTa
 /// A snapshot consists of these bytes, the session table, and the inner machine's snapshot.
 const MAGIC: [u8; 8] = oarlock_raft::ONCE_MAGIC;
 
-/// A client here is a whole process, so its session may keep more than that of a client of the store. These limits
-/// affect the replicated state, so they must never change.
+/// The limits of the session table of `Once`. A client of `Once` is usually a whole process, so its session may keep
+/// more results than a session in the key-value store. These limits affect the replicated state, so they must never
+/// change.
 const LIMITS: Limits = Limits {
     sessions: 10_000,
     answers_per_session: 4096,
@@ -42,14 +43,15 @@ const NUMBER_BYTES: usize = 32;
 /// A cluster must use `Once` from its first entry on: `Once` reads neither a log nor a snapshot
 /// that was written without it.
 ///
-/// Answers become part of the state. They must be the same on every node, and their encoding must
-/// stay as stable as that of commands ([`codec::assert_encoded`]). `Once` keeps the answers that
-/// the last 10,000 clients (usually processes) may still ask for: up to 64 MiB for each client, and
-/// 256 MiB in all.
+/// The results of commands become part of the replicated state. They must therefore be the same on every node, and
+/// their encoding must stay as stable as the encoding of commands ([`codec::assert_encoded`]).
 ///
-/// Snapshots come from [`StateMachine::snapshot`] or [`freeze`](StateMachine::freeze), and are
-/// always written whole. A machine that serves its state out of its snapshots (`restore_from`,
-/// `published`) should deduplicate commands itself.
+/// `Once` keeps each result for as long as its client may still retry the command. It does so for the 10,000 most
+/// recently active clients (usually processes), up to 64 MiB for each client and 256 MiB in total.
+///
+/// `Once` takes its snapshots with the inner machine's [`StateMachine::snapshot`] or [`freeze`](StateMachine::freeze),
+/// and they are never incremental. It does not forward `restore_from` or `published`. A machine that needs those
+/// methods to read its state directly from snapshot files should deduplicate commands itself.
 pub struct Once<M> {
     machine: M,
     sessions: SessionTable<EncodedAnswer>,
@@ -272,8 +274,8 @@ impl Frozen for FrozenOnce<dyn Frozen> {
     }
 }
 
-/// Gives request ids to the commands of one client. A client is a process, or a part of one, for as
-/// long as it remembers what it has submitted.
+/// Assigns request ids to the commands of one client. A client is a process, or a component of a process. It remains
+/// the same client only for as long as it remembers which commands it has submitted.
 pub struct Numbers(Arc<RequestIds>);
 
 /// The request id of a command. Drop it once the command is answered or abandoned.
@@ -288,9 +290,11 @@ impl Default for Numbers {
 impl Numbers {
     /// Gives `command` the next number.
     ///
-    /// Blocks while the command that is 1,024 numbers older is still open, and returns `None` if
-    /// that lasts until `deadline`. `applied` returns the last index that the node has applied; it
-    /// is called only for the client's first command.
+    /// At most 1,024 consecutive numbers can be in use. So this blocks while the `Number` that was issued 1,024 numbers
+    /// earlier has not been dropped, and returns `None` if that lasts until `deadline`.
+    ///
+    /// `applied` must return the last log index that the node has applied. It is called only for the client's first
+    /// command.
     pub fn number<C>(
         &self,
         command: C,
@@ -306,9 +310,9 @@ impl Numbers {
 }
 
 impl Number {
-    /// Call this after [`Refused::NoSession`], which means that the client was idle for so long
-    /// that its session was evicted. Later numbers belong to a new session that is born at
-    /// `renew_at`.
+    /// Starts a new session for this client. Call this after [`Refused::NoSession`], which means that the client was
+    /// idle for so long that its session was evicted. Pass the `renew_at` from that error. Later numbers belong to the
+    /// new session.
     pub fn expire(self, renew_at: Index) {
         self.0.expire(renew_at);
     }

@@ -1,10 +1,12 @@
 //! Gives ids to this process's requests: the client's half of the
 //! [sessions](crate::table).
 //!
-//! A request id is the process's client id and a sequence number. The id is *open* until its
-//! request is answered or abandoned, and `acked_below` is the lowest open sequence number. Open
-//! numbers never span more than [`WINDOW`], so the session never needs more answers than the table
-//! keeps.
+//! A request id consists of the process's client id and a sequence number. The id is *open* until its request has
+//! received a reply or has been abandoned. Each request also carries `acked_below`, the lowest open sequence number, so
+//! that the server can discard the results of earlier requests.
+//!
+//! The open sequence numbers never span more than [`WINDOW`]. The client therefore never needs more stored results than
+//! the session table keeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +23,8 @@ pub const WINDOW: u64 = 1024;
 
 /// Gives out request ids.
 pub struct RequestIds {
-    /// A thread that also holds the state of `PendingRequests` locks that one first.
+    /// Lock order: a thread that needs both this mutex and the mutex of `PendingRequests` locks the one of
+    /// `PendingRequests` first.
     state: Mutex<State>,
     /// Signals that the window may have space. Notified when an id is closed, or a new session begins.
     closed: Condvar,
@@ -61,8 +64,9 @@ impl Default for RequestIds {
 impl RequestIds {
     /// Begins the session, unless it has begun. Must be called before the first id is opened.
     ///
-    /// The client id's `born` index is the one that `applied` returns. With a lower index, the session table could
-    /// mistake the client for an evicted one.
+    /// `applied` must return the latest log index that the node has applied, which becomes the `born` index of the
+    /// client id. If that index were too low, the session table could mistake this new client for one whose session it
+    /// has evicted.
     pub fn begin(&self, applied: impl FnOnce() -> Index) {
         if self.state.lock().has_begun {
             return;
@@ -124,9 +128,9 @@ impl RequestId {
         if state.client == self.client { state.acked_below() } else { 0 }
     }
 
-    /// Closes an id whose session the store has evicted, and begins a new session that is `born` at
-    /// this index, unless another request has already begun one. Ids that are still open stay with
-    /// the old session.
+    /// Closes this id after the store has reported that its session was evicted. Also begins a new session, whose
+    /// client id has the log index `born`, unless another request has already begun one. Other ids that are still open
+    /// continue to belong to the old session.
     pub fn expire(self, born: Index) {
         let mut state = self.ids.state.lock();
         if state.client == self.client {

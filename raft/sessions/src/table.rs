@@ -7,8 +7,11 @@
 //!
 //! # The rules
 //!
-//! A client's *session* has a *floor*, and the answers to the executed requests whose sequence
-//! numbers are at or above the floor. For a request `(client, seq, acked_below)`:
+//! The table keeps a *session* for each client. A session stores the answers to the client's executed requests. It also
+//! has a *floor*, a sequence number below which no answers are kept.
+//!
+//! A request carries its `client` id, its sequence number `seq`, and `acked_below`, the lowest sequence number for
+//! which the client still awaits an answer. The table handles it as follows:
 //!
 //! 1. The floor rises to `acked_below`, and the answers below the floor are dropped.
 //! 2. If `seq` is below the floor, the request is refused ([`Refused::Forgotten`]).
@@ -17,11 +20,13 @@
 //!    below the floor, the request is refused for now ([`Refused::TooEarly`]).
 //! 5. Otherwise the request is executed, and its answer is kept.
 //!
-//! *Why no request is executed twice.* Only rule 5 executes. Afterwards a duplicate meets rule 3
-//! until the floor passes it, and rule 2 from then on, since the floor never falls. With
-//! `acked_below` the client lets the floor pass only requests that are answered or abandoned. An
-//! abandoned request that is still in flight may be executed or refused; its client waits for
-//! neither.
+//! *Why no request is executed twice.* Only rule 5 executes a request. After that, rule 3 applies to a duplicate for as
+//! long as its `seq` is at or above the floor. Once the floor has passed `seq`, rule 2 applies for ever, since the
+//! floor never falls.
+//!
+//! The client raises the floor with `acked_below`, and only past requests that it has received an answer to, or has
+//! abandoned. An abandoned request that is still in flight may be either executed or refused. That does not matter,
+//! because its client no longer waits for it.
 //!
 //! *Why requests with predecessors stay in order.* Requests are lost and retried one by one, so the
 //! log may have them in any order. By rule 4 a request is executed after its predecessor or not at
@@ -29,12 +34,12 @@
 //!
 //! # Bounded memory
 //!
-//! - A session keeps at most [`Limits::answers_per_session`] answers. Beyond that, its floor rises
-//!   past the lowest.
-//! - A session keeps at most [`Limits::bytes_per_session`] of answers. Beyond that, it keeps of the
-//!   lowest requests only the fact that they were executed, and refuses their duplicates.
-//! - The table keeps at most [`Limits::sessions`] sessions and [`Limits::bytes`] of answers. Beyond
-//!   that, it evicts the session that was least recently used, by log index.
+//! - A session keeps at most [`Limits::answers_per_session`] answers. Beyond that, the answer with the lowest sequence
+//!   number is dropped, and the floor rises past it.
+//! - A session keeps at most [`Limits::bytes_per_session`] of answers. Beyond that, it drops the answers with the
+//!   lowest sequence numbers. It still remembers that those requests were executed, and refuses their duplicates.
+//! - The table keeps at most [`Limits::sessions`] sessions and [`Limits::bytes`] of answers. Beyond that, it evicts the
+//!   session whose latest request has the lowest log index.
 //!
 //! # Telling a new client from an evicted one
 //!
@@ -43,20 +48,22 @@
 //! been executed before the eviction. Nor does `seq > 1` prove an eviction, since a client's first
 //! few requests may arrive in any order.
 //!
-//! So the table keeps a *horizon*: the highest log index at which any evicted session was used. And
-//! a client's id says when the client was [born](ClientId::born): at some index that was applied
-//! before its first request. An unknown client gets a session exactly if `born ≥ horizon`.
-//! Otherwise it is refused ([`Refused::NoSession`]).
+//! So the table keeps a *horizon*: the highest log index at which any evicted session was used. In addition, each
+//! client id contains the log index at which the client was [born](ClientId::born). This can be any index that had been
+//! applied before the client's first request. An unknown client gets a session if `born ≥ horizon`. Otherwise it is
+//! refused ([`Refused::NoSession`]).
 //!
-//! *Why an evicted client never gets a second session.* Every use of a session has an index above
-//! the client's birth; the table refuses any other entry. The eviction raises the horizon to at
-//! least the index of the last use, so `born < horizon` holds from then on. The argument does not
-//! use `seq`, so the order of requests does not matter.
+//! *Why an evicted client never gets a second session.* The table refuses any request whose log index is not above its
+//! client's `born` index. So a session's last use is always above `born`. Evicting the session raises the horizon to at
+//! least the index of that last use, so `born < horizon` holds from then on. This argument does not depend on `seq`, so
+//! the order of the requests does not matter.
 //!
-//! A new client that knows no index uses `born = 0`, which works until the table's first eviction.
-//! After that such a client is refused once, is told an index to be born at, and starts again under
-//! a new id. It may resend the refused request under that id only if it had sent it just once,
-//! because only then was the request certainly not executed.
+//! A new client that knows no log index uses `born = 0`, which works until the table first evicts a session. After
+//! that, such a client is refused once. The refusal contains a current log index, and the client starts again with a
+//! new id whose `born` is that index.
+//!
+//! The client may resend the refused request under the new id only if it had sent that request just once. Otherwise an
+//! earlier copy may have been executed before the session was evicted.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -126,8 +133,8 @@ impl Default for Limits {
 /// a retry with the same request id will not be executed either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// The client has no session, and its id is too old for a new one. If the request was sent only
-    /// this once, it has not been executed.
+    /// The client has no session, and its `born` index is too old to open one, because the client might be one whose
+    /// session was evicted. If the client has sent this request only once, the request has not been executed.
     #[error("the session was evicted; begin a new one born at index {renew_at}")]
     NoSession {
         /// The log index at which a new [`ClientId`] should be born.
@@ -210,8 +217,8 @@ impl<A: CachedAnswer> Session<A> {
         }
     }
 
-    /// Drops the answers with the lowest sequence numbers until the session is within `limits`. Answers that are
-    /// dropped because of the size limit are passed to `displaced`.
+    /// Drops the answers with the lowest sequence numbers until the session is within `limits`. Each answer that is
+    /// dropped because of the limit on bytes is passed to the callback `displaced`.
     fn enforce(&mut self, limits: &Limits, mut displaced: impl FnMut(u64, A)) {
         while self.answers.len() > limits.answers_per_session {
             let lowest = self.answers.first_key_value().map_or(self.floor, |(&seq, _)| seq);
@@ -322,8 +329,8 @@ impl<A: CachedAnswer> SessionTable<A> {
         self.remember_with(client, seq, answers, |_, _| {});
     }
 
-    /// Like [`remember`](Self::remember), but passes the answers that exceed the session's size limit to `displaced`,
-    /// each with its sequence number.
+    /// Like [`remember`](Self::remember), but calls `displaced` for each answer that is dropped because the session has
+    /// exceeded its limit on bytes. The callback gets the answer and its sequence number.
     #[doc(hidden)]
     pub fn remember_with(
         &mut self,

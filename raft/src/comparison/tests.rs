@@ -2,9 +2,12 @@
 
 use super::*;
 
-/// One character for the verdict of each replica, of which the first `voters` are voters. In
-/// `outcomes`, a letter stands for a state, `-` for no reply, and `!` for a damaged state. A
-/// capital letter marks a replica that had already diverged.
+/// Judges a comparison, and returns the verdicts as a string with one character per replica. The
+/// first `voters` replicas are voters.
+///
+/// `outcomes` also has one character per replica. Equal letters stand for equal states, `-` for no
+/// reply, and `!` for a damaged state. A capital letter marks a replica that had diverged in an
+/// earlier round.
 fn verdicts(voters: u64, outcomes: &str) -> String {
     let members = Configuration::of_voters((0..voters).map(PeerId));
     let examination = |letter: u8| match letter {

@@ -1,4 +1,5 @@
-//! Scenes with one peer that is its own majority: callers, election thread, log writer, applier.
+//! Interleaving tests with a cluster of one peer. They cover the callers' threads, the election
+//! thread, the log writer and the applier.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -45,8 +46,8 @@ pub(super) fn deadline_in(timeout: Duration) -> Instant {
     oarlock_sync::now() + timeout
 }
 
-/// Two callers submit two commands each. All commands are answered in log order, and no thread
-/// needs a deadline to wake up.
+/// Two callers submit two commands each. All commands get their results in log order. Every thread
+/// must be woken by a notification, and not by the expiry of a timeout.
 pub(super) fn callers(disk: DiskOf) {
     let (peer, list, platter) = leader(disk);
     let prompt = Prompt::begin();
@@ -76,8 +77,9 @@ pub(super) fn callers(disk: DiskOf) {
     assert!(platter.held().closed, "killed, and its disk is in use");
 }
 
-/// Three commands are submitted in one step, while another caller submits two. All commands are
-/// answered, and no thread needs a deadline to wake up.
+/// One caller submits three commands in a single call, while another caller submits two. All
+/// commands get their results. Every thread must be woken by a notification, and not by the expiry
+/// of a timeout.
 pub(super) fn together(disk: DiskOf) {
     let (peer, list, platter) = leader(disk);
     let prompt = Prompt::begin();
@@ -271,7 +273,8 @@ fn an_instant_persister_serves_callers_and_is_closed_by_a_kill_or_a_failure() {
 
 #[test]
 fn a_disk_failure_completes_every_caller_exactly_once() {
-    // The first three writes fail in turn: term and vote, the no-op, and the first commands.
+    // Run the test three times, each time with a different write failing. The first write stores
+    // the term and the vote, the second the no-op, and the third the first commands.
     for nth in 1..=3 {
         explore(SCHEDULES / 3, move || {
             killed(match nth {

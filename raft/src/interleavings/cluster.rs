@@ -1,5 +1,6 @@
-//! Scenes with two peers, which call each other directly on their own threads, as if the network
-//! had no delay. They cover replication threads, completions, elections and a member's removal.
+//! Interleaving tests with two peers. A peer handles each RPC directly on the sender's thread, as
+//! if the network had no delay. The tests cover the replication threads, the callbacks for replies,
+//! elections, and the removal of a member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -89,7 +90,8 @@ pub(super) fn callers() {
     callers_of(Pair::start(Disk::slow), |leader| leader.read(List::items));
 }
 
-/// The same without hand-offs: the callers write the log, and read the state themselves.
+/// Like `callers`, but the callers' threads do the work of the log writer and of reading. They
+/// write their entries to a non-blocking disk, and read the state directly.
 fn callers_without_hand_offs() {
     callers_of(Pair::start(|platter| Disk::slow(platter).instant()), |leader| {
         let (promise, seen) = oarlock_rpc_core::promise();

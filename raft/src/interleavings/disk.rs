@@ -1,4 +1,5 @@
-//! A disk for the scenes. It lets other threads run during a write, and records what is durable.
+//! A fake disk for the interleaving tests. It lets other threads run during a write, and records
+//! what is durable.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -1,5 +1,5 @@
-//! Scenes with a follower: requests on network threads, answers that wait for the disk, callers
-//! that wait for a leader.
+//! Interleaving tests with a follower. They cover requests that arrive on network threads, replies
+//! that wait for the disk, and callers that wait for a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -202,8 +202,8 @@ pub(super) fn leader_awaited(with_leader: bool) {
     notified.check();
 }
 
-/// Many entries arrive. No thread wakes the applier while it pauses, yet it applies all of them in
-/// the end.
+/// Entries arrive in several messages. A follower's applier pauses after each batch, and no thread
+/// wakes it during the pause. It must still apply all committed entries in the end.
 pub(super) fn applier_rests() {
     let platter = Platter::default();
     let notified = Told::default();
@@ -214,7 +214,8 @@ pub(super) fn applier_rests() {
         append(&peer, from, to, &platter, &notified, true).wait();
     }
 
-    // No other leader appears, so this waits for longer than any pause of the applier.
+    // No other leader appears, so this call only serves as a sleep. It lasts longer than any pause
+    // of the applier.
     peer.wait_for_leader((1, Some(PeerId(2))), deadline_in(PROMPTLY));
     let applied = peer.raft().status().last_applied;
     assert!(applied == 5 || deadlines_come_early(), "applied {applied}");

@@ -27,8 +27,8 @@ use crate::{EntryId, Options, ReplicatedOptions, RestoreError, StateMachine};
 /// How many schedules of each scene are tried, unless the environment says otherwise.
 const SCHEDULES: usize = 2000;
 
-/// Longer than group commit waits, and shorter than any timeout. A longer wait means a lost
-/// wake-up.
+/// The longest time that a thread may wait in these tests. It is longer than the delay of group
+/// commit, and shorter than any timeout. So a longer wait means that a wake-up was lost.
 const PROMPTLY: Duration = Duration::from_millis(40);
 
 /// A command, which appends a number to the list.
@@ -80,8 +80,8 @@ fn options() -> ReplicatedOptions {
     }
 }
 
-/// A period in which no thread may need a deadline to wake up. It is not checked under schedules in
-/// which deadlines come early.
+/// Checks that no thread relies on a timeout to wake up during some part of a test. The check is
+/// skipped under schedules that make timeouts expire early.
 struct Prompt {
     begun: Duration,
 }

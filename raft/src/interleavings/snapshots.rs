@@ -1,5 +1,5 @@
-//! Scenes with the snapshot thread. The state is frozen, written while further commands are
-//! applied, and published. The peer may be killed at any point.
+//! Interleaving tests with the snapshot thread. The state is frozen, written while more commands
+//! are applied, and made the current snapshot. The peer may be killed at any point.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,8 @@ use crate::{
     StateMachine, SubmitError,
 };
 
-/// A list that takes every snapshot by freezing, and counts its frozen states that are alive.
+/// A list state machine that implements `freeze` for all its snapshots. It counts the frozen states
+/// that have not been dropped yet.
 struct FrozenList {
     list: List,
     alive: Arc<AtomicUsize>,

@@ -1,9 +1,11 @@
 //! The memory limit of this process, which follows changes of the system's limits at run time.
 //!
-//! Linux sends no notification when a resource limit changes. So a thread that asks for the limit
-//! reads the system's limits again if the last reading is older than [`READING_AGE_MAX`] (100 ms).
-//! Other threads use the last reading in the meantime. A component that caches a value derived from
-//! the limit uses [`watch`] to keep it current.
+//! Linux sends no notification when a resource limit changes, so the limits are polled. A thread that asks for the
+//! limit reads the system's limits again if the last reading is older than [`READING_AGE_MAX`] (100 ms). While it does
+//! so, other threads use the previous reading.
+//!
+//! A component that caches a value derived from the limit registers a callback with [`watch`] to keep that value
+//! current.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,21 +68,24 @@ impl fmt::Display for Source {
     }
 }
 
-/// The memory of this process: the least of the machine's, that of its control groups, its resource
-/// limits, and what [`set_limit`] was given. It follows a change of those within a tenth of a second.
+/// The memory limit of this process. It is the lowest of the machine's memory, the limits of the process's control
+/// groups, its resource limits (`ulimit`), and the value passed to [`set_limit`]. A change of any of these is noticed
+/// within 100 ms.
 pub fn limit() -> Limit {
     TRACKER.read_if_due(real_now(), Limits::read);
     TRACKER.limit()
 }
 
-/// Lowers the [`limit`] to `bytes`, also for peers that run already. It cannot be raised above what
-/// the system allows.
+/// Lowers the [`limit`] to `bytes`. This also affects peers that are already running. A value above the system's own
+/// limit does not raise the limit.
 pub fn set_limit(bytes: u64) {
     TRACKER.give(bytes);
 }
 
-/// Calls `on_change` now, and whenever a call of [`limit`] finds that any limit has changed, until the
-/// result is dropped. `on_change` runs on the thread of that call, so it must not wait.
+/// Registers `on_change` as a callback for changes of the memory limits, until the returned `Watch` is dropped.
+///
+/// The callback is called once immediately, and again whenever a call of [`limit`] finds that a limit has changed. It
+/// runs on the thread that made that call, so it must not block.
 #[doc(hidden)]
 pub fn watch(on_change: impl Fn() + Send + Sync + 'static) -> Watch {
     TRACKER.watch(Arc::new(on_change))
@@ -103,7 +108,8 @@ type OnChange = dyn Fn() + Send + Sync;
 /// Keeps the last reading, and tells the watchers of a change.
 struct Tracker {
     system: Mutex<Limits>,
-    /// A lock-free copy of the value in `system`, because every write command reads it.
+    /// A copy of the address space limit (`ulimit -v`) in `system`. Every write command reads this limit, so it must be
+    /// available without a lock.
     address_bytes: AtomicU64,
     given_bytes: AtomicU64,
     /// Locked while the limits are read and the watchers are called. [`limit`] never waits for it.
@@ -133,7 +139,8 @@ impl Tracker {
         }
     }
 
-    /// If `read` gives nothing, the last reading stays in force.
+    /// Reads the system's limits with `read` if the last reading is too old, and notifies the watchers of a change. If
+    /// `read` returns `None`, the last reading stays in force.
     fn read_if_due(&self, now: Instant, read: impl FnOnce() -> Option<Limits>) {
         let mut changes = match self.changes.try_lock() {
             Ok(changes) => changes,
@@ -194,7 +201,7 @@ fn least_of(limits: Limits) -> Limit {
     least.unwrap_or(Limit { bytes: ASSUMED_BYTES, source: Source::Assumed })
 }
 
-/// A panic in a watcher leaves these values consistent.
+/// Locks `mutex` and ignores poisoning. A panic in a watcher's callback leaves the guarded values consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

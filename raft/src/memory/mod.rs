@@ -1,7 +1,8 @@
 //! How much memory this process has, and how its peers share it.
 //!
-//! One number, the [`limit()`], bounds what all [`Replicated`](crate::Replicated) peers of a process hold
-//! together. Each running peer gets an equal share of these fractions of it:
+//! A process may run several [`Replicated`](crate::Replicated) peers, and one number, the [`limit()`], bounds their
+//! combined memory use. The following fractions of the limit are set aside, and each fraction is divided equally among
+//! the running peers:
 //!
 //! | fraction | for |
 //! |---|---|
@@ -10,13 +11,13 @@
 //! | 1/16 | at a leader, older entries for a follower that is lagging or down |
 //! | 1/8 | the commands that are being applied |
 //!
-//! The rest is for the program's threads and clients, and for one command that needs more than its
-//! peer's share. The key-value store runs such commands one at a time, under the process's single
-//! *permit for large work*. If the command's writes exceed the peer's share, the applier keeps the
-//! permit while it waits for a snapshot to free that memory.
+//! The rest of the limit is for the program's threads and clients, and for one command that needs more memory than its
+//! peer's share. The key-value store runs only one such command at a time: the command must hold the *permit for large
+//! work*, of which the process has only one. If the command's writes exceed the peer's share, the applier keeps the
+//! permit until a snapshot has freed that memory.
 //!
-//! Each peer measures its own use of these shares. They determine when it takes snapshots and
-//! applies back-pressure, but never the result of an applied command, so peers may have different
+//! Each peer measures its own memory use against its shares. The measurements determine when the peer takes snapshots
+//! and applies back-pressure. They never affect the result of a command, so the peers of a cluster may have different
 //! limits.
 //!
 //! The limit can change at run time, for example when a container is resized. The shares follow it.
@@ -45,10 +46,12 @@ use system::Quota;
 /// The minimum share of a peer, however many peers there are.
 const SHARE_BYTES_MIN: u64 = 16 << 20;
 
-/// The stacks of the threads that each peer adds. Only a resource limit counts their unused part.
+/// The combined size of the thread stacks that each peer adds. Most of that size is never used, and the unused part
+/// counts only against a resource limit (`ulimit -d` or `ulimit -v`).
 const PEER_STACKS_BYTES: u64 = 24 << 20;
 
-/// What a resource limit must allow for each peer: its stacks, its buffers and its share.
+/// The memory that each peer needs under a resource limit (`ulimit -d` or `ulimit -v`): its thread stacks, its buffers,
+/// and its share of the memory limit.
 const PEER_RESERVED_BYTES: u64 = 64 << 20;
 
 /// The error message for a file that [`can_map`] rejects.
@@ -57,26 +60,27 @@ pub(crate) const NO_ROOM_TO_MAP: &str =
 
 static PEERS: ProcessLocal<AtomicU64> = ProcessLocal::new(AtomicU64::default);
 
-/// The memory that this process shares with the processes that it starts: the least of the machine's
-/// and that of its control groups.
+/// The memory limit that applies to this process and its child processes together. It is the lowest of the machine's
+/// memory and the limits of the process's control groups.
 pub fn shared_bytes() -> Option<u64> {
     system::machine().into_iter().chain(system::control_groups()).map(|quota| quota.limit).min()
 }
 
-/// The bytes that the system would still give this process now; `None` if it does not tell.
+/// How many more bytes this process could allocate now; `None` if the system does not report that.
 pub fn available() -> Option<u64> {
     let quotas = system::machine().into_iter().chain(system::control_groups());
     quotas.map(Quota::left).chain(reservable()).min()
 }
 
-/// The bytes that the resource limits leave now, if there is such a limit. These limits count memory
-/// that is only reserved, too, and an allocation beyond them aborts the process.
+/// How many more bytes this process may allocate under its resource limits (`ulimit -d` and `ulimit -v`); `None` if
+/// neither is set. These limits also count memory that is reserved but never used. An allocation that exceeds them
+/// aborts the process.
 pub fn reservable() -> Option<u64> {
     system::data().into_iter().chain(system::address_space()).map(Quota::left).min()
 }
 
-/// How many peers this process has memory for. Under a resource limit each needs much more, because
-/// its threads' stacks count in full.
+/// How many peers fit into this process's memory limit. If the limit comes from `ulimit`, each peer needs much more
+/// memory, because the full size of its thread stacks counts.
 pub fn peers_max() -> u64 {
     let Limit { bytes, source } = limit();
     let is_reserved = matches!(source, Source::DataSize | Source::AddressSpace);
@@ -88,13 +92,16 @@ pub fn has_address_limit() -> bool {
     address_bytes().is_some()
 }
 
-/// The largest size of all states together, if `ulimit -v` limits it. The current snapshots and the
-/// next ones are mapped at the same time, and take up to two and a half times that size.
+/// The maximum combined size of all state machines in this process under `ulimit -v`; `None` if that limit is not set.
+///
+/// Snapshots are memory-mapped, so they use address space. A peer's current snapshot and its next one are mapped at the
+/// same time, and together take up to 2.5 times the size of its state.
 pub fn state_bytes_max() -> Option<u64> {
     address_bytes().map(|bytes| bytes / 4)
 }
 
-/// Whether a file of `len` bytes can be mapped, and the process can still grow to its [`limit()`].
+/// Whether `ulimit -v` leaves enough address space to map a file of `len` bytes. The address space that the process
+/// needs to grow to its memory [`limit()`] does not count as free.
 pub(crate) fn can_map(len: u64) -> bool {
     let Some(space) = address_bytes().and_then(|_| system::address_space()) else { return true };
     let to_grow = limit().bytes.saturating_sub(system::data_bytes());
@@ -106,7 +113,8 @@ pub(crate) fn bytes_per_peer() -> u64 {
     limit().bytes / running_peers()
 }
 
-/// The number of peers that share this process, and mostly its disk too. It is at least 1.
+/// The number of peers that run in this process, but at least 1. These peers share the process's memory, and usually
+/// one disk.
 pub(crate) fn running_peers() -> u64 {
     PEERS.load(Ordering::Relaxed).max(1)
 }
@@ -134,7 +142,7 @@ impl Share {
         self.bytes() / 16
     }
 
-    /// The memory limit for a command that does not hold the permit for large work.
+    /// The most memory that a command may use without taking the process-wide permit for large work.
     pub(crate) fn command_bytes_max(&self) -> u64 {
         self.bytes() / 8
     }

@@ -5,9 +5,9 @@
 //! Spilling lets large writes continue in the meantime. It also bounds the memory use of a single
 //! command that creates more data than fits in memory.
 //!
-//! Spilled data could be damaged on disk, and copying it would store the damage under a new, valid
-//! checksum. So its checksums are verified before a snapshot is finished, and before a spilled
-//! entry is sent to a follower.
+//! Spilled data could be corrupted on disk. If it were then copied into a snapshot or a follower's
+//! log, the corrupt bytes would get a new, valid checksum. So the checksums of spilled data are
+//! verified before a snapshot is finished, and before a spilled entry is sent to a follower.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,11 +20,12 @@ use crate::types::Entry;
 /// Less data than this is not worth a file of its own.
 const SPILLED_BYTES_MIN: usize = 16 << 10;
 
-/// A peer's share of the memory, and the disk for what exceeds it.
+/// Spills a state machine's large values to disk when the peer's share of memory is running out.
 pub(crate) struct Spiller {
     pub(crate) share: Share,
     pub(crate) stage: Arc<dyn SnapshotStage>,
-    /// A state machine that holds more than this spills its large new values.
+    /// While the state machine holds more than this many bytes in memory, its large new values are
+    /// spilled.
     state_bytes_max: AtomicU64,
 }
 
@@ -65,7 +66,8 @@ pub(crate) fn spill_entries(stage: &dyn SnapshotStage, entries: &mut [Entry]) ->
 
 fn spill(stage: &dyn SnapshotStage, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
     let len: usize = pieces.iter().map(|piece| piece.len()).sum();
-    // `ulimit -v` counts a mapped file as it counts memory.
+    // Under `ulimit -v`, spilling would not help: a mapped file counts against that limit just as
+    // memory does.
     if len < SPILLED_BYTES_MIN || has_address_limit() {
         return None;
     }

@@ -40,8 +40,8 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Returns `None` if the process lacked the descriptor or the memory to read a file. That must not
-    /// look like a limit that was lifted.
+    /// Reads all limits. Returns `None` if a file could not be read because file descriptors or memory had run out.
+    /// Treating that file as missing would wrongly suggest that its limit had been lifted.
     pub(super) fn read() -> Option<Self> {
         if let Some(process) = SimulatedProcess::current() {
             return Some(Self { machine: Some(process.memory_bytes), ..Self::default() });
@@ -133,7 +133,8 @@ impl GroupFolder {
     }
 }
 
-/// `groups` is the text of `/proc/self/cgroup`, and the groups are mounted at `root`.
+/// Lists the directories of the process's control groups and of all their ancestors. `groups` is the text of
+/// `/proc/self/cgroup`, and `root` is where the control groups are mounted.
 fn folders_of_groups(root: &Path, groups: &str) -> Vec<GroupFolder> {
     let mut folders = Vec::new();
     for line in groups.lines() {

@@ -21,7 +21,8 @@ pub(crate) trait Sink: Send + 'static {
     fn end(&mut self, shared: &Shared);
 }
 
-/// A sink that other threads may read while the applier is idle.
+/// Lets a sink be shared behind a mutex, so that other threads can read it while the applier is
+/// idle.
 impl<S: Sink> Sink for Arc<Mutex<S>> {
     fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
         self.lock().take(work, shared)

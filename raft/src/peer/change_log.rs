@@ -1,9 +1,9 @@
 //! Logs the changes that matter to an operator: a peer's leader, the membership, the peer's health
 //! issue, and the members that have lost their data.
 //!
-//! The members thread writes these lines, so that none is written under the lock. It may therefore
-//! miss a state that lasts only a moment. The rules' debug trace (`trace.rs`) records every change
-//! of role and term.
+//! The members thread (`members.rs`) writes these log lines, so that no line is written under the
+//! peer's lock. That thread only samples the state, so it may miss a state that lasts for just a
+//! moment. The rules' debug trace (`trace.rs`) does record every change of role and term.
 
 use std::collections::BTreeSet;
 

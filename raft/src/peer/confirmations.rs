@@ -1,16 +1,21 @@
-//! Withholds the results of short reads until a read round has confirmed this peer's leadership.
-//! See "Short reads" in `rules/reads.rs`.
+//! Withholds the results of short reads until a majority has confirmed that this peer still leads.
+//! A *short read* runs on the caller's thread instead of the applier, before the leader has sent
+//! the round of messages that confirms it. See "Short reads" in `rules/reads.rs`.
 //!
-//! The thread whose step completes the round also delivers the results, so the applier is not
-//! woken. If that step ends with the thread going to sleep, the replication thread delivers them.
+//! The results are delivered by the thread that completes the round, usually by handling a
+//! follower's reply, so the applier need not be woken. If that thread is about to sleep on a
+//! condition variable, the replication thread delivers the results instead.
 
 use crate::error::ReadError;
 use crate::peer::{Confirmed, Shared, State};
 use crate::types::Index;
 
 impl Shared {
-    /// Confirms a `result` that was just read from the state at index `applied`, and then passes it
-    /// to `done`. Returns `done` without calling it if that state is too old, or if this peer
+    /// Withholds `result` until a majority has confirmed this peer's leadership, and then passes it
+    /// to `done`. The caller has just read `result` from a state that includes the entries up to
+    /// `applied`.
+    ///
+    /// Returns `done` without calling it if that state lacks committed entries, or if this peer
     /// cannot serve reads.
     pub(crate) fn confirm_read<R, D>(&self, applied: Index, result: R, done: D) -> Result<(), D>
     where

@@ -2,9 +2,10 @@
 //! commit), and then sends the replies that were waiting for them. Other threads write this peer's
 //! own snapshots to staging files, and this thread only makes them current.
 //!
-//! An *instant* persister is one that never blocks, such as the in-memory one. While the thread
-//! sleeps, it lends such a persister to the steps that append entries, which then write those
-//! entries themselves. That saves three hand-offs between threads per command.
+//! An *instant* persister is one that never blocks, such as the in-memory one. While the log writer
+//! sleeps, it leaves such a persister in the peer's shared state. A thread that appends entries
+//! then writes them itself, without waking the log writer. That saves three hand-offs between
+//! threads per command.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,7 +43,8 @@ pub(crate) fn log_writer_thread(shared: &Arc<Shared>, writer: LogWriter) {
         }
     }
 
-    // The persister must be closed when this thread has ended, and not under the lock.
+    // Take back the persister if it was lent, so that it is closed before this thread exits. It
+    // must be dropped outside the lock.
     let lent = shared.state.lock().lent_writer.take();
     drop(lent);
 }
@@ -53,7 +55,8 @@ impl Shared {
         let Some(writer) = state.lent_writer.as_mut().filter(|it| it.failure.is_none()) else {
             return;
         };
-        // Only the log writer releases replies that wait.
+        // If replies are waiting for the disk, leave the write to the log writer, because only that
+        // thread sends those replies afterwards.
         let work = state.outbox.is_empty().then(|| state.rules.take_instant_write());
         let Some(work) = work.flatten() else { return };
 

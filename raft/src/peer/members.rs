@@ -1,5 +1,6 @@
-//! The members thread. It connects to members as they join, logs what changes, and stops the peer
-//! when it has been removed from the cluster (section 6) or contradicted by a leader.
+//! The members thread. It connects to members as they join, and logs changes of the leader and the membership. It also
+//! stops the peer in two cases: when the peer has been removed from the cluster (section 6), and when a leader's
+//! message reveals a violation of Raft's safety properties.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -122,8 +123,9 @@ fn watch_reception(shared: &Shared, peer: PeerId, end: &dyn End) {
     }));
 }
 
-/// The word for the log message about this peer's removal. A node that leaves one of several Raft
-/// groups may remain in its cluster.
+/// Returns "group" or "cluster", for the log message that says what this peer was removed from. A node may run several
+/// Raft groups. Group 1 determines the membership of the cluster, so a node that leaves any other group may remain in
+/// the cluster.
 fn group_or_cluster() -> &'static str {
     if oarlock_sync::log_scope::group().is_some_and(|group| group > 1) {
         "group"

@@ -1,13 +1,13 @@
 //! Background merges (compactions) of a snapshot's files, which the snapshot thread runs during and
 //! between snapshots.
 //!
-//! An incremental snapshot consists of several files, its *parts*, and each snapshot adds one. A
-//! merge combines adjacent parts into one, and the state machine chooses which
-//! (`Frozen::next_merge`). A merge begins together with a snapshot and advances a piece at a time.
-//! The first snapshot after it has finished lists the result in place of the merged parts.
+//! An incremental snapshot consists of several files, its *parts*, and each new snapshot adds one part. A merge
+//! combines adjacent parts into one. The state machine chooses the parts to merge (`Frozen::next_merge`). A merge
+//! begins together with a snapshot, and advances in small increments. Once the merge has finished, the next snapshot
+//! uses the merged file in place of the input parts.
 //!
-//! Until then nothing depends on the merge. Freeing memory does not wait for it to finish, it can
-//! be dropped at any time, and a restart discards it.
+//! Until a snapshot uses its result, nothing depends on a merge. A snapshot that must free memory does not wait for it.
+//! The merge can be abandoned at any time, and a restart discards it.
 //!
 //! For each byte that a snapshot writes, each running merge reads [`READ_PER_WRITTEN_BYTE`] bytes.
 //! Parts therefore cannot accumulate faster than they are merged. If clients write faster than the
@@ -24,8 +24,8 @@ use crate::memory;
 use crate::peer::jobs::FrozenState;
 use crate::types::Part;
 
-/// How many bytes each merge reads per byte that a snapshot writes. The parts that are added during
-/// a merge thus total about a quarter of its input at most.
+/// How many bytes each merge reads per byte that a snapshot writes. So the parts that snapshots add while a merge runs
+/// total at most about a quarter of that merge's input.
 const READ_PER_WRITTEN_BYTE: u64 = 4;
 
 /// The merges of one peer. No part is in two of them.
@@ -59,9 +59,10 @@ impl Merges {
         self.running.clear();
     }
 
-    /// Returns the parts on which the snapshot of `frozen` builds, with the results of finished
-    /// merges substituted. Also drops the merges whose inputs are no longer among those parts, and
-    /// begins the next merge.
+    /// Prepares the merges for a new snapshot of `frozen`, and returns the existing parts that the new snapshot reuses.
+    /// In that list, the result of each finished merge replaces the merge's inputs.
+    ///
+    /// Also abandons the running merges whose inputs are no longer in the list, and begins the next merge.
     pub(crate) fn begin_snapshot(
         &mut self,
         frozen: &FrozenState,
@@ -99,8 +100,8 @@ impl Merges {
         parts
     }
 
-    /// Advances each merge in proportion to `written_bytes` of a snapshot. Fails only if a part is
-    /// damaged.
+    /// Advances each running merge after a snapshot has written `written_bytes`. The merge reads a fixed multiple of
+    /// that amount. Returns an error only if a part is damaged; other errors just abandon the merge.
     pub(crate) fn keep_up_with(&mut self, written_bytes: u64) -> Result<(), SnapshotError> {
         for running in take(&mut self.running) {
             match self.advance(running, written_bytes * READ_PER_WRITTEN_BYTE) {

@@ -11,8 +11,8 @@
 //! | snapshots | `snapshots.rs` | Writes large snapshots and merges their files. Only a `Replicated` has it. |
 //! | verifier | `verifier.rs` | Computes and compares digests. It runs only if the state machine provides views. |
 //!
-//! Incoming requests and replies have no thread here. Each is handled as a step on the thread that
-//! the transport calls from.
+//! This module has no thread for incoming requests and replies. The transport's own thread takes the peer's mutex and
+//! passes each message to the rules.
 //!
 //! | condition variable | predicate | changed by | waited for by |
 //! |---|---|---|---|
@@ -28,9 +28,10 @@
 //! | `verifier` | a view is to be digested, a round has advanced, or the leader has changed | applier, the rules of comparisons | verifier, `verify`, `wait_for_comparison` |
 //! | `joined` | no call of `kill` is still joining threads | `kill` | other calls of `kill` |
 //!
-//! Every wait also ends when the peer stops. The rules only set flags for what has changed, and the
-//! end of each step notifies the matching variables, so all wake-ups happen in one place. Nothing
-//! that can block runs under the lock; `docs/internals/locking.md` has the details.
+//! Every wait also ends when the peer stops. The rules never notify a condition variable themselves. They only set
+//! flags for what has changed, and the matching variables are notified at the end of each step, that is, of each call
+//! into the rules under the mutex. All wake-ups thus happen in one place. Nothing that can block runs under the lock;
+//! `docs/internals/locking.md` has the details.
 #![expect(clippy::disallowed_methods, reason = "this is the module that locks and reads the clock")]
 
 pub(crate) mod applier;
@@ -72,7 +73,8 @@ use crate::rules::{Confirmation, Due, Persisted, Rules, WriteReport};
 use crate::types::Snapshot;
 use crate::writer::LogWriter;
 
-/// The callback that is told whether the result of a short read is linearizable.
+/// The callback of a short read (`confirmations.rs`). It gets `Ok` once a majority has confirmed this peer's
+/// leadership, so that the result of the read is linearizable.
 type Confirmed = Box<dyn FnOnce(Result<(), ReadError>) + Send>;
 
 /// Everything that the peer's mutex guards.
@@ -82,7 +84,8 @@ struct State {
     outbox: Vec<(Until, ReplySlot, Vec<u8>)>,
     /// Callers whose results wait for a read round, oldest first.
     unconfirmed: VecDeque<(Confirmation, Confirmed)>,
-    /// A non-blocking persister that any step may write to while the log writer sleeps.
+    /// The log writer's storage handle, while that thread sleeps and its persister is non-blocking. Any thread that
+    /// appends entries may then write them itself (`log_writer.rs`).
     lent_writer: Option<LogWriter>,
     stopped: Option<Stopped>,
     threads: Vec<Thread>,
@@ -143,7 +146,8 @@ impl LossHandler for Shared {
 }
 
 impl Shared {
-    /// Wraps the rules of a starting peer. The peer stops when its node loses a thread.
+    /// Wraps the rules of a starting peer. Also registers the peer with its node's thread supervisor, which stops the
+    /// peer if an essential thread of the node fails.
     pub(crate) fn new(rules: Rules) -> Arc<Self> {
         let (sender, receiver) = bounded(0);
         let state = State {
@@ -186,8 +190,8 @@ impl Shared {
         oarlock_sync::now()
     }
 
-    /// Runs one step of the protocol under the lock, then wakes threads and sends the resulting
-    /// short messages. Fails if the peer has stopped.
+    /// Runs `f` on the rules under the lock, as one step of the protocol. Then wakes the threads that have new work,
+    /// and sends any small messages that the step has made due. Fails if the peer has stopped.
     pub(crate) fn step<T>(&self, f: impl FnOnce(&mut Rules, Instant) -> T) -> Result<T, Stopped> {
         let mut state = self.running()?;
         let now = oarlock_sync::now();
@@ -312,9 +316,9 @@ impl Shared {
         self.durable.notify_all();
     }
 
-    /// Repeats `step` until it returns a value or `deadline` passes. It runs whenever the members
-    /// may have changed, and once per election timeout, because a member can fall silent without
-    /// any event.
+    /// Calls `step` repeatedly until it returns a value or `deadline` passes. `step` is called whenever the membership
+    /// may have changed. It is also called once per election timeout, because no notification arrives when a member
+    /// merely stops replying.
     pub(crate) fn wait_for_members<T>(
         &self,
         deadline: Instant,
@@ -415,8 +419,8 @@ impl Shared {
         self.jobs.notify_all();
     }
 
-    /// Passes `view` to the verifier. It replaces an earlier view that the verifier has not started
-    /// on.
+    /// Queues `view`, a view of the state machine, for the verifier thread to compute its digest. If an earlier view is
+    /// still queued, that one is discarded.
     pub(crate) fn queue_view(&self, view: TakenView) {
         let Ok(mut state) = self.running() else { return };
         let replaced = state.view.replace(view);

@@ -1,14 +1,19 @@
-//! Throttles the writing of a large snapshot: as slowly as the log's growth allows, and evenly.
+//! Throttles the writing of a large snapshot, so that the work is spread evenly over as much time
+//! as the growth of the log allows.
 //!
-//! Writing a snapshot takes processor time and disk bandwidth from clients. But the log grows
-//! meanwhile, and a restart has to read all of it. So the log gets a growth allowance, and the
-//! writer pauses between bursts. It aims to have written the same fraction of the snapshot as the
-//! log has used of its allowance, and pauses longer the further it is ahead. A rush at the end
+//! Writing a snapshot takes CPU time and disk bandwidth from clients, so it should be slow. But the
+//! log grows meanwhile, and a restart has to replay all of it. So the log may grow only by a
+//! certain amount during the snapshot, its *allowance*.
+//!
+//! The snapshot thread writes in bursts, and pauses between them. It is on schedule if the fraction
+//! of the snapshot that is written equals the fraction of the allowance that is used. The further
+//! it is ahead of schedule, the longer it pauses. An even pace matters, because a rush at the end
 //! would cost clients more than a slow start had saved them.
 //!
-//! If the log is already over its limit when the snapshot begins, the allowance is the same
-//! fraction of its actual size. Memory and the applier's work have allowances too, and the one that
-//! is used up most decides.
+//! The allowance is a fraction of the log's size limit, or of the log's actual size if that is
+//! already over the limit when the snapshot begins. Memory use and the applier's CPU time have
+//! allowances too (`rules/state/unsaved.rs`). The allowance of which the largest fraction is used
+//! sets the pace.
 
 use std::time::{Duration, Instant};
 
@@ -33,8 +38,9 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Starts the throttle for a snapshot at `index` with about `total` bytes. If the size is
-    /// unknown, it is estimated as that of the last snapshot or of the log, whichever is greater.
+    /// Starts the throttle for a snapshot at `index`, whose size is about `total` bytes. If `total`
+    /// is `None`, the size of the last snapshot or the size of the log is assumed, whichever is
+    /// greater.
     pub(super) fn begin(
         shared: &Shared,
         index: u64,
@@ -49,8 +55,9 @@ impl Pace {
         })
     }
 
-    /// Whether this snapshot is not urgent, but would block the applier for a long time. `written`
-    /// counts the bytes so far.
+    /// Whether this snapshot is a candidate for being abandoned in favour of a quicker one. That is
+    /// the case if the snapshot is not urgent, the applier is waiting for it, and much of it
+    /// remains to be written. `written` is the number of bytes written so far.
     pub(super) fn holds_up_writers(&self, shared: &Shared, written: u64) -> bool {
         let rest_bytes = self.total.saturating_sub(written);
         self.why.log_limit().is_some()
@@ -88,20 +95,23 @@ impl Pace {
     }
 }
 
-/// A log below this size gets a smaller allowance. Its snapshot is too small for clients to notice,
-/// and a longer log would add much to the memory that a small state needs.
+/// A log below this size may grow by only an eighth during a snapshot, instead of 40 %. The
+/// snapshot of such a log is too small for clients to notice, so it need not be slow. And a longer
+/// log would add much to the memory use of a peer with a small state.
 const SHORT_LOG_BYTES: u64 = 64 << 20;
 
-/// The size that the log may reach while a snapshot is written that was due at `limit`.
+/// The size to which the log may grow while a snapshot is being written. `limit` is the log size at
+/// which that snapshot became due.
 ///
-/// The allowance only lets the writer go slower. It does not save snapshots, because the next one
-/// is due when the log reaches `limit` again.
+/// The extra growth only lets the snapshot be written more slowly. It does not make snapshots less
+/// frequent, because the next one is still due when the log reaches `limit` again.
 fn longest(limit: u64) -> u64 {
     limit.saturating_add(if limit < SHORT_LOG_BYTES { limit / 8 } else { limit / 10 * 4 })
 }
 
-/// How much of its allowance the log has used, in thousandths. The log had `began_at` bytes, has
-/// `now`, and may reach `longest`.
+/// How much of its growth allowance the log has used, in thousandths. The arguments are sizes of
+/// the log in bytes: `began_at` when the snapshot began, `now` at present, and `longest` the
+/// permitted maximum.
 fn permille_used(began_at: u64, now: u64, longest: u64) -> u32 {
     match longest.checked_sub(began_at) {
         None | Some(0) => u32::MAX,
@@ -109,8 +119,9 @@ fn permille_used(began_at: u64, now: u64, longest: u64) -> u32 {
     }
 }
 
-/// The length of a pause, in per cent of the normal one: 200 if the writer is a tenth of the
-/// snapshot ahead or more, 0 if it is a tenth behind or more.
+/// The length of the next pause, as a percentage of the normal pause. It is 100 if the snapshot is
+/// on schedule. It rises to 200 when the snapshot is ahead by a tenth of its size, and falls to 0
+/// when the snapshot is behind by a tenth.
 fn pause_percent(permille_written: u32, permille_used: u32) -> u32 {
     (permille_written.min(1000) + 100).saturating_sub(permille_used).min(200)
 }

@@ -65,7 +65,8 @@ impl Shared {
         }
     }
 
-    /// Sends the messages, and gives the senders back.
+    /// Sends the messages, and then releases the exclusive right to send to each of their receivers
+    /// (`senders.rs`).
     fn send(&self, outbound: Vec<Outbound>) {
         let shared = self.this.upgrade().expect("a borrowed value has an owner");
         let senders = outbound.iter().map(|out| (out.peer, Arc::clone(&out.end))).collect();
@@ -76,7 +77,8 @@ impl Shared {
     }
 }
 
-/// The senders that a thread has taken. Dropping this value gives them back.
+/// A guard for the exclusive rights to send to some followers (`senders.rs`). Dropping the guard
+/// releases those rights.
 struct TakenSenders<'a> {
     shared: &'a Shared,
     senders: Vec<(PeerId, Arc<dyn End>)>,
@@ -96,7 +98,8 @@ fn start(shared: &Arc<Shared>, to: (PeerId, &dyn End), message: Outgoing) {
     let peer = to.0;
     match message {
         Outgoing::Append(args, sent, header) => {
-            // The follower would store damaged bytes of a spilled entry under a new, valid checksum.
+            // Verify the entries that were spilled to temporary files. If their bytes were
+            // corrupted there, the follower would store them under a new, valid checksum.
             if let Err(error) = args.entries.iter().try_for_each(|entry| entry.data.check()) {
                 return shared.fail(&error);
             }

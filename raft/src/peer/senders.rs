@@ -10,8 +10,9 @@
 //! the other. To prevent that, each follower has a *sender*: an exclusive right to send, which a
 //! thread takes together with the message and gives back after sending.
 //!
-//! A reply may be handled on the sending thread before the send returns. The sender is still taken
-//! then, which keeps the reply from triggering more sends recursively.
+//! The transport may deliver a reply on the sending thread, before the call that sends the request
+//! has returned. The thread still holds the follower's sender at that point. Handling the reply
+//! therefore cannot send another message to that follower, which prevents recursion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,11 +59,13 @@ impl PeerSenders {
         self.peers.iter().map(|(&peer, sender)| (peer, Arc::clone(&sender.end))).collect()
     }
 
-    /// Takes the short messages that any thread may send, with their senders. Wakes the replication
-    /// thread only if another message is due before that thread would wake anyway.
+    /// Returns the due messages that are small enough for the calling thread to send, and takes the
+    /// sender of each receiver. Other messages are left to the replication thread, which is woken
+    /// only if one of them is due before the thread would wake by itself.
     pub(crate) fn take_short(&mut self, rules: &mut Rules, now: Instant) -> Vec<Outbound> {
         let mut outbound = Vec::new();
-        // Taken senders are skipped: their threads check for further messages in `give_back`.
+        // Skip the followers to which another thread is sending. That thread checks for more
+        // messages when it calls `give_back`.
         for (&peer, sender) in self.peers.iter_mut().filter(|(_, sender)| !sender.is_taken) {
             match rules.quick_append(peer, now) {
                 Some(send) => outbound.push(sender.take(peer, send)),
@@ -96,8 +99,8 @@ impl PeerSenders {
         next
     }
 
-    /// Gives senders back. The replication thread sends the messages that have become due
-    /// meanwhile.
+    /// Releases the senders of the followers in `sent`. If more messages to those followers have
+    /// become due meanwhile, the replication thread is woken to send them.
     pub(crate) fn give_back(
         &mut self,
         sent: &[(PeerId, Arc<dyn End>)],

@@ -1,9 +1,8 @@
 //! The snapshot thread. It writes the state that the applier has frozen, while the applier
 //! continues with new commands.
 //!
-//! It writes in bursts, and `pace.rs` spreads those evenly to limit the effect on clients. The
-//! thread also merges the snapshot's parts (`merges.rs`), and drops large values on behalf of the
-//! applier.
+//! The thread writes in bursts, and `pace.rs` spreads the bursts evenly to limit the effect on clients. It also
+//! compacts the files of an incremental snapshot (`merges.rs`), and drops large values on behalf of the applier.
 
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,14 +20,14 @@ use crate::peer::pace::Pace;
 
 /// The size of each write to the storage.
 const PIECE_BYTES: usize = 256 << 10;
-/// The size of a burst, after which the thread pauses and checks whether the snapshot is still
-/// wanted. It equals the amount that the storage syncs at a time; smaller bursts would add
-/// overhead.
+/// The maximum size of a burst. After each burst, the thread pauses and checks whether the snapshot is still needed.
+/// The size equals the amount that the storage syncs at a time; smaller bursts would add overhead.
 const BURST_BYTES_MAX: u64 = 2 << 20;
 /// A small state is written in this many bursts, but no burst is smaller than [`PIECE_BYTES`].
 const BURSTS_MIN: u64 = 64;
 
-/// Between snapshots, merges pause this many times as long as they have worked.
+/// While no snapshot is being written, the thread advances the merges a piece at a time. After each piece, it pauses
+/// for this many times as long as the piece took.
 const MERGE_PAUSE_PER_WORK: u32 = 3;
 
 /// The thread's body: runs jobs in order until the peer stops.
@@ -106,7 +105,8 @@ pub(crate) fn report_failed_snapshot(shared: &Shared, error: &SnapshotError) {
 }
 
 impl FrozenState {
-    /// Writes the state to a staged snapshot, and advances the `merges` in step with it.
+    /// Writes the state to a staged snapshot, that is, one that is not yet the peer's current snapshot. The running
+    /// `merges` advance in proportion to the bytes that are written.
     ///
     /// Between bursts, `is_wanted` is called with the number of bytes written so far. If it returns
     /// false, the snapshot is abandoned and the result is `None`.

@@ -1,8 +1,9 @@
-//! The verifier thread. It computes the digest of the view that the applier took, and then verifies
-//! the checksums of the peer's files (*scrubbing*). `rules/verification.rs` describes the protocol.
+//! The verifier thread, which does a peer's part in a comparison of the replicas' states. It computes the digest of a
+//! read-only view of the state, which the applier has provided. It then verifies the checksums of the peer's files
+//! (*scrubbing*). `rules/verification.rs` describes the protocol.
 //!
-//! The work is done in short bursts with pauses, so that it takes little from clients. At the
-//! leader, the thread also polls the members for their results, including during those pauses.
+//! The thread works in short bursts with pauses between them, to limit the effect on clients. At the leader, it also
+//! polls the members for their results. Polling continues during the pauses.
 
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,18 +28,18 @@ use crate::types::PeerId;
 
 /// The thread works for this long at a time.
 const BURST: Duration = Duration::from_millis(2);
-/// In a periodic round, all verifiers of a process together spend at most a tenth of the time on
-/// digests.
+/// Throttles the digests of a periodic comparison: all verifier threads of a process together compute digests for at
+/// most a tenth of the time.
 const DIGEST_SHARE: u32 = 10;
 /// Scrubbing may take a quarter of the time, because it mostly waits for the disk.
 const SCRUB_SHARE: u32 = 4;
-/// Both may take half of the time if a caller is waiting for the result.
+/// If a caller is waiting for the result of the comparison, digests and scrubbing may take half of the time.
 const ASKED_SHARE: u32 = 2;
-/// The longest pause. It is limited because the leader stops waiting for a member that reports no
-/// progress.
+/// The longest pause between two bursts. A peer reports no progress during a pause, and the leader stops waiting for a
+/// member that reports no progress for too long.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// How many verifiers of this process are examining their peers.
+/// How many verifier threads of this process are currently computing a digest or scrubbing files.
 static EXAMINING: ProcessLocal<AtomicU32> = ProcessLocal::new(AtomicU32::default);
 
 enum Work {
@@ -131,7 +132,8 @@ impl Verifier<'_> {
 
     fn examine(&self, round: Round, view: Box<dyn StateView>) {
         let mut pace = Pace::begin(self, round);
-        // `digest` is the embedding program's code, and changes no state here.
+        // `digest` runs the embedding program's code, which may panic. It only reads the view, so the panic can be
+        // caught and reported as a failed check.
         let mut goes_on = |bytes| pace.throttle(bytes, DIGEST_SHARE);
         let digest = || codec::of_state(|| Digest::paced(view, &mut goes_on));
         let digested = catch_unwind(AssertUnwindSafe(digest));
@@ -178,7 +180,8 @@ fn request(args: &impl Wire) -> Vec<u8> {
     bytes
 }
 
-/// The throttle of one examination, which counts in [`EXAMINING`].
+/// Throttles one examination, that is, the digest and the scrubbing for one round. The examination is counted in
+/// [`EXAMINING`] for as long as this value exists.
 struct Pace<'a> {
     verifier: &'a Verifier<'a>,
     round: Round,
@@ -195,8 +198,9 @@ impl<'a> Pace<'a> {
         Self { verifier, round, bytes: 0, resumed_at: Shared::now(), is_wanted: true }
     }
 
-    /// Counts `bytes`, and pauses at the end of a burst, so that the work takes `1 / share` of the
-    /// time. Returns whether the result is still wanted.
+    /// Records that `bytes` more bytes were read, and pauses if the current burst is over. The pause is long enough for
+    /// all verifiers of the process together to work `1 / share` of the time. Returns false if the examination has been
+    /// cancelled.
     fn throttle(&mut self, bytes: u64, share: u32) -> bool {
         self.bytes += bytes;
         let now = Shared::now();
@@ -210,8 +214,8 @@ impl<'a> Pace<'a> {
         self.is_wanted
     }
 
-    /// Pauses until `end`, running the thread's short tasks meanwhile. Returns false as soon as the
-    /// result is no longer wanted.
+    /// Pauses until `end`. During the pause, the thread still runs its `VerifierTask`s, such as polling the members.
+    /// Returns false as soon as the examination is cancelled.
     fn pause_until(&self, end: Instant) -> bool {
         let Self { verifier, round, bytes, .. } = *self;
         let shared = verifier.shared;

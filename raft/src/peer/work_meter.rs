@@ -1,7 +1,8 @@
-//! Measures the applier's *work*, which estimates how long a restart would take to repeat it.
+//! Measures the applier's *work*: the time that it spends applying entries. A restart has to apply
+//! the entries after the last snapshot again, so their work is an estimate of the restart time.
 //!
-//! Work is measured in processor time. Elapsed time would overestimate it on an overloaded machine,
-//! and the resulting snapshots would add to the load.
+//! Work is measured in CPU time. On an overloaded machine, elapsed time would be too high an
+//! estimate. It would trigger extra snapshots, and those would add to the load.
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -11,8 +12,9 @@ use rustix::time::{ClockId, clock_gettime};
 /// Reading the processor time is a system call, so it is read only after this much busy time.
 const READ_INTERVAL: Duration = Duration::from_millis(2);
 
-/// At least a third of the elapsed busy time counts as work. A state machine may be waiting for a
-/// disk, and a restart would have to wait again.
+/// At least a third of the time that the applier is busy counts as work, even if it used less CPU
+/// time. The state machine may have been waiting for a disk, and would have to wait again after a
+/// restart.
 const BUSY_PER_WORK_MAX: u32 = 3;
 
 /// The processor time of the calling thread.

@@ -31,8 +31,8 @@ pub enum ApplyMsg {
     },
 }
 
-/// How long the applier waits for the channel's reader alone, before it also watches the stop
-/// signal.
+/// How long the applier blocks in a plain send on the apply channel. After this time it switches to
+/// a `select!` that also ends when the peer stops.
 const PLAIN_SEND_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The labs' apply channel, which may be unbuffered, and whose reader may call into the peer.

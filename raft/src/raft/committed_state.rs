@@ -16,9 +16,11 @@ const ENTRIES_PER_LOCK: usize = 4096;
 /// The most bytes of entries that are cloned, or spilled, at a time.
 const BYTES_PER_LOCK: usize = 4 << 20;
 
-/// A copy may hold this fraction (1/32) of the peer's share of memory, and spills additional
-/// entries to disk. The limit is needed because a copy keeps its entries alive after the log has
-/// dropped them, and a backup holds a copy of every peer.
+/// A `CommittedState` may keep entries in memory up to this fraction (1/32) of the peer's share of memory. Additional
+/// entries are moved to temporary files.
+///
+/// The limit is needed because the value keeps its entries alive after the log has dropped them, and because a backup
+/// holds one such value for every peer of the process.
 const MEMORY_FRACTION: u64 = 32;
 
 /// A peer's snapshot and committed entries. The value shares the peer's memory and files, and keeps
@@ -43,8 +45,8 @@ impl Raft {
         self.shared().step(|rules, now| rules.hold_commits(now + time_max, now)).ok()?
     }
 
-    /// Ends a hold, if there is one, and returns the last entry that was committed before. Returns
-    /// `None` as [`hold_commits`](Self::hold_commits) does.
+    /// Lets the commit index advance again, if it is frozen. Returns the last entry that was committed before this
+    /// call. Returns `None` in the same cases as [`hold_commits`](Self::hold_commits).
     #[doc(hidden)]
     pub fn release_commits(&self) -> Option<EntryId> {
         self.shared().step(Rules::release_commits).ok()?

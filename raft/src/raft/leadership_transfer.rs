@@ -8,8 +8,8 @@ use crate::raft::Raft;
 use crate::rules::{Due, Rules};
 use crate::types::{PeerId, Term};
 
-/// The most elections that one transfer may cause. Each one that the successor loses leaves the
-/// cluster without a leader for an election timeout.
+/// The maximum number of times that one transfer asks the successor to campaign. Each election that
+/// the successor loses leaves the cluster without a leader for an election timeout.
 const ELECTIONS_MAX: u32 = 4;
 
 /// Why a leadership transfer failed.
@@ -49,11 +49,12 @@ impl Raft {
         _ = self.shared().step(|rules, _| rules.watch_apply_lag());
     }
 
-    /// Whether `voter` keeps up with applying the log, according to this leader's recent
-    /// information.
+    /// Whether `voter` keeps up with applying the log, judging by the applied index that it has
+    /// recently reported to this leader.
     ///
-    /// Asks the voters again, and waits briefly if there is no recent reply. A failed call counts
-    /// as keeping up.
+    /// The call also asks the voters for their applied indexes again. If there is no recent reply
+    /// from `voter`, it waits briefly for one. If the request to `voter` fails, the voter counts as
+    /// keeping up, because older releases do not support that request.
     #[doc(hidden)]
     pub fn keeps_up(&self, voter: PeerId) -> bool {
         let shared = self.shared();
@@ -126,7 +127,8 @@ impl Raft {
     ) -> Result<(Term, PeerId), LeadershipTransferError> {
         let shared = self.shared();
         let began_at = Shared::now();
-        // A voter that does not answer the survey must leave time for the election.
+        // Before it chooses a successor, the leader asks the voters for their applied indexes. It
+        // waits for their replies for at most half of the timeout, to leave time for the election.
         let halfway = began_at + deadline.saturating_duration_since(began_at) / 2;
 
         shared.take(&shared.members, |rules, now| {

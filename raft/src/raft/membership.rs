@@ -104,11 +104,11 @@ impl Raft {
         })
     }
 
-    /// Removes a learner permanently: its id is never used again. A [`Change`] that removes a
-    /// learner leaves its id free, so that the change that added it can be tried again.
+    /// Removes a learner permanently: its id is never used again. In contrast, a learner that is removed by a
+    /// [`Change`] may be added again under the same id, so that a failed attempt to add it can be retried.
     ///
-    /// Returns at once, and says whether the removal has begun. It has not if this peer does not
-    /// lead, if another change is in progress, or if `learner` is not a learner.
+    /// Returns at once. The result is true if the removal has begun. It is false if this peer does not lead, if another
+    /// change is in progress, or if `learner` is not a learner.
     pub fn retire_learner(&self, learner: PeerId) -> bool {
         self.shared().step(|rules, now| rules.retire_learner(learner, now)).unwrap_or(false)
     }

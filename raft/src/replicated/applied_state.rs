@@ -37,8 +37,9 @@ pub(crate) struct AppliedState<M: StateMachine> {
     pub(crate) machine: M,
     /// The last entry of the log at start-up, until it has been applied.
     replay_until: Option<EntryId>,
-    /// For a machine that persists its own state: the last entry that it had applied before this
-    /// start. The applier skips entries up to this one, and the field is then cleared.
+    /// For a state machine that persists its own state: the index of the last entry that it had applied before the peer
+    /// started. Entries up to this index are not applied again. The field is cleared once the applier has reached the
+    /// index.
     kept_through: Option<Index>,
     /// The callers that wait for commands, in log order.
     submits: VecDeque<(EntryId, SubmitDone<M>)>,
@@ -47,8 +48,8 @@ pub(crate) struct AppliedState<M: StateMachine> {
 }
 
 impl<M: StateMachine> AppliedState<M> {
-    /// Restores `machine` from the recovered snapshot, unless it has kept a later state. Also checks
-    /// that it can decode the first command in the log.
+    /// Restores `machine` from the recovered snapshot, unless the machine persists its own state and that state already
+    /// includes the snapshot. Also checks that the machine can decode the first command in the log.
     pub(crate) fn start(mut machine: M, recovered: &Recovered) -> Result<Self, OpenError> {
         let base = recovered.snapshot.as_ref().map(|it| it.meta.last_included).unwrap_or_default();
         let last = recovered.entries.last().map_or(base, |entry| entry.id);
@@ -110,8 +111,9 @@ impl<M: StateMachine> AppliedState<M> {
         Ok(())
     }
 
-    /// Ends the replay if `applied` has reached the end of the log at start-up. An entry of a later
-    /// term ends the replay too, because a new leader has then truncated the rest of that log.
+    /// Ends the replay of the log that the peer found at start-up, if `applied` is the last entry of that log or beyond
+    /// it. An entry of a later term also ends the replay, because it shows that a new leader has truncated the rest of
+    /// that log.
     fn note_replayed(&mut self, applied: EntryId) {
         self.kept_through.take_if(|kept| *kept <= applied.index);
         let Some(replay_end) = self.replay_until else { return };
@@ -126,8 +128,9 @@ impl<M: StateMachine> AppliedState<M> {
         self.replay_until.is_some() || self.is_ahead()
     }
 
-    /// Whether the machine's state includes entries that the applier has not reached yet. No
-    /// snapshot may be taken meanwhile, because it would be labelled with too low an index.
+    /// Whether the state machine has persisted a state that includes entries which the applier has not reached since
+    /// the restart. No snapshot may be taken while this is so, because the snapshot would get the applier's index,
+    /// which is too low for its content.
     pub(crate) fn is_ahead(&self) -> bool {
         self.kept_through.is_some()
     }
@@ -163,7 +166,8 @@ impl<M: StateMachine> AppliedState<M> {
         }
         while let Some(id) = self.oldest_submit() {
             let error = if id.index <= last_included.index {
-                // The snapshot does not say whether it includes this very entry.
+                // The snapshot covers the command's index, but does not say whether the entry at that index was this
+                // command or another leader's.
                 SubmitError::Unknown { id: Some(id) }
             } else if id.term < last_included.term {
                 SubmitError::Superseded
@@ -221,8 +225,9 @@ impl<M: StateMachine> AppliedState<M> {
     /// Fails the commands that this peer appended as an earlier leader and that can no longer be
     /// committed.
     ///
-    /// No entry of an older term can ever follow `committed`. So such commands fail at once, even
-    /// if the log has not yet grown back to their index.
+    /// `committed` is the latest committed entry. Terms never decrease along the log, so no entry of an older term can
+    /// be committed after it. Commands of older terms therefore fail at once, even if their index is beyond that of
+    /// `committed`.
     fn answer_superseded(&mut self, committed: EntryId) {
         while self.oldest_submit().is_some_and(|id| {
             id.term < committed.term || (id.index <= committed.index && id != committed)
@@ -249,10 +254,11 @@ impl<M: StateMachine> AppliedState<M> {
     }
 }
 
-/// The last entry in the state that `machine` has persisted itself, or 0.
+/// Returns the index of the last entry that `machine` has applied and persisted itself, or 0 if it does not persist its
+/// own state.
 ///
-/// Such a machine is given only entries that are on its peer's disk. So an index beyond `last`, the
-/// end of the log, means that the state belongs to another log.
+/// Fails if that index is beyond `last`, the end of the log. Such a machine only applies entries that are already on
+/// its peer's disk, so its state must then belong to another log.
 fn kept_index<M: StateMachine>(machine: &M, last: Index) -> Result<Index, RestoreError> {
     match machine.applied_index() {
         Some(_) if M::is_once() => Err(RestoreError(

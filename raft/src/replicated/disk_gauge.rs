@@ -1,8 +1,8 @@
 //! Tracks the free space on a peer's disk, and derives how much the peer may write before its next
 //! snapshot.
 //!
-//! The less space is free, the more often snapshots are taken. That keeps the log from using up the
-//! space for the snapshot that would replace it.
+//! The less space is free, the more often snapshots are taken. Otherwise the log could fill the
+//! disk so far that no snapshot fits, and without a snapshot the log cannot be compacted.
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,9 @@ use crate::memory;
 /// The applier measures the free space again if the last measurement is this old.
 const AGE_MAX: Duration = Duration::from_millis(10);
 
-/// Unsaved entries and changes may take an eighth of the peer's share of the free space, but at
-/// least [`UNSAVED_BYTES_MIN`].
+/// Limits the disk space of the entries and state changes that are not in a snapshot yet. They may
+/// take an eighth of the peer's share of the free space. That limit is never lower than
+/// [`UNSAVED_BYTES_MIN`].
 const FREE_PER_UNSAVED_BYTE: u64 = 8;
 const UNSAVED_BYTES_MIN: u64 = 1 << 20;
 

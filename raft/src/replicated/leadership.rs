@@ -26,8 +26,9 @@ impl<M: StateMachine> Replicated<M> {
     /// The iterator blocks until the next change, and ends when the peer stops. It does not keep
     /// the peer running.
     ///
-    /// Another member may already lead by the time `None` arrives. Work outside the state machine
-    /// can therefore run on two peers for a moment.
+    /// This peer may learn late that it has lost the leadership, so another member may already lead
+    /// when `None` arrives. Leader-only work that runs outside the state machine can therefore
+    /// briefly run on two peers at once.
     pub fn leadership(&self) -> Leadership {
         Leadership { shared: Arc::clone(self.raft.shared()), leads_in: None }
     }

@@ -58,19 +58,25 @@ use crate::types::{PeerId, Term};
 pub struct ReplicatedOptions {
     /// The settings of the Raft peer.
     pub raft: Options,
-    /// A snapshot is taken when the log after the last snapshot exceeds both this many bytes and
-    /// four times that snapshot's size, or down to half of its size if the disk has little room.
-    /// One is taken earlier if [memory](crate::memory) runs short,
-    /// or if a restart would repeat much work. `None`
-    /// turns automatic snapshots off, and with them those bounds.
+    /// The minimum log size at which a snapshot is taken, in bytes. Only the log after the last
+    /// snapshot counts.
+    ///
+    /// With a large state, the limit is higher: four times the size of the last snapshot. If the
+    /// disk is short of space, that factor shrinks to as little as one half. A snapshot is taken
+    /// before the log reaches the limit if [memory](crate::memory) runs short, or if replaying the
+    /// log at a restart would take long.
+    ///
+    /// `None` turns automatic snapshots off. Nothing then bounds the log's size, its memory use or
+    /// the restart time.
     ///
     /// Each peer uses 60 to 100 % of the limit, depending on its id, so that the peers do not all
     /// write at the same time. A leader lets the log grow to three times the limit while a
     /// responsive follower still needs it.
     /// Default: 8 MiB.
     pub snapshot_log_bytes: Option<u64>,
-    /// The log size at which a snapshot begins however large the last snapshot is, but never less
-    /// than `snapshot_log_bytes`. The log grows by about 40 % more while the snapshot is written.
+    /// The log size at which a snapshot begins, however large the last snapshot is. If
+    /// `snapshot_log_bytes` is higher, that value applies instead. The log grows by about 40 % more
+    /// while the snapshot is written.
     ///
     /// With a higher value, a large state is written less often. With a lower one, the log takes
     /// less memory and a restart is quicker.
@@ -187,7 +193,8 @@ impl<M: StateMachine> Replicated<M> {
         let command_bytes_max = options.raft.command_bytes_max;
         let scrubber = persister.scrubber();
         let prepare = |shared: &Arc<Shared>| {
-            // A peer that has diverged must know so before its election thread runs.
+            // Load the stored divergence flag before the election thread starts. A peer whose state
+            // has diverged from the majority's must not campaign.
             if is_verifying {
                 let was_diverged = scrubber.as_ref().is_some_and(|it| it.was_diverged());
                 drop(shared.step(|rules, now| rules.begin_verifying(was_diverged, now)));
@@ -215,8 +222,8 @@ impl<M: StateMachine> Replicated<M> {
         })
     }
 
-    /// Waits until a term and leader other than `other_than` are known, or until `deadline`.
-    /// Returns the term and leader at that time.
+    /// Waits until this peer knows a leader, and the pair of term and leader differs from
+    /// `other_than`, or until `deadline`. Returns the term and the leader at that time.
     pub fn wait_for_leader(
         &self,
         other_than: (Term, Option<PeerId>),
@@ -225,8 +232,8 @@ impl<M: StateMachine> Replicated<M> {
         self.wait_for_leader_or(other_than, || false, deadline)
     }
 
-    /// Like [`wait_for_leader`](Self::wait_for_leader), but also returns when this peer no longer
-    /// knows a leader, if `other_than` names one.
+    /// Like [`wait_for_leader`](Self::wait_for_leader), but also returns when a leader is lost:
+    /// that is, when `other_than` names a leader and this peer no longer knows any.
     pub fn wait_for_leader_change(
         &self,
         other_than: (Term, Option<PeerId>),
@@ -241,8 +248,8 @@ impl<M: StateMachine> Replicated<M> {
         found.ok().flatten().unwrap_or_else(|| self.leader())
     }
 
-    /// Like [`wait_for_leader`](Self::wait_for_leader), but accepts any leader while `accepts_any`
-    /// returns true.
+    /// Like [`wait_for_leader`](Self::wait_for_leader), but while `accepts_any` returns true, any
+    /// known leader ends the wait, even the one in `other_than`.
     ///
     /// `accepts_any` is called whenever the known leader changes, before other threads can see the
     /// change through [`leader`](Self::leader). It runs under the peer's lock, so it must neither

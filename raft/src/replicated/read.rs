@@ -59,9 +59,11 @@ impl<M: StateMachine> Replicated<M> {
     /// Like [`read_with`](Self::read_with), for a read that takes less time than waking the
     /// applier.
     ///
-    /// If the applier is idle, the calling thread runs `peek` on the state, and `done` may run on
-    /// any thread. The applier runs `look` instead if it was busy, if `peek` returns `None`, or if
-    /// the state was too old. None of the closures may block or panic.
+    /// If the applier is idle, the calling thread runs `peek` on the state. The result goes to `done`, on any thread,
+    /// once a majority has confirmed the leadership.
+    ///
+    /// The read falls back to running `look` on the applier thread if the applier was busy, if `peek` returns `None`,
+    /// or if the state lacked committed entries. None of the closures may block or panic.
     #[doc(hidden)]
     pub fn read_shortly_with<R: Send + 'static>(
         &self,
@@ -101,8 +103,9 @@ impl<M: StateMachine> Replicated<M> {
         Ok(f(&sink.served.machine))
     }
 
-    /// Runs `condition` like [`read_stale`](Self::read_stale): now, and whenever this peer has applied further
-    /// entries, until it gives a result or the `deadline` has passed.
+    /// Waits until `condition` returns a result, or until `deadline`. `condition` runs on this peer's local state, as
+    /// in [`read_stale`](Self::read_stale). It is called once immediately, and again whenever the peer has applied more
+    /// entries.
     #[doc(hidden)]
     pub fn wait_for_stale_state<R>(
         &self,
@@ -111,7 +114,8 @@ impl<M: StateMachine> Replicated<M> {
     ) -> Result<R, ReadError> {
         let shared = self.raft.shared();
         loop {
-            // The index is read before the state, so that no change after the look is missed.
+            // Read the applied index before the state. An entry that is applied after `condition` has run then always
+            // ends the wait below.
             let seen = shared.look(|rules, _| rules.last_applied());
             if let Some(result) = self.read_stale(&mut condition)? {
                 return Ok(result);
@@ -126,8 +130,8 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    /// Runs `f` on the state, unless the state machine is in use. Also returns an index that the
-    /// state is known to include.
+    /// Runs `f` on the state, unless another thread has locked the state machine. Returns an index up to which the
+    /// state has applied all entries, and the result of `f`.
     fn look_if_idle<R>(&self, f: impl FnOnce(&M) -> Option<R>) -> Option<(Index, R)> {
         let sink = self.sink.upgrade()?;
         let sink = sink.try_lock()?;
@@ -140,8 +144,8 @@ impl<M: StateMachine> Replicated<M> {
     pub fn ask_read_index(&self, done: impl FnOnce(Result<EntryId, ReadError>) + Send + 'static) {
         let shared = Arc::clone(self.raft.shared());
         self.read_with(move |state| {
-            // The index may be later than when the read began, which is harmless. There is none if
-            // this peer has lost its leadership since.
+            // The commit index may have advanced since the read began, and a later read index is just as safe. There is
+            // no read index if this peer has lost its leadership meanwhile.
             let read_index = state.map(|_| shared.look(|rules, _| rules.read_index()));
             done(read_index.and_then(|id| id.ok_or(ReadError::NotLeader { leader: None })));
         });
@@ -149,8 +153,7 @@ impl<M: StateMachine> Replicated<M> {
 
     /// Marks a command as *overdue* if this peer, as the leader, has not committed it within `age`.
     ///
-    /// Only the encoded commands that `is_awaited` selects are tracked. It runs under the peer's
-    /// lock.
+    /// `is_awaited` gets each encoded command, and returns whether to track it. It runs under the peer's lock.
     #[doc(hidden)]
     pub fn track_overdue(&self, is_awaited: fn(&[u8]) -> bool, age: Duration) {
         // A stopped peer appends nothing.
@@ -163,8 +166,8 @@ impl<M: StateMachine> Replicated<M> {
         self.raft.shared().look(Rules::overdue_entries)
     }
 
-    /// Registers a read with the number that `begin` returns. If this peer cannot serve the read,
-    /// `done` gets the error at once.
+    /// Starts a read by calling `begin` on the rules, and registers `done` with the applier under the read's sequence
+    /// number. If this peer cannot serve the read, `done` gets the error at once.
     pub(crate) fn begin_read(
         &self,
         begin: impl FnOnce(&mut Rules, Instant) -> Option<ReadNumber>,

@@ -1,14 +1,17 @@
 //! The applier's work for a [`crate::Replicated`]: it applies commands, replies to callers, and
 //! starts snapshots.
 //!
-//! A snapshot is due when the log has grown to four times the size of the last snapshot (of its
-//! largest part, if it has several), so that writing snapshots costs only a fraction of writing the
-//! log. `ReplicatedOptions` sets a lower and an upper bound for that limit, and a nearly full disk
-//! lowers it. A snapshot is taken earlier if unsaved changes use too much memory or would take too
-//! long to replay (`rules/state/unsaved.rs`), or if most of the state has been deleted.
+//! A snapshot is due when the log has grown to four times the size of the last snapshot. Writing
+//! snapshots then costs only a fraction of writing the log. If the last snapshot consists of
+//! several files, only the largest file counts. `ReplicatedOptions` sets a lower and an upper bound
+//! for this limit, and a nearly full disk lowers it.
 //!
-//! The applier only freezes the state, and the snapshot thread writes it. The exception is a small
-//! serialised state, which the applier writes itself.
+//! A snapshot is taken earlier if the changes since the last snapshot use too much memory or would
+//! take too long to replay (`rules/state/unsaved.rs`), or if most of the state has been deleted.
+//!
+//! The applier only *freezes* the state, that is, takes an immutable view of it, and the snapshot
+//! thread writes that view. The exception is a state whose serialised form is small, which the
+//! applier writes itself.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;
@@ -38,23 +41,25 @@ use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
 /// notifying the state machine would cost more.
 const SMALL_SNAPSHOT_BYTES_MAX: usize = 64 << 10;
 
-/// A snapshot is taken early when the state machine's unsaved bytes exceed, by this margin, the
-/// longest log that a leader keeps for a follower.
+/// A snapshot is taken early when the state machine's changes since the last snapshot exceed three
+/// times the log's size limit, plus this margin. Three times the limit is the longest log that a
+/// leader keeps for a lagging follower.
 const UNSAVED_MARGIN_BYTES: u64 = 32 << 20;
 
 /// The applier ends a batch of entries after this time, to serve reads and to begin a snapshot.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// Without incremental snapshots, each byte of the state allows this much additional work before a
-/// snapshot is due. That is about ten times the cost of writing the byte.
+/// A snapshot is due after a certain amount of CPU time has been spent on applying entries. If
+/// snapshots are not incremental, they cost more, so that amount is raised by this many nanoseconds
+/// per byte of the state. This is about ten times the cost of writing the byte.
 const WORK_NANOS_PER_STATE_BYTE: u64 = 50;
 
 /// The log grows to this many times the size of a snapshot, if the disk has room.
 const LOG_PER_SNAPSHOT_BYTE: u64 = 4;
 
-/// The log's limit is lowered towards this fraction (1/32) of the peer's share of the free disk
-/// space. The margin is large because storage also keeps the previous snapshot's log, and a
-/// leader's log may grow to three times its limit.
+/// When disk space is short, the log's size limit is lowered towards this fraction (1/32) of the
+/// peer's share of the free space. The fraction is small because storage also keeps the log of the
+/// previous snapshot, and because a leader's log may grow to three times its limit.
 const FREE_PER_LOG_BYTE: u64 = 32;
 
 /// The state machine, with everything that the applier needs to serve it.
@@ -63,8 +68,9 @@ pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) served: AppliedState<M>,
     /// The state machine has applied at least the entries up to this one. `None` after a panic.
     pub(crate) applied: Option<Index>,
-    /// The waiting callers. Each is sent under the peer's lock, so it is in the channel before its
-    /// entry can be committed or its read confirmed.
+    /// Receives the callbacks of the callers that wait for commands and reads. Each callback is
+    /// sent under the peer's lock, so it is in the channel before its entry can be committed or its
+    /// read confirmed.
     pub(crate) incoming: Receiver<Waiting<M>>,
     pub(crate) spiller: Arc<Spiller>,
     /// The memory limits for the next batch, as the rules last computed them.
@@ -145,8 +151,11 @@ impl<M: StateMachine> MachineSink<M> {
         self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
     }
 
-    /// Passes a view of the state to the verifier. During the replay after a restart, the round is
-    /// reported as missed instead, since a mark in the replayed log belongs to an old round.
+    /// Takes a view of the state for a comparison of the replicas, and passes it to the verifier
+    /// thread.
+    ///
+    /// During the replay after a restart, the round is reported as missed instead. An entry in the
+    /// replayed log that starts a comparison belongs to an old round.
     fn take_view(&mut self, round: Round, shared: &Shared) {
         let is_current = !self.served.is_replaying();
         match is_current.then(|| codec::of_state(|| self.served.machine.view())).flatten() {
@@ -155,9 +164,12 @@ impl<M: StateMachine> MachineSink<M> {
         }
     }
 
-    /// Whether a large command has left more unsaved state than this peer's share of memory allows.
-    /// The applier then keeps the process's permit for large work, so that no other peer runs such
-    /// a command before a snapshot has freed the memory.
+    /// Whether a large command has left the state machine with more unsaved changes than this
+    /// peer's share of memory allows.
+    ///
+    /// If so, the applier keeps the permit for large work, which a command needs in order to use a
+    /// lot of memory. The process has only one such permit, so no other peer can run a large
+    /// command until a snapshot has freed the memory.
     fn exceeds_share(&self) -> bool {
         let share = &self.spiller.share;
         let bytes_max = share.unsaved_bytes_max() + share.command_bytes_max();
@@ -201,8 +213,9 @@ impl<M: StateMachine> MachineSink<M> {
         Ok((applied, cost))
     }
 
-    /// Cancels the batching delays of commit notifications and of a follower's applier, if clients
-    /// are waiting for changes of the state.
+    /// Cancels two batching delays if clients are waiting for the state to change. A leader sends
+    /// its commit index at once, instead of with the next entries. A follower applies the next
+    /// entries at once, instead of pausing between batches.
     fn cancel_delays_if_watched(&mut self, shared: &Shared) {
         if self.served.machine.take_news() {
             drop(shared.step(Rules::announce_commit));
@@ -220,8 +233,9 @@ impl<M: StateMachine> MachineSink<M> {
         Some(log_limit(limit_min, worth_bytes, limit_max, self.me).min(self.disk_bytes_max() / 2))
     }
 
-    /// How much unsaved state the disk has space for. The limit applies only with incremental
-    /// snapshots, because frequent full snapshots would not save space.
+    /// The size that the changes since the last snapshot may reach before the free disk space
+    /// requires a new snapshot. There is such a limit only if snapshots are incremental, because
+    /// frequent full snapshots would not save space.
     fn disk_bytes_max(&self) -> u64 {
         let is_bounded =
             self.served.machine.has_incremental_snapshots() && !self.served.is_replaying();
@@ -266,8 +280,9 @@ impl<M: StateMachine> MachineSink<M> {
         bounds
     }
 
-    /// Tells the rules the `cost` of the entries just applied, and takes a snapshot up to `applied`
-    /// if one is due: for the reason `why`, or else because a bound is reached.
+    /// Reports the `cost` of the entries that were just applied to the rules, and takes a snapshot
+    /// up to `applied` if one is due. `why` is the caller's reason for a snapshot, if it has one.
+    /// Otherwise a snapshot is due when one of the limits in `bounds` is reached.
     ///
     /// A small snapshot is written at once, a large one by the snapshot thread.
     fn snapshot_if_due(
@@ -283,8 +298,9 @@ impl<M: StateMachine> MachineSink<M> {
         let state_bytes = self.served.machine.unsaved_bytes();
         let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
         let log_is_long = log_is_long(bounds.log_bytes_max, state_bytes);
-        // Only a state with incremental snapshots can fill most of its disk, so only its transfers
-        // are limited.
+        // A snapshot transfer to a follower keeps old snapshot files from being deleted, so it is
+        // aborted if those take too much of the free space. This applies only with incremental
+        // snapshots, because only then can the state fill most of the disk.
         let free_bytes =
             self.disk.free_bytes().filter(|_| bounds.is_incremental).unwrap_or(u64::MAX);
         let step = shared.step(|rules, now| {
@@ -341,8 +357,11 @@ impl<M: StateMachine> MachineSink<M> {
     }
 }
 
-/// Builds the `LogIsLong` reason for `limit`. Short commands can create large values, so a log of
-/// any size counts as long if its changes to the state, `unsaved_bytes`, far exceed the limit.
+/// Builds the snapshot reason `LogIsLong` for the log size `limit`.
+///
+/// Short commands can create large values, so the state can grow much faster than the log. If the
+/// state's changes since the last snapshot, `unsaved_bytes`, far exceed `limit`, the reason gets a
+/// limit of 0, which makes a snapshot due at once.
 fn log_is_long(limit: u64, unsaved_bytes: u64) -> SnapshotReason {
     let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_MARGIN_BYTES);
     SnapshotReason::LogIsLong { limit: if unsaved_bytes > unsaved_max { 0 } else { limit } }
@@ -362,8 +381,11 @@ pub(crate) enum CapturedState {
     Large(Box<dyn Frozen>),
 }
 
-/// Captures the `served` state; `current` is the newest snapshot. [`StateMachine::snapshot`]
-/// changes nothing, so a panic in it is treated as an ordinary error.
+/// Captures the state of the machine in `served` for a new snapshot, by freezing or serialising it.
+/// `current` is the peer's newest snapshot, whose files the new one may reuse.
+///
+/// [`StateMachine::snapshot`] does not modify the state, so a panic in it is treated as an ordinary
+/// error.
 pub(crate) fn capture_state(
     served: &mut AppliedState<impl StateMachine>,
     current: Option<&Snapshot>,
@@ -391,26 +413,29 @@ pub(crate) fn capture_state(
     })
 }
 
-/// Whether the state has shrunk so far, from `before` to `now` bytes, that a new snapshot is worth
-/// the disk space it frees: more than half, plus several times `limit_min`.
+/// Whether the state has shrunk so much, from `before` to `now` bytes, that a new snapshot is
+/// worthwhile just to free disk space. The state must have lost half of its size, plus twice
+/// `limit_min`, the minimum log size for a snapshot.
 fn is_mostly_deleted(before: u64, now: u64, limit_min: u64) -> bool {
     now.saturating_mul(2).saturating_add(limit_min.saturating_mul(4)) < before
 }
 
-/// The log size that justifies writing a snapshot of `snapshot_bytes`: four times that size, or as
-/// little as half of it if the disk has few `free_bytes`.
+/// The log size that justifies writing a snapshot of `snapshot_bytes`. It is normally four times
+/// the snapshot's size. If `free_bytes` is low, it falls to as little as half of the snapshot's
+/// size.
 fn log_worth_a_snapshot(snapshot_bytes: u64, free_bytes: u64) -> u64 {
     (free_bytes / FREE_PER_LOG_BYTE)
         .clamp(snapshot_bytes / 2, snapshot_bytes * LOG_PER_SNAPSHOT_BYTE)
 }
 
-/// The log size at which this peer begins the next snapshot: `worth_bytes`, kept between `limit_min`
-/// and `limit_max`.
+/// The log size at which this peer begins its next snapshot. It is `worth_bytes`, clamped to the
+/// range from `limit_min` to `limit_max`, and then scaled to between 60 and 100 % depending on the
+/// peer's id.
 ///
-/// All peers have the same log, so with equal limits they would always write their snapshots
-/// together. No majority would be fast then, and a shared disk would get all the load at once. So
-/// nine consecutive peer ids get nine different percentages of the limit, and neighbouring ids
-/// differ most.
+/// The scaling staggers the peers' snapshots. All peers have the same log, so with equal limits
+/// they would always write their snapshots at the same time. Every majority would then be slow, and
+/// a shared disk would get all the load at once. Nine consecutive peer ids get nine different
+/// percentages, and adjacent ids get percentages that are far apart.
 fn log_limit(limit_min: u64, worth_bytes: u64, limit_max: u64, PeerId(me): PeerId) -> u64 {
     let percent = 100 - 15 * (me % 3) - 5 * (me / 3 % 3);
     worth_bytes.min(limit_max).max(limit_min) * percent / 100

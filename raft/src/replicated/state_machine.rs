@@ -49,16 +49,16 @@ pub trait StateMachine: Send + 'static {
 
     /// Applies one command; `id` is its log entry.
     ///
-    /// Nothing else is applied meanwhile, and callers that were answered just before may not wake
-    /// until this returns. So it must not wait for them.
+    /// No other command is applied while this method runs. The callers of the preceding commands may also not be woken
+    /// until it returns, even if their results are ready. So this method must not wait for those callers.
     fn apply(&mut self, id: EntryId, command: Self::Command) -> Self::Output;
 
     /// Applies the command that is encoded in `bytes`, or fails if it cannot be decoded.
     ///
-    /// The default decodes the command and calls [`apply`](Self::apply). A machine that stores
-    /// large parts of commands can keep `bytes` instead of copying from it, since the log holds
-    /// them in memory until the next snapshot anyway. Commands that arrived together may share one
-    /// buffer, which then stays alive as a whole.
+    /// The default decodes the command and calls [`apply`](Self::apply). A machine that stores large parts of its
+    /// commands can override this method, and keep a reference to `bytes` instead of copying them. The log holds those
+    /// bytes in memory until the next snapshot anyway. Commands that arrived together may share one buffer, and a
+    /// reference to one of them keeps the whole buffer alive.
     #[doc(hidden)]
     fn apply_encoded(&mut self, id: EntryId, bytes: &Payload) -> Result<Self::Output, CodecError> {
         Ok(self.apply(id, codec::decode(bytes)?))
@@ -66,9 +66,9 @@ pub trait StateMachine: Send + 'static {
 
     /// Checks that [`apply_encoded`](Self::apply_encoded) can decode `bytes`.
     ///
-    /// It is called before a command is appended, because an undecodable entry would stop every
-    /// peer, and for the first command in the log at start-up. The default decodes the command. A
-    /// machine that reads commands in place should validate them in place here.
+    /// This is called before a command is appended, because an undecodable entry would stop every peer. It is also
+    /// called at start-up, for the first command in the log. The default decodes the command. A machine that reads its
+    /// commands directly from their encoded bytes should validate them here in the same way.
     #[doc(hidden)]
     fn check_encoded(bytes: &[u8]) -> Result<(), CodecError>
     where
@@ -151,11 +151,12 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// About how much memory snapshots would free, including that of a frozen view, but not the
-    /// bytes of commands. The default is 0.
+    /// The approximate memory that the state machine holds for changes that are not in a snapshot yet, and that a
+    /// snapshot would free. Include the memory of a frozen view, but not the encoded commands in the log. The default
+    /// is 0.
     ///
-    /// It is called after every command. Once it nears this peer's share of the
-    /// [memory](crate::memory), a snapshot begins, and at that share the applier waits for it.
+    /// This is called after every command. When the value approaches this peer's share of the [memory](crate::memory),
+    /// a snapshot begins. When it reaches that share, the applier waits for the snapshot to finish.
     fn unsaved_bytes(&self) -> u64 {
         0
     }
@@ -163,9 +164,9 @@ pub trait StateMachine: Send + 'static {
     /// Whether a snapshot of a large state usually writes little more than the changes
     /// ([`Frozen::below`]). The default is false.
     ///
-    /// If so, a snapshot is taken after three seconds of applying commands, so that a restart
-    /// repeats at most five seconds of work. Other machines get an additional second for each 20 MB
-    /// of their last snapshot.
+    /// If this returns true, a snapshot is taken after three seconds of applying commands, so that a restart repeats at
+    /// most five seconds of work. If it returns false, the three seconds are extended by one second for each 20 MB of
+    /// the last snapshot.
     #[doc(hidden)]
     fn has_incremental_snapshots(&self) -> bool {
         false
@@ -184,12 +185,13 @@ pub trait StateMachine: Send + 'static {
     ///
     /// The default returns `None`, and then [`snapshot`](Self::snapshot) is called instead.
     ///
-    /// There is at most one view at a time. If it becomes the current snapshot,
-    /// [`published`](Self::published) is called. If the next `freeze` or `restore_from` comes
-    /// first, the view was discarded.
+    /// At most one frozen view exists at a time. When the view has been written and has become the current snapshot,
+    /// [`published`](Self::published) is called. If `freeze` or `restore_from` is called before that happens, the view
+    /// has been discarded.
     ///
-    /// `current` is this peer's newest snapshot. A machine that knows what its first parts hold may
-    /// reuse them ([`Frozen::below`]), so that only the changes are written.
+    /// `current` is this peer's newest snapshot, which may consist of several files, its *parts*. If the machine knows
+    /// what the leading parts contain, it may reuse them in the new snapshot ([`Frozen::below`]), so that only the
+    /// changes are written.
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
         let _ = (current, room);
         None
@@ -231,9 +233,9 @@ pub trait StateMachine: Send + 'static {
         let _ = entries;
     }
 
-    /// Whether clients of other peers may be waiting for the commands that were applied since the last
-    /// call. A leader then tells its followers at once that these are committed, whatever
-    /// [`commit_news_delay`](crate::Options::commit_news_delay) says. The default returns false.
+    /// Whether clients of other peers may be waiting for the effects of the commands that were applied since the last
+    /// call. If so, a leader tells its followers at once that those commands are committed, without waiting for
+    /// [`commit_news_delay`](crate::Options::commit_news_delay). The default returns false.
     #[doc(hidden)]
     fn take_news(&mut self) -> bool {
         false
@@ -258,8 +260,9 @@ pub enum Room {
 
 /// The whole state of a [`StateMachine`] at one moment.
 pub trait Frozen: Send + 'static {
-    /// The leading parts of the current snapshot, as passed to [`StateMachine::freeze`], on which
-    /// this state builds. They stay on disk and are not written again. The default is none.
+    /// The files (*parts*) that the new snapshot reuses. They must be the leading parts of the current snapshot that
+    /// was passed to [`StateMachine::freeze`]. They stay on disk and are not written again. By default, no part is
+    /// reused.
     ///
     /// A peer that is sent this snapshot may receive the same bytes as a single part.
     fn below(&self) -> &[Part] {
@@ -270,9 +273,9 @@ pub trait Frozen: Send + 'static {
     /// parts, these are the bytes that [`StateMachine::snapshot`] would have returned. Writes may
     /// have any size.
     ///
-    /// An error from `out` means that the rest is not wanted, and must be returned. An error of the
-    /// machine's own skips this snapshot. If its kind is [`io::ErrorKind::InvalidData`], the state
-    /// counts as damaged and the peer stops.
+    /// An error from `out` means that the snapshot has been cancelled or cannot be stored, and this method must return
+    /// that error. If the method fails for a reason of its own, this snapshot is skipped. But if that error has the
+    /// kind [`io::ErrorKind::InvalidData`], the state counts as damaged and the peer stops.
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()>;
 
     /// About how many bytes `write_to` will write, if that is known. It helps to spread the writing
@@ -281,12 +284,12 @@ pub trait Frozen: Send + 'static {
         None
     }
 
-    /// Chooses the next merge among `parts`, if any, and returns it with the positions of its
-    /// inputs. Its result replaces those inputs in a later snapshot.
+    /// Chooses adjacent snapshot files among `parts` to be compacted into one, if any should be. Returns their
+    /// positions, and the merge that compacts them. The merged file replaces them in a later snapshot.
     ///
-    /// `parts` are those [`below`](Self::below), with the results of finished merges substituted.
-    /// `busy` has the positions of the running merges. Any of those that overlaps the new merge is
-    /// dropped.
+    /// `parts` is the list from [`below`](Self::below), in which the result of each finished merge has replaced that
+    /// merge's inputs. `busy` has the positions of the parts that are being merged already. A running merge is
+    /// abandoned if its inputs overlap those of the new merge.
     #[doc(hidden)]
     fn next_merge(
         &self,
@@ -297,8 +300,8 @@ pub trait Frozen: Send + 'static {
         None
     }
 
-    /// Called when this snapshot is blocking the applier. Return true to abandon it; the machine
-    /// must then make its next snapshot a quick one.
+    /// Called when the applier is blocked until this snapshot frees memory. Return true to abandon the snapshot. The
+    /// machine must then make its next snapshot one that is quick to write.
     #[doc(hidden)]
     fn try_yield(&self) -> bool {
         false

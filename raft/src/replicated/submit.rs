@@ -69,7 +69,7 @@ impl<M: StateMachine> Replicated<M> {
     /// on the applier thread, and possibly before this call returns. It must not block, and a panic
     /// in it stops this peer.
     ///
-    /// There is no timeout: a command at a leader that is cut off is answered when the partition
+    /// There is no timeout. If the leader is partitioned from the other peers, `done` is not called until the partition
     /// ends.
     ///
     /// If the command is refused, `done` runs on the calling thread before this call returns. So do
@@ -95,8 +95,9 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    /// Like [`submit_encoded_with`](Self::submit_encoded_with), if the caller has made sure that every peer can read
-    /// the command. Only a build with debug assertions decodes it to check that.
+    /// Like [`submit_encoded_with`](Self::submit_encoded_with), but skips the check that the command can be decoded.
+    /// The caller must guarantee that every peer can decode it. Only a build with debug assertions still performs the
+    /// check.
     #[doc(hidden)]
     pub fn submit_readable_with(
         &self,

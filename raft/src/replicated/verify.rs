@@ -1,4 +1,4 @@
-//! Comparisons of the members' states, as the embedding program schedules and requests them.
+//! The interface for comparing the members' states, either periodically or on request.
 
 use std::time::{Duration, Instant};
 
@@ -72,7 +72,8 @@ impl<M: StateMachine> Replicated<M> {
         result.unwrap_or(Err(VerifyError::TimedOut))
     }
 
-    /// Like [`verify`](Self::verify), but returns at once. Repeat the call with the ticket that it gives.
+    /// Like [`verify`](Self::verify), but returns at once. Pass `None` in the first call. While the result is
+    /// `Running`, call again with the ticket from that result.
     #[doc(hidden)]
     pub fn pursue_verification(&self, ticket: Option<RoundId>) -> VerifyState {
         let state = self.raft.shared().step(|rules, _| rules.pursue_verification(ticket));
@@ -98,7 +99,8 @@ impl<M: StateMachine> Replicated<M> {
         })
     }
 
-    /// Whether this peer has diverged, and another voter could serve in its place.
+    /// Whether this peer is in quarantine: its state has diverged from the majority's, and the cluster has another
+    /// voter that could serve in its place.
     #[doc(hidden)]
     pub fn is_quarantined(&self) -> bool {
         self.raft.shared().look(|rules, _| rules.is_quarantined())

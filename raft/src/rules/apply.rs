@@ -10,9 +10,10 @@
 //! The exception is a state machine that persists its own state: see
 //! [`Rules::apply_only_durable_entries`].
 //!
-//! Callers wait for a leader's applier, but on a follower only reads with a read index do. Waking a
-//! follower's applier for every message would double the follower's cost per message, so it pauses
-//! for a few milliseconds after each batch while committed entries accumulate.
+//! At the leader, the latency of the applier matters, because callers wait for its results. At a
+//! follower, only linearizable follower reads wait for the applier. Waking a follower's applier for
+//! every message would double the follower's cost per message. So that applier pauses for a few
+//! milliseconds after each batch, while committed entries accumulate.
 
 use std::time::{Duration, Instant};
 
@@ -39,14 +40,15 @@ pub(crate) enum ApplyWork {
     ServeReads { through: ReadNumber },
     /// Replace the state with this snapshot, which is on disk.
     Restore(Snapshot),
-    /// Tell the state machine that the state it last froze is now the current snapshot. The index
-    /// is the last one applied so far.
+    /// Tell the state machine that the state which it last froze has been written, and is now the
+    /// current snapshot. The `Index` is that of the last entry applied so far.
     Published(Snapshot, Index),
     /// Apply the next committed entries.
     Entries(Vec<Entry>),
     /// Take a snapshot of everything up to this index, for this reason.
     Snapshot(Index, SnapshotReason),
-    /// Take a view of the state, whose digest is compared with the other members' in this round.
+    /// Take a read-only view of the state for this round of comparison. The view's digest is
+    /// compared with the digests of the other members.
     View(Round),
 }
 
@@ -59,8 +61,9 @@ impl Rules {
             return Due::Now(ApplyWork::FailReads { through });
         }
 
-        // Reads go before entries. They cannot starve entries, because a new read waits for
-        // everything that is committed when it begins.
+        // Reads are served before more entries are applied. A steady stream of reads cannot starve
+        // the entries, because a new read is not ready until everything that was committed when it
+        // began has been applied.
         if let Some(through) = self.reads.take_ready(applied) {
             self.applied.is_serving_reads = true;
             return Due::Now(ApplyWork::ServeReads { through });
@@ -112,7 +115,8 @@ impl Rules {
 
     /// Records that the applier has applied everything up to `applied`.
     pub(crate) fn on_applied(&mut self, applied: Index) {
-        // With a non-blocking persister, the leader delays messages while its applier is busy.
+        // With a non-blocking persister, the leader holds entries back while its applier is busy,
+        // to batch them. Now that the applier has advanced, those entries may be due for sending.
         self.wake.entries_to_send |=
             self.group_commit.is_instant && self.is_leader() && applied > self.applied.index;
         self.wake.applied |= applied > self.applied.index;
@@ -143,9 +147,11 @@ impl Rules {
         entries
     }
 
-    /// Cancels a follower's pause, so that the next entries are applied as soon as they are
-    /// committed. This does not wake the applier, so the applier must not be sleeping until the end
-    /// of that pause.
+    /// Cancels the pause that a follower's applier makes between batches, so that the next entries
+    /// are applied as soon as they are committed.
+    ///
+    /// This does not wake the applier. So it must not be called while the applier is sleeping until
+    /// the end of that pause.
     pub(crate) fn end_applier_pause(&mut self) {
         self.applied.paused_until = None;
     }

@@ -21,7 +21,8 @@ use super::state::apply_lag::{Answer, Sample};
 use super::{Due, Rules};
 use crate::types::{Index, PeerId, Term};
 
-/// The leader's record of a survey, kept to interpret the replies.
+/// What the leader remembers about a survey, its request for the voters' applied indexes, in order to interpret the
+/// replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SentSurvey {
     term: Term,
@@ -35,7 +36,8 @@ impl Rules {
         self.apply_lag.is_on = true;
     }
 
-    /// Samples this leader's applied index if a sample is due, and acts on the result.
+    /// Samples this leader's applied index, if a sample is due. If the leader is behind, it asks the voters for their
+    /// applied indexes. If it has failed to catch up with one of them in time, it transfers its leadership.
     ///
     /// Returns the time of the next sample, or `None` if the leader is idle. The election thread
     /// then calls again when it next checks the quorum.
@@ -49,7 +51,8 @@ impl Rules {
             let applied_index = self.applied.index;
             self.apply_lag.own.record(Sample { at: now, commit_index, applied_index });
 
-            // A long read would hold up any other leader just as long.
+            // Lag that is caused by serving a long read does not count, because the read would delay any other leader
+            // just as long.
             if self.applied.is_serving_reads {
                 self.apply_lag.own.reset();
             }
@@ -78,8 +81,8 @@ impl Rules {
         }
     }
 
-    /// Begins a survey, unless the last one is recent. Returns until when a transfer waits for the
-    /// answers; `None` if it need not wait.
+    /// Begins a survey of the voters' applied indexes, unless the last survey is recent. Returns the time until which a
+    /// leadership transfer should wait for the replies, or `None` if it need not wait.
     pub(crate) fn survey_voters(&mut self, now: Instant) -> Option<Instant> {
         if !self.apply_lag.is_on || self.transfers_leadership() {
             return None;
@@ -116,7 +119,8 @@ impl Rules {
             .survey
             .record(voter, Answer { at: now, applied_index: reply, is_far_behind });
 
-        // A caller's transfer, or that of a quarantined leader, may be waiting for this answer.
+        // Wake the threads that may be waiting for this reply to choose a successor: a caller of `transfer_leadership`,
+        // and the election thread of a quarantined leader.
         self.wake.members = true;
         self.wake.election = true;
         self.set_catch_up_target(now);

@@ -15,8 +15,8 @@ use super::{Progress, Role, Rules};
 use crate::error::SubmitError;
 use crate::types::{Entry, EntryId, EntryKind, Index};
 
-/// The most logical bytes that are sent to a follower whose disk is full except for its reserved
-/// space. The reserve is much larger than this.
+/// The maximum size of the entries that are sent to a follower whose disk is full. The follower
+/// writes them to the space that its storage keeps in reserve, which is much larger than this.
 const FROM_RESERVE_BYTES_MAX: u64 = 1 << 20;
 
 impl Rules {
@@ -90,11 +90,13 @@ impl Rules {
         }
     }
 
-    /// The lowest `next_index` at which a follower with a full disk is still sent entries.
+    /// Limits the entries that are sent to a follower whose disk is full. Such a follower is sent
+    /// entries only if its `next_index` is at least the returned index.
     ///
-    /// While the leader accepts commands, such a follower gets no entries. Once the leader refuses
-    /// commands, the log stops growing, but a majority may still need its last few entries, such as
-    /// a new leader's no-op. That tail is sent, and the follower writes it to its reserved space.
+    /// While the leader accepts commands, the index is beyond the end of the log, so the follower
+    /// gets no entries. Once the leader refuses commands, the log stops growing. Its last few
+    /// entries, such as a new leader's no-op, may then need this follower in order to be committed.
+    /// So those entries are sent, and the follower writes them to its reserved disk space.
     pub(super) fn sent_without_room(&self) -> Index {
         // This runs very often, on followers too, so search the log only if a disk is full.
         let is_full = |follower: &Progress| follower.room == Some(false);
@@ -129,11 +131,12 @@ impl Rules {
         entry
     }
 
-    /// Tells group commit that `entries` new entries are queued, and wakes the threads if it says
-    /// so.
+    /// Tells the group commit logic that `entries` new entries are queued. If that logic asks for
+    /// it, wakes the log writer and has the entries sent to the followers.
     ///
-    /// While more commands are expected, the threads wake on their own deadlines. With a `linger`
-    /// time, the senders are woken only when the log writer takes the entries.
+    /// While more commands are expected for the same batch, no wake-up is needed, because the
+    /// threads sleep with a deadline. If `Options::linger` is set, sending starts only when the log
+    /// writer takes the entries.
     fn appended_as_leader(&mut self, entries: Index, now: Instant) {
         let must_wake = self.group_commit.arrived(entries, now);
         self.wake.log_writer |= must_wake;

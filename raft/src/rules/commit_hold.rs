@@ -12,7 +12,10 @@ use crate::types::EntryId;
 
 impl Rules {
     /// Freezes the commit index until `until`, and returns the last committed entry. An existing
-    /// hold is not extended. Does nothing unless this peer has a [read index](Self::read_index).
+    /// hold is not extended.
+    ///
+    /// Does nothing and returns `None` unless this peer has a [read index](Self::read_index), that
+    /// is, unless it leads and has committed an entry in its term.
     pub(crate) fn hold_commits(&mut self, until: Instant, now: Instant) -> Option<EntryId> {
         let last = self.read_index()?;
         self.commits_held_until.get_or_insert(until);

@@ -27,9 +27,9 @@
 //! - A leader that does not hear from a majority steps down (*CheckQuorum*, dissertation 6.2).
 //!   Otherwise its heartbeats could keep the followers that it still reaches from electing a leader
 //!   that can commit.
-//! - On a slow link, heartbeats can be queued behind a large message. While the transport reports
-//!   such a transfer, the follower postpones its election and the leader counts the follower as
-//!   responsive, so that a large entry does not cause an election.
+//! - On a slow link, heartbeats can be queued behind a large message. The transport reports when such a message is in
+//!   transit. During that time, the follower postpones its election and the leader counts the follower as responsive,
+//!   so that a large entry does not cause an election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -98,9 +98,9 @@ impl Rules {
         Due::Now(self.vote_round())
     }
 
-    /// Whether this peer sends pre-vote requests only to learn about its cluster, and never
-    /// campaigns. That applies to learners, and to voters whose storage id or quarantine forbids a
-    /// campaign.
+    /// Whether this peer sends pre-vote requests only to learn about its cluster, and never campaigns. That applies to
+    /// learners. It also applies to voters that may not campaign, for example because they have lost their data
+    /// directory or are in quarantine.
     ///
     /// Such a peer may have been removed while it was partitioned. No member would contact it
     /// again, so without these requests it would never find out.
@@ -111,8 +111,9 @@ impl Rules {
                 && (!self.storage_allows_campaign() || self.quarantine_forbids_campaign()))
     }
 
-    /// Whether this peer may campaign: it is a voter, or was one before a change that is not known
-    /// to be committed.
+    /// Whether this peer may campaign. It must be a voter, or a former voter whose removal is not known to be
+    /// committed. In addition, neither its storage id (`storage_identity.rs`) nor a quarantine (`quarantine.rs`) may
+    /// forbid the campaign.
     ///
     /// A voter that is being removed may have the only log that is recent enough to win an
     /// election. It must then lead until the change is committed (dissertation 4.2.2).
@@ -232,11 +233,13 @@ impl Rules {
     /// Records that a large message is arriving from the node of `peer`. If `peer` is the leader,
     /// its heartbeats are queued behind that message, so this peer postpones its election.
     ///
-    /// The message may belong to another Raft group on that node, so it does not prove that `peer`
-    /// still leads. It therefore does not keep this peer from voting for others. The election
-    /// time-out also keeps running on the sender's clock, `sent_at`: a live leader would have queued
-    /// a heartbeat in front of the bytes that its node queued a whole time-out later. A fixed limit
-    /// covers a sender whose `sent_at` never advances.
+    /// The message may belong to another Raft group on that node, so it does not prove that `peer` still leads. It
+    /// therefore does not keep this peer from voting for other candidates.
+    ///
+    /// The postponement is also limited. `sent_at` is the time, on the sender's clock, at which the arriving bytes were
+    /// queued. Once `sent_at` has advanced by a whole election timeout, the election is no longer postponed, because a
+    /// live leader would have queued a heartbeat during that time. In case `sent_at` never advances,
+    /// `TRANSFER_TIMEOUTS_MAX` sets a fixed limit as well.
     pub(crate) fn on_transfer_from(&mut self, peer: PeerId, sent_at: Duration, now: Instant) {
         let is_from_leader = self.raw_leader().map(PeerId::node) == Some(peer.node());
         let limit = self.election_timeout_max() * TRANSFER_TIMEOUTS_MAX;
@@ -245,7 +248,8 @@ impl Rules {
             return;
         }
 
-        // `sent_at` advances in steps of `SILENT_AFTER`, so a difference may be too large by one step.
+        // `sent_at` has a resolution of `SILENT_AFTER`, so the difference between two values may be too large by that
+        // much. Allow for this error.
         let first_sent_at = self.election_timer.transfer.map_or(sent_at, |it| it.first_sent_at);
         if sent_at < first_sent_at + self.election_timeout_max() + SILENT_AFTER {
             self.election_timer.transfer =
@@ -254,7 +258,8 @@ impl Rules {
         }
     }
 
-    /// Whether a transfer has postponed the election since the leader's last message, and within the shortest time-out.
+    /// Whether a large message is arriving from the leader's node. That is assumed if such a message has postponed this
+    /// peer's election within the shortest election timeout, and the leader has not been heard from since.
     pub(crate) fn is_receiving_from_leader(&self, now: Instant) -> bool {
         let timeout = *self.options.election_timeout.start();
         self.election_timer.transfer.is_some_and(|it| now < it.progress_at + timeout)
@@ -367,14 +372,15 @@ impl Rules {
         }
     }
 
-    /// Makes this leader step down if it has not heard from a majority for the longest election
-    /// timeout; by then every follower that does not hear the leader is campaigning. The leader
-    /// also steps down if its own disk has stalled.
+    /// Makes this leader step down if it has not heard from a majority for the longest election timeout. After that
+    /// time, every follower that cannot hear the leader has started to campaign. The leader also steps down if its own
+    /// disk has stalled.
     fn check_quorum(&mut self, now: Instant) {
         let silence_limit = now.checked_sub(self.election_timeout_max());
         let Role::Leader { progress } = &mut self.role else { return };
 
-        // A silent follower is assumed to have no room until it reports otherwise.
+        // Assume that the disk of a follower which has stopped replying is full, until the follower reports otherwise.
+        // It then does not count among the voters that can store new entries.
         for follower in progress.values_mut().filter(|p| Some(p.last_contact) < silence_limit) {
             follower.room = Some(false);
         }

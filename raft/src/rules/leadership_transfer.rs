@@ -11,13 +11,13 @@
 //! one, so nothing here affects safety. If the transfer times out, the leader accepts commands
 //! again. Callers have to retry the commands that it refused.
 //!
-//! A leader whose disk is full steps down once a majority has free space, and one of those voters
-//! has the leader's whole log.
+//! A leader whose disk is full steps down once the voters with free disk space form a majority, and one of them has the
+//! leader's whole log.
 //!
-//! A leader also steps down if one of its log writes has been running for 1.5 times the longest
-//! election timeout, while a majority has entries that are not on its own disk. Heartbeats do not
-//! touch the disk, so the followers would otherwise see a healthy leader while every new entry has
-//! one copy fewer. Stepping down is always safe.
+//! A leader also steps down if its disk has stalled. That means that one log write has been running for 1.5 times the
+//! longest election timeout, and that the followers have meanwhile stored committed entries which the leader's disk
+//! lacks. The followers cannot notice such a stall, because heartbeats do not touch the disk. They would keep following
+//! this leader, although every new entry has one copy fewer than it should. Stepping down is always safe.
 
 use std::time::{Duration, Instant};
 
@@ -58,8 +58,9 @@ impl Rules {
         Some(to)
     }
 
-    /// The voters that are eligible as a successor: they have replied recently, have their recorded
-    /// storage id and free disk space, and have neither diverged nor recently declined a transfer.
+    /// The voters to which the leadership can be transferred. Such a voter has replied recently, still has the data
+    /// directory that is recorded for it, and has free disk space. Its state has not diverged, and it has not recently
+    /// declined a transfer.
     pub(super) fn possible_successors(
         &self,
         now: Instant,
@@ -160,8 +161,9 @@ impl Rules {
 
     /// Handles `TimeoutNow`: campaigns at once, unless the message is of an earlier term.
     ///
-    /// A later term is adopted as from any other message of a leader. If the log is empty, this can
-    /// be the first message that the peer gets from that leader.
+    /// If the message has a later term, this peer adopts that term, as it does for any other message from a leader.
+    /// This can happen when the log is empty: the leader then has no entries to send first, so `TimeoutNow` may be its
+    /// first message to this peer.
     pub(crate) fn handle_timeout_now(
         &mut self,
         args: &TimeoutNowArgs,
@@ -192,8 +194,8 @@ impl Rules {
         }
     }
 
-    /// Makes a leader with a full disk step down, if the others form a majority with room and one
-    /// of them holds the whole log. That follower can win the election however this peer votes.
+    /// Makes a leader with a full disk step down, if the other voters with free disk space form a majority, and one of
+    /// them has the whole log. That follower can then win the election even without this peer's vote.
     pub(super) fn step_down_if_disk_is_full(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
         if self.space.has_room() {
@@ -214,9 +216,9 @@ impl Rules {
         }
     }
 
-    /// Whether one log write has been running for 1.5 times the longest election timeout, while a
-    /// majority has entries on disk that this leader has not. The election thread checks often
-    /// enough to notice before two timeouts have passed.
+    /// Whether this leader's disk has stalled. That is the case if one log write has been running for 1.5 times the
+    /// longest election timeout, and a committed entry is still missing from this disk. The election thread calls this
+    /// often enough to notice a stall before two timeouts have passed.
     pub(super) fn is_own_disk_stalled(&self, now: Instant) -> bool {
         let limit = self.election_timeout_max() * 3 / 2;
         let stalls = self.group_commit.current_write_duration(now) >= limit;

@@ -18,15 +18,15 @@
 //!
 //! # Invariants
 //!
-//! - The latest configuration in a peer's log is *in force* at that peer, whether or not it is
-//!   committed. Followers learn of commits late, so if they waited for the commit, the leader could
-//!   not tell when a majority has stopped using the old configuration. As a consequence, truncating
-//!   the entry brings the previous configuration back.
+//! - The latest configuration in a peer's log is *in force* at that peer, whether or not it is committed. Followers
+//!   learn of commits late. If they switched only at the commit, the leader could not tell when a majority has stopped
+//!   using the old configuration. Because an uncommitted configuration is in force, truncating its entry brings the
+//!   previous one back.
 //! - Only one change runs at a time: see [`Rules::may_change_configuration`].
-//! - A leader that removes itself keeps leading until the new configuration is committed, but does
-//!   not count towards that configuration's majority.
-//! - The id of a removed voter is *retired*, and is never used again. A new peer with that id would
-//!   not remember the votes that were cast under it.
+//! - A leader that removes itself keeps leading until the new configuration is committed, but does not count towards
+//!   that configuration's majority.
+//! - The id of a removed voter is *retired*, and is never used again. A new peer with that id would not remember the
+//!   votes that were cast under it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -225,10 +225,12 @@ impl Rules {
         self.append_as_leader(EntryKind::Configuration, next.encode().into(), now)
     }
 
-    /// Appends a new leader's first entry, without which it cannot commit anything (section 8).
+    /// Appends a new leader's first entry. The leader cannot commit entries of earlier terms until it has committed one
+    /// of its own term (section 8).
     ///
-    /// If the configuration so far exists only in the peers' start-up options, this entry stores it
-    /// in the log. From then on, restarting a peer with other options does not change the members.
+    /// The entry is normally a no-op. But if the configuration so far exists only in the peers' start-up options, the
+    /// entry stores that configuration in the log. From then on, restarting a peer with other options does not change
+    /// the members.
     pub(super) fn append_first_entry(&mut self, now: Instant) {
         if self.begin_wait_for_initial_voters(now) {
             self.record_storage_ids(now);
@@ -267,9 +269,9 @@ impl Rules {
         }
     }
 
-    /// Continues a membership change after this leader has committed entries. A committed joint
-    /// configuration is followed by the new one. A leader steps down once a configuration without
-    /// it is committed.
+    /// Continues a membership change after this leader has committed entries. If the joint configuration is now
+    /// committed, the leader appends the final one. If a committed configuration no longer includes the leader as a
+    /// voter, the leader steps down.
     pub(super) fn on_commit_for_membership(&mut self, now: Instant) {
         if !self.is_configuration_committed() {
             return;
@@ -315,11 +317,11 @@ impl Rules {
         lagging.collect()
     }
 
-    /// Whether a majority of `voters` has recently replied to this leader. Without one, the joint
-    /// configuration could not be committed, and would block all later commits too.
+    /// Whether a majority of `voters`, the future voters, has recently replied to this leader. Without such a majority,
+    /// the joint configuration could not be committed, and it would block all later commits too.
     ///
-    /// Returns false if the leader is too new to know, and an error if too many of the voters are
-    /// known to be unresponsive.
+    /// Returns false if the leader was elected so recently that replies may still arrive. Returns an error if too many
+    /// of the voters are known to be unresponsive.
     fn are_reachable(&self, voters: &BTreeSet<PeerId>, now: Instant) -> Result<bool, ChangeError> {
         let Role::Leader { progress } = &self.role else { return Ok(true) };
         let silence_limit = now.checked_sub(self.election_timeout_max());

@@ -21,8 +21,8 @@
 //!
 //! # Invariants
 //!
-//! A debug build checks the state against these invariants after every step. The third is about a
-//! sequence of states, so the simulation checks it instead.
+//! A debug build checks these invariants after every step. The exception is invariant 3, which
+//! cannot be checked on a single state, so the simulation checks it instead.
 //!
 //! 1. `last_included.index ≤ commit_index ≤ last log index`, and `last_applied ≤ commit_index`. A
 //!    snapshot contains only committed entries, and only committed entries are applied, because
@@ -119,8 +119,9 @@ pub(crate) struct Rules {
     snapshots: Snapshots,
     mutations: Mutations,
 
-    // Volatile state. A restart resets it, except for the storage id in `identity` and the
-    // divergence flag in `verification`, which are read from storage.
+    // Volatile state, which a restart resets. Two values are exceptions, and are read from storage:
+    // the storage id in `identity`, and the flag in `verification` that says whether this peer's
+    // state has diverged.
     /// The highest index that this peer knows to be committed. It never decreases while the peer
     /// runs, but it is not persisted: a restarted peer begins at its snapshot's index, and learns
     /// the rest from a leader.
@@ -232,7 +233,9 @@ impl Rules {
         self.raw_leader().filter(|_| self.is_bootstrapped())
     }
 
-    /// The leader of the current term, even during the bootstrap, when it does not accept commands.
+    /// The leader of the current term, if this peer knows it. Unlike `leader`, this also returns
+    /// the leader of a cluster whose bootstrap is not complete, although that leader accepts no
+    /// commands yet.
     fn raw_leader(&self) -> Option<PeerId> {
         match self.role {
             Role::Follower { leader } => leader,
@@ -391,7 +394,9 @@ impl Rules {
     /// cleared that vote, the peer could help to elect a second leader in the same term.
     fn become_follower(&mut self, leader: Option<PeerId>, now: Instant) {
         let was_leader = self.is_leader();
-        // A leader's applier sleeps without a deadline, so it would not wake at the end of a pause.
+        // A follower's applier pauses between batches, and is not woken during a pause because it
+        // sleeps with a deadline. A leader's applier sleeps without a deadline, so cancel any
+        // pause, or the next commit would not wake it.
         if was_leader {
             self.end_applier_pause();
         }

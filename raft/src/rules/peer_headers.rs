@@ -1,5 +1,6 @@
-//! The entry points for messages from other peers. Each processes the [`PeerHeader`] first, and
-//! then passes the message on to the ordinary Raft rule. `storage_identity.rs` explains why.
+//! The entry points for messages from other peers. Each entry point first processes the message's
+//! [`PeerHeader`], to detect lost data directories and peers of other clusters
+//! (`storage_identity.rs`). It then passes the message to the ordinary Raft handler.
 
 use std::time::Instant;
 
@@ -28,13 +29,15 @@ impl Rules {
 
     /// Processes the header of a request in `term`.
     ///
-    /// A request from another cluster gets the term 0, so that the rules refuse it as stale. The
-    /// header of the reply shows its sender the reason.
+    /// If the request comes from another cluster, `term` is set to 0, so that the ordinary handler
+    /// refuses the request as stale. The sender learns the real reason from the header of the
+    /// reply.
     fn admit(&mut self, from: PeerId, term: &mut Term, header: &PeerHeader, now: Instant) {
         self.learn_from_header(from, header, now);
         if self.bootstrap().is_done() && self.bootstrap().differs_from(header.bootstrap) {
-            // A sender whose own bootstrap is unfinished abandons it when it hears from this
-            // cluster's leader. So only a finished bootstrap is reported as another cluster.
+            // Report the sender as a member of another cluster only if its own bootstrap is
+            // complete. Otherwise it will abandon that bootstrap when it hears from this cluster's
+            // leader.
             if header.bootstrap.is_done() {
                 self.identity.foreign_peer = Some((from, header.voters));
             }
@@ -43,8 +46,9 @@ impl Rules {
         }
     }
 
-    /// Like [`admit`](Self::admit), for a request that only a leader sends. Also records what the
-    /// leader has on its disk.
+    /// Like [`admit`](Self::admit), for a request that only a leader sends. Also records the last
+    /// index on the leader's disk, so that a later rollback of the leader's data directory can be
+    /// detected.
     fn admit_leader(&mut self, leader: PeerId, term: &mut Term, header: &PeerHeader, now: Instant) {
         self.admit(leader, term, header, now);
         self.drop_log_of_failed_bootstrap(*term, header, now);

@@ -7,11 +7,10 @@
 //! transfers its leadership. A cluster's only voter is never quarantined, since no other peer could
 //! replace it.
 //!
-//! There is one exception to the rule against campaigning. When the leader fails, the diverged peer
-//! may be the only remaining one that has all committed entries. It must then refuse its vote to
-//! every other voter, and the cluster could be left without a leader. So after refusing a voter
-//! whose log is behind, it campaigns, replicates its log, and transfers the leadership without
-//! serving any request.
+//! There is one exception to the rule against campaigning. When the leader fails, the diverged peer may be the only
+//! remaining one that has all committed entries. Raft then requires it to refuse its vote to every other voter, so the
+//! cluster could be left without a leader. Therefore the peer does campaign after it has refused a voter whose log is
+//! behind its own. Once elected, it replicates its log and transfers the leadership, without serving any request.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -55,8 +54,9 @@ impl Rules {
         self.is_quarantined() && !self.verification.quarantine.has_needed_log
     }
 
-    /// Examines a vote request that this peer did not ignore in favour of a live leader. If a
-    /// voter's log is behind that of this quarantined peer, this peer may campaign after all.
+    /// Lets a quarantined peer campaign after all, if the vote request `args` comes from a voter whose log is behind
+    /// this peer's. The cluster may then need this peer's log to elect any leader. The caller skips this check while
+    /// this peer hears from a live leader.
     pub(super) fn note_candidate(&mut self, args: &RequestVoteArgs, now: Instant) {
         let lacks_entries = args.last_log < self.log.last();
         let is_voter = self.configuration().is_voter(args.candidate_id);
@@ -67,10 +67,11 @@ impl Rules {
         }
     }
 
-    /// Makes a quarantined leader transfer its leadership. If it first has to wait for the voters'
-    /// applied indexes, returns the end of that wait.
+    /// Makes a quarantined leader transfer its leadership. To choose a successor, the leader may first have to wait for
+    /// the voters to report their applied indexes. In that case, returns the time at which the wait ends.
     pub(super) fn transfer_if_quarantined(&mut self, now: Instant) -> Option<Instant> {
-        // Without a no-op, a leader that refuses all commands never commits an entry of its term.
+        // Wait until the leader's no-op is committed before transferring. If no-ops are turned off, do not wait: a
+        // quarantined leader refuses all commands, so it would never commit an entry of its term.
         let awaits_no_op = self.options.no_op_on_election && !self.has_committed_in_term();
         if !self.is_quarantined() || awaits_no_op {
             return None;
@@ -84,7 +85,8 @@ impl Rules {
         let until = now + self.election_timeout_max();
         let successor = self.begin_leadership_transfer(None, until, now);
 
-        // No transfer goes to a voter with a full disk, but that voter can win an election and serve reads.
+        // A voter whose disk is full is not eligible for a transfer, but it can still win an election and serve reads.
+        // So if there is no successor, step down in favour of such a voter.
         if successor.is_none() && self.has_electable_follower(now) {
             self.become_follower(None, now);
         }
@@ -103,9 +105,9 @@ impl Rules {
         })
     }
 
-    /// Ends the leadership transfer, because the successor has replied without starting an
-    /// election. This is how a leader that has not seen a comparison learns that a voter is
-    /// quarantined.
+    /// Ends the leadership transfer, because the successor has replied to `TimeoutNow` without starting an election. A
+    /// quarantined voter declines in this way. The leader may have missed the comparison that quarantined the voter, so
+    /// it records the refusal and avoids that voter for a while.
     pub(super) fn on_transfer_declined(&mut self, now: Instant) {
         if self.verification.is_on
             && let Some(transfer) = self.transfer.take()
@@ -117,9 +119,12 @@ impl Rules {
         }
     }
 
-    /// Refuses a change to these `voters` if it removes a voter whose state was checked and has not
-    /// diverged, and leaves the non-diverged voters without a majority. Later comparisons could
-    /// then no longer outvote the wrong state.
+    /// Refuses a membership change to `voters` that would make a divergence impossible to resolve. The change is
+    /// refused if both of these hold:
+    /// - It removes a voter whose state was checked in the latest comparison, and has not diverged.
+    /// - The voters that have not diverged are not a majority of `voters`.
+    ///
+    /// After such a change, later comparisons could no longer outvote the wrong state.
     pub(super) fn check_keeps_healthy_majority(
         &self,
         voters: &BTreeSet<PeerId>,

@@ -14,16 +14,19 @@
 //!    in flight, because those replies may have been sent before the read began.
 //! 3. The read is served from a state that has applied the read index.
 //!
-//! There are no leader leases. A lease would save the round, but it is only as safe as the clocks,
-//! and a paused virtual machine can outlive its lease without noticing. Each round also goes to all
-//! followers: asking only a majority would need a timer to fall back on the others. With such a
-//! timer, a single client on two cores reached only 80 % of the read rate.
+//! There are no leader leases. A lease would avoid the round of messages, but it is only as safe as
+//! the clocks, and a paused virtual machine can outlive its lease without noticing.
+//!
+//! Each round goes to all followers. Asking only a majority would save messages, but would need a
+//! timer to ask the other followers when a reply is late. With such a timer, a single client on two
+//! cores reached only 80 % of the read rate.
 //!
 //! # Follower reads
 //!
-//! Step 3 can run on a follower that has asked the leader for a read index. The follower need not
-//! wait for the leader's next commit index: if its log has an entry with the same index and term,
-//! that entry is committed.
+//! Step 3 can run on a follower that has asked the leader for a read index. The read index comes
+//! with the term of its entry. If the follower's log has an entry with that index and term, the
+//! follower knows that the entry is committed, and need not wait for the leader's next commit
+//! index.
 //!
 //! # Short reads
 //!
@@ -48,7 +51,8 @@ use crate::error::SubmitError;
 use crate::mistake;
 use crate::types::{Entry, EntryId, Index, Term};
 
-/// Identifies the round that must succeed before the result of a short read may be returned.
+/// Identifies a round of messages by which the leader confirms its leadership. The result of a
+/// short read, one that ran on the caller's thread, is withheld until this round has succeeded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     term: Term,
@@ -103,8 +107,9 @@ impl Rules {
         self.uncommitted.rule = Some(OverdueRule { is_awaited, age });
     }
 
-    /// The overdue entries. There are none while a majority of the disks is full, because that can
-    /// last for days and reads must continue.
+    /// Returns the tracked commands that have been uncommitted for too long. Returns none while the
+    /// disks of a majority are full. The service delays reads for overdue entries, and full disks
+    /// can last for days, during which reads must continue.
     pub(crate) fn overdue_entries(&self, now: Instant) -> Vec<Entry> {
         let are_disks_full = matches!(self.refusal(), Some(SubmitError::NoSpace));
         let overdue = self.uncommitted.overdue(now).take_while(|_| !are_disks_full);

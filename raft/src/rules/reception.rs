@@ -1,19 +1,19 @@
 //! Prevents a split brain at bootstrap when another member refuses this peer's connections.
 //!
-//! A node of another cluster refuses the connection, and so sends no Raft message. The
-//! [bootstrap](super::storage_identity) would treat that node as down. But it may hold the data of
-//! an existing cluster whose member list was edited, and a majority of empty peers would then
-//! bootstrap a second cluster that also names it. The transport therefore reports the outcome of
-//! each connection attempt to the rules, as a [`Reception`].
+//! A node of another cluster refuses this peer's connection, and so never sends it a Raft message. The
+//! [bootstrap](super::storage_identity) would therefore treat that node as down. But the node may hold the data of an
+//! existing cluster, whose member list an operator has edited to add new nodes. If those empty nodes are a majority of
+//! the list, they would bootstrap a second cluster. To prevent that, the transport reports the outcome of each
+//! connection attempt to the rules, as a [`Reception`].
 //!
-//! When a voter refuses a peer whose log is empty, that peer leaves term 0 and forgets the storage
-//! ids that it saw in term 0. A bootstrap that involves this peer then needs the votes of all
-//! initial voters. The term is on disk, so this requirement survives a restart, and still holds if
-//! the refusing node goes down.
+//! A bootstrap normally needs only a majority, provided that its peers saw each other's storage ids while they were in
+//! term 0. So when a voter refuses a peer whose log is empty, that peer moves past term 0, and forgets the storage ids
+//! that it saw. Any bootstrap that involves the peer then needs the votes of all initial voters. The term is on disk,
+//! so this requirement survives a restart. It also still holds if the refusing node goes down.
 //!
-//! A voter that is not listening at all cannot be distinguished from a new one, so a majority
-//! bootstraps without it. If it later returns with another cluster's data, the nodes that list it
-//! as a member report the conflict.
+//! A voter that is not listening at all cannot be distinguished from a new node that has not started yet, so a majority
+//! bootstraps without it. If that voter later returns with another cluster's data, the nodes that list it as a member
+//! report the conflict.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -81,8 +81,8 @@ impl Rules {
 
     /// The members at whose addresses a node of another cluster has replied.
     ///
-    /// A node with a different secret is included only if it has never been part of this cluster,
-    /// because it may then have a cluster of its own.
+    /// A node that refuses the connection because it has a different cluster secret is included only if no storage id
+    /// is recorded for it. It has then never taken part in this cluster, and may belong to another one.
     pub(crate) fn foreign_members(&self) -> BTreeSet<PeerId> {
         let configuration = self.configuration();
         let is_foreign = |(peer, reception): &(&PeerId, &Reception)| match reception {

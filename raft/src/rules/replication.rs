@@ -150,7 +150,8 @@ impl Rules {
         let Some(follower) = progress.get_mut(&peer) else { return };
         if let Some(reply) = reply {
             follower.room = Some(reply.has_room);
-            // A membership change waits until a majority of the future voters has replied.
+            // A follower's first reply may unblock a membership change, which waits until a
+            // majority of the future voters has replied.
             self.wake.members |= !follower.has_answered;
         }
 
@@ -171,10 +172,11 @@ impl Rules {
             Some(AppendOutcome::Conflict { .. }) => {
                 let next_index = next_index.unwrap_or(1);
                 follower.on_conflict(sent, next_index, now);
-                // A conflict at or below `match_index` is either a late reply or a sign of lost
-                // entries. A learner may restart with an empty data directory, and lowering its
-                // `match_index` is harmless because it counts in no majority. A voter's loss of
-                // data is detected by its storage id instead.
+                // The follower has rejected an entry that it had acknowledged. Either this reply is
+                // late, or the follower has lost entries. A learner may restart with an empty data
+                // directory, so its progress is reset. That is harmless even if the reply was only
+                // late, because a learner counts in no majority. A voter is not reset here: if it
+                // has lost its data, its storage id reveals that.
                 if is_learner && sent.prev.index <= follower.match_index {
                     follower.reset(next_index, now);
                 }
@@ -268,8 +270,8 @@ impl Rules {
         self.mutations.after_hard_state(reply)
     }
 
-    /// How long this peer has been missing entries that its leader has committed, without making
-    /// progress.
+    /// If this follower lacks entries that its leader has committed, and its commit index is not
+    /// advancing, returns how long that has lasted.
     pub(crate) fn stall(&self, now: Instant) -> Option<super::Stall> {
         self.stall_watch.stall(self.commit_index, now)
     }
@@ -395,10 +397,11 @@ impl Rules {
     /// The `next_index` to try after a conflict at `prev` (section 5.3). Each round trip skips a
     /// whole term of the follower's log, rather than a single entry.
     ///
-    /// The follower reports its conflicting term, and its first index of that term. If the leader
-    /// has entries of that term too, it resumes after the last of them. Otherwise it resumes at the
-    /// follower's first index, or earlier if the leader's entries before that index have higher
-    /// terms, and so cannot match either.
+    /// The follower reports the term of its conflicting entry, and the index of its first entry
+    /// with that term. If the leader has entries of that term too, it resumes after the last of
+    /// them. Otherwise it resumes at the reported index. It goes back even further past any of its
+    /// own entries that have a higher term than the reported one, because those cannot match the
+    /// follower's either.
     fn next_index_after(&self, prev: EntryId, outcome: &AppendOutcome) -> Index {
         let AppendOutcome::Conflict { term, first_index } = *outcome else { return 1 };
         let next_index = match term {
@@ -415,7 +418,8 @@ impl Rules {
         next_index.clamp(1, prev.index.max(1))
     }
 
-    /// Builds the next `AppendEntries` for `peer`. A `probe` carries fewer bytes.
+    /// Builds the next `AppendEntries` for `peer`. With `probe`, the message tests whether the
+    /// follower is up and its log matches, and so has a lower size limit.
     fn append_to(&mut self, peer: PeerId, probe: bool, view: &LeaderView) -> Outgoing {
         let prev_index = self.progress_of(peer).next_index - 1;
         let bytes_max =
@@ -515,8 +519,9 @@ impl Rules {
     }
 }
 
-/// The delay before a message is resent after a first loss, or after a backlogged follower has
-/// refused it. It is far below any timeout, but avoids a busy loop.
+/// The delay before a message is resent. It applies after the first of a series of lost messages,
+/// and after a follower has refused entries because it has too many left to apply. The delay is far
+/// below any timeout, but avoids a busy loop.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 /// A message with more entries than this is left to the replication thread.
 const QUICK_ENTRIES_MAX: Index = 256;

@@ -16,8 +16,8 @@ impl Rules {
         (self.election_timer.deadline, self.election_timer.timeout)
     }
 
-    /// Whether a snapshot of this peer's own is under way, or the state machine is still to be
-    /// told.
+    /// Whether this peer is taking a snapshot of its own state. That includes the time after the
+    /// snapshot is written, until the state machine has been notified.
     pub(crate) fn snapshot_is_under_way(&self) -> bool {
         !self.snapshots.own.may_begin(SnapshotReason::Asked, self.election_timer.deadline)
     }

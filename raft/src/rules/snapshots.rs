@@ -12,10 +12,10 @@
 //! is compacted before the log writer has made the snapshot durable. Until it has,
 //! [`Rules::newest_snapshot`] returns `None`, and any work that needs the snapshot waits.
 //!
-//! Sending a snapshot costs far more than sending entries, so a leader avoids it in two ways. It
-//! postpones its own snapshot while a responsive follower still needs the log, until the log has
-//! three times its normal limit. And if it takes a snapshot early because of memory or replay time,
-//! it retains the compacted entries for a lagging follower (`state/kept_log.rs`).
+//! Sending a snapshot to a follower costs far more than sending entries, so a leader avoids it in two ways. First, it
+//! postpones its own snapshot while a responsive follower still needs the log, but only until the log has reached three
+//! times its normal size limit. Second, if it takes a snapshot early to limit memory use or restart time, it retains
+//! the compacted entries for a lagging follower (`state/kept_log.rs`).
 //!
 //! # Sending a snapshot
 //!
@@ -52,7 +52,8 @@ const TIMEOUT_FACTOR_MAX: u32 = 16;
 /// from it.
 const LOG_LIMIT_FACTOR_MAX: u64 = 3;
 
-/// Files that are kept only for a snapshot transfer may take the free disk space divided by this.
+/// A transfer of an older snapshot to a follower keeps that snapshot's files from being deleted. The transfer is
+/// aborted if those files take more than the free disk space divided by this number.
 const FREE_PER_PINNED_BYTE: u64 = 2;
 
 /// A value that may be slow to drop. The caller drops it after releasing the peer's lock.
@@ -75,8 +76,8 @@ impl Rules {
         self.compact_keeping(staged, 0)
     }
 
-    /// Like [`compact`](Self::compact), but a leader keeps up to `kept_bytes_max` of covered entries
-    /// while a follower needs them.
+    /// Like [`compact`](Self::compact), but a leader retains the discarded entries in memory if a follower still needs
+    /// them. It retains none if they would exceed `kept_bytes_max`.
     fn compact_keeping(
         &mut self,
         staged: StagedSnapshot,
@@ -186,7 +187,8 @@ impl Rules {
             self.configurations.truncated_from(last_included.index + 1);
         }
 
-        // Only committed entries are known to be the same in the replaced log and in the new one.
+        // If the log was discarded, the disk still has the old log until the snapshot is written. Only its committed
+        // entries are known to match the leader's, so only those still count as durable.
         let same_through = (!log_kept).then_some(self.commit_index);
         self.mutations.install(last_included.index, same_through, replaced);
         self.configurations.installed(last_included.index, configuration, log_kept);
@@ -293,9 +295,10 @@ impl Rules {
     /// Begins a snapshot up to `applied`, if one is due and none is under way. The caller must end
     /// it with [`Rules::snapshot_written`], [`Rules::snapshot_failed`] or [`Rules::snapshot_yielded`].
     ///
-    /// Returns the new snapshot's metadata, and the current snapshot, whose parts the new one may
-    /// reuse. That is safe because the new snapshot either succeeds the current one directly or is
-    /// discarded. The current snapshot is withheld while it is not on disk yet, and when it may
+    /// Returns the new snapshot's metadata, and the current snapshot, whose files the new one may reuse. The reuse is
+    /// safe because the new snapshot either directly succeeds the current one, or is discarded.
+    ///
+    /// The current snapshot is not returned while it is not on disk yet. Nor is it returned if damage in its files may
     /// have caused the last attempt to fail.
     pub(crate) fn begin_snapshot(
         &mut self,
@@ -341,8 +344,8 @@ impl Rules {
             return Box::new(staged);
         }
 
-        // This snapshot may have been taken before the log reached its limit. Retain the entries,
-        // so that an early snapshot does not reduce how far a follower may lag.
+        // A `Costly` snapshot may be taken long before the log has reached its size limit. Retain the compacted entries
+        // in that case. Otherwise a follower that lags only a little would have to be sent the whole snapshot.
         let kept_bytes_max = match why {
             SnapshotReason::Costly { limit, .. } => limit.saturating_mul(LOG_LIMIT_FACTOR_MAX),
             _ => 0,
@@ -360,9 +363,9 @@ impl Rules {
         self.wake.committed |= self.unsaved.is_costly();
     }
 
-    /// Abandons this peer's own snapshot in favour of a quicker one, which begins at once. A second
-    /// snapshot follows, and starts the merges that reclaim the space which the abandoned one would
-    /// have reclaimed.
+    /// Abandons this peer's own snapshot because it blocks the applier for too long, and requests two more snapshots.
+    /// The first is a quicker one, which begins at once. The second starts the background merges of snapshot files.
+    /// Those merges reclaim the disk space that the abandoned snapshot would have reclaimed.
     pub(crate) fn snapshot_yielded(&mut self) {
         self.snapshots.own.end();
         self.unsaved.not_saved();
@@ -370,8 +373,9 @@ impl Rules {
         self.wake.committed = true;
     }
 
-    /// Requests a snapshot of everything that is committed now. Returns the index that it must
-    /// cover and the number of consecutive failures so far, for [`Rules::asked_snapshot`].
+    /// Requests a snapshot of everything that is committed now. Returns the index that the snapshot must cover, and the
+    /// number of consecutive snapshots that have failed so far. Pass this pair to [`Rules::asked_snapshot`] to poll for
+    /// the result.
     pub(crate) fn ask_for_snapshot(&mut self) -> (Index, u32) {
         if self.commit_index > self.log.base().index {
             self.snapshots.own.asked = Some(self.commit_index);
@@ -421,9 +425,9 @@ impl Rules {
     /// Whether to postpone a snapshot up to `applied`, because a responsive follower with free disk
     /// space still needs entries that it would discard.
     ///
-    /// The follower would otherwise need the snapshot. Sending a large one can take so long that
-    /// the leader takes the next in the meantime, and the follower never catches up. A leader that
-    /// is short of memory or disk space does not postpone.
+    /// If those entries were discarded, the follower would have to be sent the snapshot. Sending a large snapshot can
+    /// take so long that the leader takes its next snapshot in the meantime, and then the follower never catches up. A
+    /// leader that is short of memory or disk space does not postpone its snapshot.
     fn is_log_needed(&self, applied: Index, why: SnapshotReason, now: Instant) -> bool {
         let Role::Leader { progress } = &self.role else { return false };
         let is_urgent = self.unsaved.is_urgent() || self.unsaved.outruns_disk();

@@ -1,4 +1,5 @@
-//! Storage ids and the bootstrap: a peer that has lost its data neither votes nor counts.
+//! Storage ids and the bootstrap of a new cluster. Together they ensure that a peer which has lost
+//! its data counts neither in elections nor towards commits.
 //!
 //! Raft is safe only while peers remember their votes and entries. But a data directory can be
 //! deleted, left unmounted, or rolled back to an older copy. So majorities here are counted over
@@ -8,13 +9,15 @@
 //!
 //! # Recording storage ids
 //!
-//! The size of a majority still depends on the number of voters, with or without a recorded id. A
-//! leader records a missing id with one configuration entry. As for any membership change, the
-//! configuration in force and an entry of the leader's term must be committed first.
+//! A voter whose storage id is not recorded yet still counts when the size of a majority is
+//! computed. A leader records a missing id by appending a single configuration entry, without joint
+//! consensus. As for any membership change, the configuration in force and an entry of the leader's
+//! term must be committed first.
 //!
-//! This is safe because any majority before that entry and any majority after it share a voter.
-//! That voter counted before the entry, so its id was already recorded, and a recorded id never
-//! changes. Both majorities therefore share a data directory, and the usual proof holds.
+//! A single entry is safe because any majority before that entry and any majority after it have a
+//! voter in common. That voter counted before the entry, so its id was already recorded, and a
+//! recorded id never changes. Both majorities therefore include the same data directory, and Raft's
+//! usual proof holds.
 //!
 //! # Bootstrap
 //!
@@ -28,42 +31,53 @@
 //! 3. Once a majority has that entry, and either all voters have it or the same deadline has
 //!    passed, a second entry marks the bootstrap as done.
 //!
-//! If the leader fails before a majority has the first entry, either a voter with the entry is
-//! elected and continues, or the voters without it begin another bootstrap. After step 2 the others
-//! continue with the ids in the first entry. So if all initial voters had replied, a majority of
-//! them can continue after any step.
+//! The leader may fail during the bootstrap. If it fails before a majority has the first entry,
+//! there are two outcomes: either a voter with that entry is elected and continues the bootstrap,
+//! or the voters without the entry begin another one. If it fails later, the other voters continue
+//! with the storage ids that the first entry records. So if all initial voters had replied to the
+//! leader, a majority of them can continue after a failure at any step.
 //!
-//! A log with an unfinished bootstrap holds no client's write, so its peer discards it in favour of
-//! the log of another bootstrap. A log with a finished bootstrap may hold clients' writes, so its
-//! peer ignores messages with another bootstrap number. Clusters that were bootstrapped separately
-//! therefore never mix their logs. A peer with an empty log never begins a bootstrap once it has
-//! heard of a finished one.
+//! A log whose bootstrap is unfinished holds no client's write. A peer with such a log therefore
+//! discards it when it hears from the leader of another bootstrap. A log whose bootstrap is
+//! finished may hold clients' writes, so a peer with such a log ignores messages that carry another
+//! bootstrap number. Clusters that were bootstrapped separately therefore never mix their logs. A
+//! peer with an empty log never begins a bootstrap once it has heard of a finished one.
 //!
-//! **An initial voter with a recorded id and an empty log** replied to the leader but missed the
-//! first entry. It must not bootstrap a second cluster with a peer that has lost its data since.
-//! That peer's new directory is younger than the voter's first term. So step 1 needs either the
-//! votes of all voters, or those of a majority whose storage ids the candidate saw while both were
-//! in term 0. A peer that restarts with a term and an empty log has seen none.
+//! **An initial voter with a recorded id and an empty log** has replied to the first leader, but
+//! missed the first entry. If another peer later loses its data, both have empty logs, and they
+//! must not bootstrap a second cluster together. What distinguishes this from a real bootstrap is
+//! that the other peer's new directory was created after the voter had left term 0.
 //!
-//! **An initial voter that has not replied** has no recorded id until it appears. Of three initial
-//! voters, the other two then depend on each other, and no rule can avoid that. Suppose node 2 is
-//! cut off after the first entry, which records nodes 1 and 2. Node 3 appears, gets its id
-//! recorded, and commits clients' writes with node 1. Then node 3 loses its data, node 1 goes down,
-//! and node 2 returns. Nodes 2 and 3 now see exactly what they would see if node 1 had failed at
-//! once and node 3 were new. If they could continue in that case, they would continue in this one
-//! too, and lose the writes.
+//! So the election in step 1 needs either the votes of all voters, or the votes of a majority whose
+//! storage ids the candidate saw while the candidate and the voter were both in term 0. These
+//! sightings are kept only in memory. A peer that restarts with an empty log and a term above 0
+//! therefore needs the votes of all voters.
+//!
+//! **An initial voter that has not replied** has no recorded id until it first appears. In a
+//! cluster of three initial voters, the other two must then both be up for the cluster to make
+//! progress. No rule can avoid that, as the following example shows.
+//!
+//! The first entry records the ids of nodes 1 and 2, and node 2 is then partitioned. Node 3
+//! appears, gets its id recorded, and commits clients' writes together with node 1. Then node 3
+//! loses its data, node 1 goes down, and node 2 returns. Nodes 2 and 3 cannot distinguish this
+//! history from a harmless one, in which node 1 failed right after the first entry and node 3 is
+//! new. If they were allowed to continue in the harmless case, they would continue in this one too,
+//! and the writes would be lost.
 //!
 //! **An initial voter that refuses this peer** may hold the data of another cluster, for example
 //! after the member list was edited. `reception.rs` then requires the votes of all initial voters.
 //!
 //! # Rolled-back directories
 //!
-//! An older copy of a directory still has the recorded storage id. To detect it, each peer
-//! remembers what every other peer last acknowledged: the term, a vote, and the last entry (for a
-//! leader, the last entry on its disk). Each message repeats that record to its receiver. A
-//! starting peer asks all voters before it votes, and waits for at most the shortest election
-//! timeout. A peer that has less than it once acknowledged takes a new storage id, which no
-//! configuration records.
+//! An older copy of a data directory still has the recorded storage id, so the id does not reveal a
+//! rollback. Instead, each peer remembers what every other peer last acknowledged to it: the term,
+//! a vote, and the last entry. For a leader, it remembers the last entry on the leader's disk. The
+//! header of each message echoes this record to the peer that it describes.
+//!
+//! Before a starting peer votes, it asks all voters for their records, and waits for at most the
+//! shortest election timeout. If the peer finds that it has less than it once acknowledged, it
+//! switches to a new storage id. No configuration records that id, so the peer stops counting in
+//! majorities.
 //!
 //! # What is not detected
 //!
@@ -80,8 +94,8 @@
 //! ids of the voters whose directories also date from 0.1 ([`StorageId::is_former`]). A newer
 //! directory belongs to a voter that has lost its data.
 //!
-//! None of this applies to storage without an id, or to the labs, whose logs must hold only the
-//! tests' entries.
+//! Storage ids are not used if the persister provides none. Nor are they used in the labs, whose
+//! logs must hold only the entries that the tests submit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -190,8 +204,9 @@ impl Rules {
         self.identity.last_acknowledged.entry(peer).or_default().add(acknowledged);
     }
 
-    /// Whether `peer` counts towards a majority: it is a voter and has its recorded storage id.
-    /// While no id is recorded at all, every voter counts whose id may be recorded.
+    /// Whether `peer` counts towards a majority. Normally it must be a voter whose current storage
+    /// id is the one that the configuration records. If the configuration records no storage ids at
+    /// all yet, a voter counts if its id would be accepted for recording.
     pub(super) fn counts_in_majority(&self, peer: PeerId) -> bool {
         let storage_id = self.storage_id_of(peer);
         !self.tracks_storage_ids()
@@ -212,8 +227,9 @@ impl Rules {
             .has_majority(|peer| votes.contains(&peer) && (any_vote_counts || met_early(peer)))
     }
 
-    /// Called when a round of pre-votes has timed out. If the round had a majority, the bootstrap
-    /// lacks some initial voters, and the operator is told so.
+    /// Called when a round of pre-votes has timed out. If a majority had granted its pre-votes, the
+    /// round can only have failed because the bootstrap needs all initial voters. This is recorded,
+    /// so that it can be reported to the operator.
     pub(super) fn note_missing_initial_voters(&mut self) {
         let Role::PreCandidate { votes } = &self.role else { return };
         let had_majority = self.configuration().has_majority(|peer| votes.contains(&peer));
@@ -240,18 +256,20 @@ impl Rules {
         let configuration = self.configuration();
         let has_log_or_may_bootstrap =
             self.log.last().index > 0 || self.identity.bootstrapped_by.is_none();
-        // A removed voter may campaign until its removal is committed. It needs no recorded id,
-        // because only the others' votes elect it.
+        // A voter that is being removed may campaign until its removal is committed. It needs no
+        // recorded storage id for that, because its own vote does not count.
         let counts = !configuration.is_voter(self.me) || self.counts_in_majority(self.me);
         !self.tracks_storage_ids()
             || mistake!(LostMemoryCounts)
             || (has_log_or_may_bootstrap && counts)
     }
 
-    /// Whether this voter's log comes from an unfinished bootstrap that did not record its id.
+    /// Whether this voter's log must be disregarded in elections. That is the case if the log comes
+    /// from an unfinished bootstrap that did not record this voter's storage id.
     ///
     /// No commit has relied on such a log, and the voter cannot campaign with it. The voter
-    /// therefore votes as if its log were empty. Otherwise it would block the bootstrap for ever.
+    /// therefore votes as if its log were empty. Otherwise it would refuse every candidate with an
+    /// empty log, and block the bootstrap for ever.
     pub(super) fn is_log_void(&self) -> bool {
         let configuration = self.configuration();
         let is_unfinished = !self.bootstrap().is_done() && self.commit_index == 0;
@@ -290,8 +308,9 @@ impl Rules {
     /// Whether the bootstrap is complete as far as this peer knows. Until then, the leader accepts
     /// no commands, and no peer reports a leader to its callers.
     ///
-    /// Either this peer's log says so and records storage ids, or this peer does not lead and has
-    /// heard so from another peer.
+    /// The peer knows this in one of two ways. Either its own configuration marks the bootstrap as
+    /// done and records storage ids, or the peer is not the leader and another peer has reported a
+    /// completed bootstrap.
     pub(crate) fn is_bootstrapped(&self) -> bool {
         let configuration = self.configuration();
         let log_says_so = configuration.bootstrap().is_done() && configuration.has_storage_ids();
@@ -299,15 +318,17 @@ impl Rules {
         !self.tracks_storage_ids() || log_says_so || has_heard
     }
 
-    /// Starts a new leader's wait for the voters' replies. Returns whether its first entry must
-    /// record storage ids, and is therefore delayed.
+    /// Starts the period in which a new leader waits for all voters to reply, so that it can record
+    /// their storage ids. Returns true if no storage ids are recorded yet. The leader's first entry
+    /// must then record them, and is delayed until the voters have replied or the period ends.
     pub(super) fn begin_wait_for_initial_voters(&mut self, now: Instant) -> bool {
         self.identity.bootstrap_wait_until = Some(now + 2 * self.election_timeout_max());
         self.tracks_storage_ids() && !self.configuration().has_storage_ids()
     }
 
-    /// Lets a leader record the storage ids of voters that have appeared, and complete the
-    /// bootstrap. Does nothing until the next step is allowed.
+    /// Appends a configuration entry that records the storage ids of voters that have appeared, or
+    /// that marks the bootstrap as done. Does nothing if this peer does not lead, or if it must
+    /// still wait for voters to reply or for an earlier entry to be committed.
     pub(super) fn record_storage_ids(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
         if !self.tracks_storage_ids() {
@@ -318,8 +339,9 @@ impl Rules {
         let is_first_entry = !configuration.has_storage_ids();
         let bootstrap = configuration.bootstrap();
 
-        // After the first entry, a voter must hold some of the log before its id is recorded. A
-        // voter with a log never helps to bootstrap another cluster.
+        // For the first entry, it is enough that a voter has replied. Later, a voter's id is
+        // recorded only once the voter has stored some of the log. That is safer, because a voter
+        // whose log is not empty never helps to bootstrap another cluster.
         let is_present = |follower: &Progress| {
             if is_first_entry { follower.has_answered } else { follower.match_index > 0 }
         };
@@ -372,8 +394,9 @@ impl Rules {
     /// Drops this peer's log if it comes from an unfinished bootstrap and the leader of `term`
     /// belongs to another bootstrap.
     ///
-    /// Such a log holds no client's write. Log matching cannot repair it, because entries of two
-    /// bootstraps may have the same index and term.
+    /// Such a log holds no client's write, so it is safe to drop. Raft's usual consistency check
+    /// could not repair it, because different entries of two bootstraps may have the same index and
+    /// term.
     pub(super) fn drop_log_of_failed_bootstrap(
         &mut self,
         term: Term,

@@ -14,12 +14,13 @@ use std::time::Instant;
 use super::{Allowance, Bounds, Cost, Due, Rules, SnapshotReason};
 use crate::types::{Entry, Index};
 
-/// After this many consecutive failed snapshots, the disk is considered full. At least one of those
-/// attempts was allowed to write only the changes.
+/// After this many consecutive failed snapshots, the disk is considered full. The attempts alternate between full and
+/// incremental snapshots, so at least one of them was allowed to be incremental.
 const FAILURES_OF_A_FULL_DISK: u32 = 2;
 
-/// A merge triggers an early snapshot if it frees at least a quarter of the current snapshot's
-/// size, or of the log size that the disk has space for.
+/// A finished merge of snapshot files frees its disk space only with the next snapshot. That snapshot is taken early if
+/// the merge saves at least a quarter of the current snapshot's size, or a quarter of the log size that the disk has
+/// space for.
 const FREED_SHARE_DIVISOR: u64 = 4;
 
 impl Rules {
@@ -45,9 +46,9 @@ impl Rules {
         }
     }
 
-    /// Requests two snapshots, each as soon as there is an applied entry for it to cover, because
-    /// the state has become much smaller. It takes two to free the space, since storage also keeps
-    /// the previous snapshot and its log.
+    /// Requests two early snapshots, because the state has become much smaller. Each begins as soon as there is a newly
+    /// applied entry for it to cover. One snapshot would not free the disk space, because storage also keeps the
+    /// previous snapshot and its log.
     pub(crate) fn on_shrunk(&mut self) {
         self.unsaved.request_early_snapshots(2);
         self.wake.committed = true;
@@ -84,25 +85,27 @@ impl Rules {
         }
     }
 
-    /// Whether the applier must wait, because it has used up its memory or its disk, and a snapshot can free some.
+    /// Whether the applier must wait for a snapshot. It must if the unsaved state has reached its memory or disk limit,
+    /// and a snapshot can free some of that.
     pub(super) fn is_applier_out_of_memory(&self) -> bool {
         let may_be_freed =
             self.wants_snapshot(self.applied.index) || self.snapshots.own.is_under_way();
-        // Reads must go on when other files have filled the disk.
+        // Wait for disk space only while a snapshot is likely to fit. If other files have filled the disk, the wait
+        // would never end, and would block reads as well.
         let may_fit = self.snapshots.own.failures < FAILURES_OF_A_FULL_DISK && self.has_room();
         may_be_freed && (self.unsaved.is_full() || (may_fit && self.unsaved.outruns_disk()))
     }
 
-    /// Whether the applier is blocked by a snapshot whose remaining `rest_bytes` exceed the limit
-    /// on unsaved changes. A snapshot of only the changes would then finish sooner.
+    /// Whether the applier is blocked by the current snapshot, and an incremental snapshot would unblock it sooner.
+    /// That is assumed if `rest_bytes`, the part that remains to be written, is larger than the unsaved changes can be.
     pub(crate) fn is_applier_held_up_by(&self, rest_bytes: u64) -> bool {
         self.applied.index < self.commit_index
             && self.unsaved.is_full()
             && rest_bytes > self.unsaved.bounds.unsaved_bytes_max
     }
 
-    /// Records how much of this peer's own snapshot is written, and returns how much should be. Both
-    /// are in thousandths.
+    /// Records the fraction of this peer's own snapshot that is written. Returns the fraction that should be written by
+    /// now, so that the applier is not slowed down. Both are in thousandths.
     pub(crate) fn on_snapshot_progress(&mut self, permille_written: u32) -> u32 {
         self.wake.committed |= self.unsaved.is_full() || self.unsaved.outruns_disk();
         self.unsaved.set_progress(permille_written);
@@ -126,9 +129,9 @@ impl Rules {
     /// Decides whether this follower refuses additional entries for now. Once it has refused some,
     /// it keeps refusing until its backlog is down to half of the limit.
     ///
-    /// A follower that has applied all committed entries never refuses. Its backlog may be
-    /// committable only together with a later entry, so refusing that entry could block the cluster
-    /// for ever.
+    /// A follower that has applied all committed entries never refuses. Its backlog then consists of uncommitted
+    /// entries. If those are from an earlier term, they can be committed only together with a later entry, so refusing
+    /// that entry could block the cluster for ever.
     pub(super) fn refuses_entries(&mut self) -> bool {
         // Entries that wait for the applier take room on the disk too.
         let Bounds { unapplied_bytes_max, disk_bytes_max, .. } = self.unsaved.bounds;

@@ -16,9 +16,10 @@
 //! 4. The leader [evaluates](Comparison::judge) the results by a majority of the voters, and sends
 //!    the outcome to all members.
 //!
-//! A member that received its state as a snapshot from a leader whose own state is disputed is
-//! merely a *copy* of that leader. It does not count towards the majority until the dispute is
-//! over; otherwise a wrong leader could outvote a correct follower.
+//! A leader's state is *disputed* if the digests differ and none has a majority. If such a leader
+//! sends its snapshot to a member, that member's state is merely a *copy* of the leader's. A copy
+//! does not count towards the majority until the dispute is resolved. Otherwise a leader with a
+//! wrong state could outvote a correct follower.
 //!
 //! A round is abandoned when its leader steps down. `quarantine.rs` describes what happens to a
 //! peer that has diverged.
@@ -90,7 +91,8 @@ impl Rules {
         let last_index = self.log.last().index;
         let has_entry = match self.refusal() {
             None => self.verification.known.latest.as_ref().is_none_or(|it| it.index != last_index),
-            // The log does not grow while the disks are full, so no mark is needed.
+            // The log does not grow while the disks are full. All members therefore stop at its
+            // last index anyway, and no entry is needed to mark the round.
             Some(SubmitError::NoSpace) => false,
             Some(_) => return false,
         };
@@ -166,8 +168,9 @@ impl Rules {
         self.wake.verifier = true;
         let is_overtaken = !collection.has_entry && self.log.last().index > index;
         if is_overtaken && examination.outcome == Outcome::Missed {
-            // The member applied a later entry before it learned of the round. Start again, this
-            // time with a mark.
+            // This round has no entry in the log that marks it, and the member had applied a later
+            // entry before it learned of the round. Start a new round, this time with such an
+            // entry.
             verification.schedule.is_asked |= collection.round.is_asked;
             verification.collection = None;
         } else {
@@ -176,7 +179,8 @@ impl Rules {
     }
 
     /// Records that this leader is sending its snapshot to `peer`. If the leader's state is
-    /// disputed, a new round begins, which tells all members that `peer` is only a copy.
+    /// disputed, the state of `peer` becomes a mere copy of it, and must not count towards a
+    /// majority. A new round is then started, whose result tells all members so.
     pub(super) fn record_snapshot_copy(&mut self, peer: PeerId) {
         let Some(latest) = &mut self.verification.known.latest else { return };
         let is_in_dispute = latest.verdict_of(self.me) == Verdict::Disputed
@@ -323,8 +327,9 @@ impl Rules {
     }
 }
 
-/// The round that `entry` marks, if any. A mark is ignored unless it has the index and term that
-/// its payload names, since a tool may have copied it from another log.
+/// If `entry` is the no-op that starts a round of comparison, returns the round that its payload
+/// describes. The entry is ignored unless its own index and term match those in the payload, since
+/// a tool may have copied the entry from another log.
 fn round_of_mark(entry: &Entry) -> Option<Round> {
     let payload = (entry.tag == EntryKind::NoOp.tag()).then_some(&entry.data)?;
     let round: Round = codec::decode(payload).ok()?;

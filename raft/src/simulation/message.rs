@@ -258,7 +258,8 @@ impl Reply {
         }
     }
 
-    /// The reply in `bytes` to the same request as this one, unless a peer would ignore them.
+    /// Decodes `bytes` as a reply of the same RPC as `self`. Returns `None` if a peer would ignore
+    /// those bytes.
     pub fn decode_alike(&self, bytes: &[u8]) -> Option<Self> {
         let (reply, header) = PeerHeader::split(bytes)?;
         let kind = match self.kind {

@@ -1,9 +1,9 @@
-//! A peer without threads, locks or a clock, for the simulation of whole clusters. It consists of
-//! the rules, the real log writer and the real applier, and its owner steps it.
+//! A peer without threads, locks or a clock, for the simulation of whole clusters. It runs the same rules, log writer
+//! and applier logic as a real peer. The simulation that owns the peer drives it by calling its methods.
 //!
-//! [`Peer`] does the work of the peer's threads one step at a time, in an order that a seed decides.
-//! A sleeping thread runs again only when a step wakes it or its deadline has come, as on a
-//! condition variable. So a wake-up that the rules forget is missing here too.
+//! [`Peer`] does the work of a real peer's threads one step at a time, in an order that a random seed decides. A
+//! simulated thread that sleeps runs again only when it is notified or its deadline has come, as on a condition
+//! variable. So if the rules forget to wake a thread, the simulation shows the same bug as a real peer would.
 //!
 //! This module is not public API, and may change with any version.
 
@@ -145,7 +145,8 @@ pub struct Peer<M: StateMachine> {
     change: Option<WaitingChange>,
     /// The members thread has seen that this peer was removed.
     is_removed: bool,
-    /// Whether a contradiction stops this peer, as it stops a real one. Otherwise it is a bug, and panics.
+    /// What to do if a message reveals a violation of Raft's safety properties. If true, the peer stops, as a real peer
+    /// does. If false, the violation is treated as a bug, and the simulation panics.
     stops_at_contradiction: bool,
     /// Decides which of several ready threads runs first.
     order: SplitMix64,
@@ -153,8 +154,8 @@ pub struct Peer<M: StateMachine> {
 }
 
 impl<M: StateMachine> Peer<M> {
-    /// Starts the peer `me` from what `persister` holds; `initial` is the configuration if that holds
-    /// none, and `machine` is in its initial state.
+    /// Starts the peer `me` from the state in `persister`. `initial` is the configuration to use if that state contains
+    /// none. `machine` must be in its initial state.
     pub fn open(
         me: PeerId,
         initial: Configuration,
@@ -233,7 +234,8 @@ impl<M: StateMachine> Peer<M> {
         drop(self.rules.on_written(work.through, written, now));
         self.release_replies();
         if is_stalled {
-            // These replies wait for entries that may never get room. Their callers will ask again.
+            // The disk is full, so the remaining replies might wait for ever. Fail their calls instead; the senders
+            // will retry.
             let given_up = self.outbox.drain(..).map(|answer| answer.value.0);
             self.outputs.extend(given_up.map(|reply_to| Output::NoReply { reply_to }));
         }
@@ -242,8 +244,8 @@ impl<M: StateMachine> Peer<M> {
         Ok(())
     }
 
-    /// Carries out the log writer's write as far as the disk allows, during a crash. The rules are
-    /// not told.
+    /// Simulates a crash during a log write. The pending write is carried out as far as the simulated disk allows, but
+    /// its result is not reported to the rules.
     pub fn abandon_write(&mut self) {
         if let Some(work) = self.writing.take() {
             drop(self.writer.write(work.steps));
@@ -264,7 +266,8 @@ impl<M: StateMachine> Peer<M> {
         self.settle(now);
     }
 
-    /// Writes the snapshot as far as the disk allows, during a crash. The rules are not told.
+    /// Simulates a crash while a snapshot is written. The snapshot is written as far as the simulated disk allows, but
+    /// the result is not reported to the rules.
     pub fn abandon_snapshot(&mut self) {
         if let Some(frozen) = self.frozen.take() {
             drop(frozen.write_staged(&*self.stage, &mut self.merges, &mut |_| true));
@@ -315,7 +318,8 @@ impl<M: StateMachine> Peer<M> {
         self.settle(now);
     }
 
-    /// As [`crate::Replicated::ask_read_index`]; a new leader may have to be [asked](Self::read_index) again.
+    /// Like [`crate::Replicated::ask_read_index`], but `done` gets `None` if the leader had not committed an entry of
+    /// its term when this was called. The caller must then [ask](Self::read_index) for the read index again.
     pub fn ask_read_index(
         &mut self,
         now: Instant,

@@ -105,8 +105,8 @@ impl<M: StateMachine> Peer<M> {
         self.rules.election_timer().0
     }
 
-    /// Whether the peer still asks the voters if its directory was rolled back. The end of that check
-    /// starts its election timer anew.
+    /// Whether the peer is still asking the voters whether its data directory was rolled back to an
+    /// older copy. Its election timer restarts when that check ends.
     pub fn is_checking_rollback(&self) -> bool {
         self.rules.is_checking_rollback()
     }
@@ -132,7 +132,8 @@ impl<M: StateMachine> Peer<M> {
         self.calls.contains_key(&call)
     }
 
-    /// The term in which a call was made that has not ended yet; `None` for votes and pre-votes.
+    /// The term in which the pending `call` was sent. Returns `None` if the call has ended, or if
+    /// it requests a vote or a pre-vote.
     pub fn sent_in_term(&self, call: u64) -> Option<Term> {
         match self.calls.get(&call)? {
             (_, super::Sent::Chunk(sent)) => Some(sent.term),

@@ -1,4 +1,5 @@
-//! The loop bodies of a peer's threads, run one at a time, and when each thread sleeps.
+//! The simulated threads of a peer. Each runs one iteration of its loop at a time, and this module tracks what each
+//! sleeping thread is waiting for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -165,7 +166,8 @@ impl<M: StateMachine> Peer<M> {
         }
     }
 
-    /// The members that the members thread has to connect to, if they have changed; `None` if this peer was removed.
+    /// The members thread's next work. If the membership has changed, the work is `Some` with the members to connect
+    /// to. If this peer was removed, the work is `None`.
     fn members_due(&self) -> Due<Option<BTreeSet<PeerId>>> {
         if self.rules.is_removed() {
             return Due::Now(None);

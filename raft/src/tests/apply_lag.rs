@@ -86,7 +86,8 @@ fn with_the_third_far_behind() -> [Replicated<SlowCounter>; 3] {
     wait_until("S1 has applied the log", || peers[1].status().last_applied == last_index);
     wait_until("S2 has the log", || peers[2].status().commit_index == last_index);
 
-    // A lag counts only once it has lasted for two of the leader's samples.
+    // The leader counts a voter as lagging only once the lag has lasted for two of the leader's
+    // periodic samples of the applied index.
     let applied_index = peers[2].status().last_applied;
     wait_until("S2 has lagged for 0.5 s", || peers[2].status().last_applied > applied_index + 5);
     peers
@@ -115,7 +116,8 @@ fn a_transfer_passes_over_the_voter_that_is_far_behind() {
 #[virtual_time::test]
 fn the_leader_learns_which_voter_keeps_up() {
     let peers = with_the_third_far_behind();
-    // An answer counts for two seconds, so the first may date from before the lag.
+    // The leader reuses a voter's reported applied index for two seconds, so the first result may
+    // date from before the lag began.
     let keep_up = || [1, 2].map(|id| peers[0].raft().keeps_up(PeerId(id)));
     wait_until("only S1 keeps up", || keep_up() == [true, false]);
 }

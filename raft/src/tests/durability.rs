@@ -1,9 +1,9 @@
 //! Replies wait for the disk, tested with real threads and disks that finish only when they are
 //! told to.
 //!
-//! Goal: an answer comes after the sync of a majority, and never before. Method: three peers whose
-//! persisters wait at a gate; commands are submitted while gates are closed, and the gates are
-//! opened one by one.
+//! The tests check that a command gets its result after a majority has synced it, and never before.
+//! They use three peers whose persisters block each sync at a *gate* that the test controls.
+//! Commands are submitted while the gates are closed, and the gates are then opened one by one.
 #![expect(clippy::disallowed_methods, reason = "these tests wait in real time, and have a gate")]
 
 use std::ops::Range;
@@ -20,7 +20,8 @@ use parking_lot::{Condvar, Mutex};
 use crate::PeerId;
 use crate::tests::{Add, Cluster};
 
-/// How long a test waits to see that no answer arrives too early. Expected answers get longer.
+/// How long a test waits to check that no result arrives too early. The timeout for a result that
+/// is expected is longer.
 const A_WHILE: Duration = Duration::from_millis(150);
 
 /// What a disk does with a sync.

@@ -166,7 +166,8 @@ fn a_follower_without_room_gets_nothing_more_and_catches_up_later() {
     });
 }
 
-/// The reply waits for the write that finds the disk full, so it must say what that write found.
+/// A follower's reply waits for the write that discovers that the disk is full. The reply must
+/// report the disk as full, although the disk had space when the request arrived.
 #[virtual_time::test]
 fn the_reply_to_the_entries_that_fill_a_disk_says_that_it_is_full() {
     let mut cluster = Cluster::new(3, None);

@@ -218,8 +218,8 @@ impl End for Nowhere {
     fn start(&self, _: Method, _: Vec<u8>, _: Completion) {}
 }
 
-/// Reports each address that it is to dial, and stands still until the test drops the sender that
-/// comes with the address.
+/// A connector that reports each address that it is asked to connect to, together with a channel
+/// sender. It then blocks until the test drops that sender.
 struct HeldDialer(Mutex<mpsc::Sender<(String, mpsc::Sender<()>)>>);
 
 impl Connect for HeldDialer {

@@ -14,7 +14,7 @@ use crate::{Frozen, Peers, Room, Snapshot};
 
 const MIB: u64 = 1 << 20;
 
-/// Pretends that each command takes a MiB, until a snapshot holds it.
+/// A state machine that reports 1 MiB of memory for each command that is not in a snapshot yet.
 #[derive(Default)]
 struct Hoarder {
     applied: u64,

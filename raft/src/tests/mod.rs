@@ -1,5 +1,5 @@
-//! Whole peers with their threads, in one process: three counters over a network that delivers at
-//! once, or not at all.
+//! Tests of whole peers with their threads, in one process. Three peers replicate a counter, over a
+//! network that either delivers a message at once or drops it.
 #![expect(clippy::disallowed_methods, reason = "these tests wait in real time")]
 
 mod apply_lag;
@@ -341,8 +341,8 @@ fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
     let service = cluster.deafen(old);
     cluster.cuts[&old].store(true, Ordering::SeqCst);
 
-    // The new leader's log never grows this long, so no answer may depend on reaching these
-    // indexes.
+    // The new leader's log never reaches the indexes of these commands. Their callers must get a
+    // result without waiting for those indexes to be committed.
     let (tx, rx) = crossbeam_channel::bounded(10);
     for _ in 0..10 {
         let tx = tx.clone();
@@ -396,8 +396,8 @@ fn commands_submitted_together_are_appended_together_and_answered_in_order() {
     let leader = cluster.leader();
     let (tx, rx) = crossbeam_channel::unbounded();
 
-    // More entries than a calling thread sends itself, so that the replication threads send some
-    // too.
+    // Submit more entries than a caller's thread would send to the followers itself, so that the
+    // replication thread has to send some of them.
     let commands: Vec<Add> = (0..1000).map(|_| Add(1)).collect();
     for _ in 0..5 {
         let tx = tx.clone();

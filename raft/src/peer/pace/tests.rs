@@ -14,9 +14,9 @@ fn pace(began_at: u64) -> Pace {
     Pace { why, index: 1, total: TOTAL, began_at, resumed_at }
 }
 
-/// Simulates writing 1 GiB in bursts of 2 MiB while the log grows at a given rate. Returns the
-/// log's final size, the total time, and the shortest and longest pause, ignoring the first and
-/// last tenth.
+/// Simulates writing a snapshot of 1 GiB in bursts of 2 MiB, while the log grows by `log_grows`
+/// bytes per second. Returns the log's final size, the total time, the shortest pause and the
+/// longest pause. Pauses in the first and the last tenth of the snapshot are ignored.
 fn written_while(began_at: u64, log_grows: u64) -> (u64, Duration, Duration, Duration) {
     const BURST: u64 = 2 * MIB;
     let pace = pace(began_at);

@@ -23,8 +23,9 @@ impl Frozen for Flushed {
     }
 }
 
-/// Writes a state of `len` bytes for as long as `goes_on` allows, and checks the bytes. Returns the
-/// byte counts at which `goes_on` was asked, and whether the whole state was written.
+/// Writes a state of `len` bytes as a snapshot, and checks the written bytes. `goes_on` is called
+/// between bursts, and cancels the snapshot by returning false. Returns the byte counts at which
+/// `goes_on` was called, and whether the whole state was written.
 fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
     let mut persister = MemoryPersister::new();
     persister.load();

@@ -87,7 +87,8 @@ fn an_oversized_command_does_not_affect_the_others_in_its_batch() {
         assert_eq!(next(&answers), (expected, Ok(count)));
     }
 
-    // No caller is told twice: the callback, which has the only sender, is gone.
+    // No caller can get a second result: the channel is disconnected, so the callback that owned
+    // its only sender has been dropped.
     assert_eq!(answers.iter().count(), 0);
     let answers = submit_all(&peer, &[200, 200].map(|len| Text("x".repeat(len))));
     assert!([0, 1].iter().all(|nth| next(&answers).0 == *nth), "nothing is left of these");
@@ -99,7 +100,8 @@ fn commands_are_accepted_up_to_the_limit_of_unapplied_bytes() {
     let cluster = Cluster::with_options(1, None, options);
     cluster.add(0);
 
-    // Answered commands count against the limit until the applier reports them applied.
+    // A command that has returned its result still counts against the limit on unapplied bytes,
+    // until the applier reports its progress to the rules.
     cluster.settle();
     let disk = &cluster.disks[&cluster.leader()];
     disk.set(Gate::Closed);

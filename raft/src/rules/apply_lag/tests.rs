@@ -59,8 +59,8 @@ impl Leader {
         }
     }
 
-    /// Lets `millis` pass, and returns the successor as soon as there is one. `applied` gives the
-    /// applied indexes of the leader and the followers for each number of milliseconds since the start.
+    /// Advances the time by `millis`, and returns the successor as soon as the leader begins a leadership transfer.
+    /// `applied` maps the milliseconds since the start to the applied indexes of the leader and the followers.
     fn run(
         &mut self,
         millis: u64,

@@ -60,8 +60,9 @@ fn configuration_at(index: Index, term: Term, configuration: &Configuration) -> 
     Entry { id: EntryId::new(index, term), tag: EntryKind::Configuration.tag(), data }
 }
 
-/// This rule fixes the flaw in single-server changes that was published in 2015. If two leaders
-/// each begin a change that the other has not seen, their majorities need not overlap.
+/// A leader must commit an entry of its own term before it begins a membership change. This fixes
+/// the flaw in single-server changes that was published in 2015. If two leaders each begin a change
+/// that the other has not seen, their majorities need not overlap.
 #[test]
 fn a_leader_begins_no_change_before_it_has_committed_something_of_its_term() {
     let (mut rules, now) = leader();

@@ -55,7 +55,8 @@ fn a_new_leader_serves_no_read_before_it_has_committed_an_entry_of_its_term() {
 
 const AWAITED: u8 = 7;
 
-/// A leader with a `command` that `OTHER` does not take, and a time at which that entry would be overdue.
+/// Returns a leader that has appended `command`, which the follower `OTHER` has not acknowledged. Also returns a time
+/// at which that entry would count as overdue.
 fn leader_with_old_entry(command: u8) -> (Rules, Instant) {
     let age = Duration::from_millis(20);
     let (mut rules, now) = leader_of(3);

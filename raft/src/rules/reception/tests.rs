@@ -12,7 +12,8 @@ const OLD: PeerId = PeerId(1);
 const ME: PeerId = PeerId(2);
 const NEW: PeerId = PeerId(3);
 
-/// An empty peer of three in `current_term`, which has heard from the other new one.
+/// A peer with an empty log in `current_term`, in a cluster of three voters. It has heard from the
+/// other voter that also has an empty log.
 fn empty_peer(current_term: u64, now: Instant) -> Rules {
     let voters = Configuration::of_voters([OLD, ME, NEW]);
     let hard_state = HardState { current_term, voted_for: None };

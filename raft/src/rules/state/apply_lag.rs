@@ -1,20 +1,22 @@
 //! What a leader knows about how far it and the other voters have applied the log. The rules that
 //! use this are in `rules/apply_lag.rs`.
 //!
-//! Applying an entry can take a microsecond or a minute, so a number of entries says little. Lag is
-//! measured in time instead: how long a peer has failed to reach an index that another peer has
-//! applied.
+//! Applying an entry can take a microsecond or a minute, so the number of unapplied entries says
+//! little about the lag. Lag is measured in time instead: it is how long a peer has failed to reach
+//! an index that another peer has applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::types::{Index, PeerId};
 
-/// The shortest time between two samples of the leader's applier, and between two surveys.
+/// The shortest time between two samples of the leader's own applied index. It is also the shortest
+/// time between two surveys, in which the leader asks the voters for their applied indexes.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The minimum time that a leader gets to reach another voter's applied index. A newly chosen
-/// successor may lag by two sample intervals, and this is longer, so that it does not lose the
+/// The minimum time that a leader gets to reach another voter's applied index, before it must
+/// transfer its leadership. A voter that has just received the leadership may itself lag by two
+/// sample intervals. This time is longer than that, so that the new leader does not lose the
 /// leadership again at once.
 const CATCH_UP_TIME_MIN: Duration = Duration::from_millis(350);
 
@@ -28,9 +30,11 @@ const ANSWER_LIFETIME: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct OwnLag {
     latest: Option<Sample>,
-    /// The applied index of the sample before the latest. A voter below it is far behind.
+    /// The leader's applied index in the second most recent sample. A voter that has applied less
+    /// than this counts as far behind.
     pub(crate) applied_earlier: Index,
-    /// The commit index of that sample. A voter below it has not caught up either.
+    /// The leader's commit index in the second most recent sample. A voter counts as caught up only
+    /// if it has applied this index.
     committed_earlier: Index,
     /// Since when the applier has been behind. It is behind if a sample finds that it has not
     /// reached the commit index of the previous sample.
@@ -74,11 +78,12 @@ impl OwnLag {
     }
 
     /// Sets a deadline for this leader to reach `index`, which another voter has applied. Does
-    /// nothing unless the leader is behind and that voter has caught up, since the voter could not
-    /// serve clients either.
+    /// nothing unless the leader is behind and that voter has caught up. A voter that is also
+    /// behind could not serve clients any better.
     ///
-    /// The leader gets as much additional time as it has already been behind. Peers that execute
-    /// the same slow command can finish it seconds apart, which is no reason for an election.
+    /// The deadline gives the leader as much additional time as it has already been behind. This
+    /// avoids a needless election after a slow command, which different peers can finish seconds
+    /// apart.
     pub(crate) fn set_target(&mut self, index: Index, now: Instant) {
         let Some(behind_since) = self.behind_since.filter(|_| index >= self.committed_earlier)
         else {
@@ -100,7 +105,8 @@ pub(crate) struct Survey {
     began_at: Option<Instant>,
     /// The voters that the election thread has yet to ask.
     unsent: Vec<PeerId>,
-    /// The voters whose calls have not ended. They are not asked again meanwhile.
+    /// The voters whose request is queued or in flight. They are not asked again until that request
+    /// has ended.
     awaited: BTreeSet<PeerId>,
     answers: BTreeMap<PeerId, Answer>,
 }

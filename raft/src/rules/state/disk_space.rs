@@ -1,9 +1,12 @@
 //! Whether this peer's disk has space for new entries.
 //!
-//! Storage sets some space aside as a *reserve*, and reports a full disk ("no room") while the
-//! reserve is still free. A leader then accepts commands only if a majority can write them, and
-//! steps down in favour of a peer with free space. Entries that were already appended are written
-//! to the reserve. If that is used up too, they wait unacknowledged, as they would for a slow disk.
+//! Storage sets some disk space aside as a *reserve*. It reports the disk as full ("no room") as
+//! soon as only the reserve is left.
+//!
+//! When disks are full, a leader accepts commands only if a majority can still write them. A leader
+//! whose own disk is full steps down in favour of a peer with free space. Entries that were already
+//! appended are written to the reserve. If the reserve is used up too, those entries wait without
+//! being acknowledged, as they would for a slow disk.
 //!
 //! A leader whose followers are full too remains the leader, so that reads are still served. Peers
 //! can elect a leader even if all disks are full, because terms, votes and the new leader's no-op
@@ -66,8 +69,8 @@ impl DiskSpace {
         let previously = self.has_room();
         self.recheck_at = (!has_room).then_some(now + RECHECK_INTERVAL);
         if has_room != previously {
-            // Let the entries in flight arrive first: only a snapshot at the very last entry can
-            // replace the whole log.
+            // Delay the first snapshot until the entries in flight have arrived. A snapshot can
+            // replace the whole log only if it includes the very last entry.
             self.compact_at = (!has_room).then_some((now + RECHECK_INTERVAL, COMPACT_BACKOFF));
         }
         has_room != previously

@@ -4,8 +4,9 @@
 //! hear from a leader refuse the pre-vote.
 //!
 //! **At start-up**, a peer uses a short timeout until it hears from a leader or a candidate, or
-//! campaigns itself. A live leader sends a heartbeat within that time, and after a restart of the
-//! whole cluster there is no leader to wait for.
+//! campaigns itself. If the cluster has a leader, its heartbeat arrives within the short timeout.
+//! If the whole cluster has restarted, there is no leader, and a normal timeout would only delay
+//! the election.
 //!
 //! **When the leader's process dies**, the operating system closes its connections, and the
 //! followers notice at once. They wait for one or two heartbeat intervals (100 ms at most), in case
@@ -20,19 +21,22 @@ use crate::mistake;
 use crate::options::Options;
 use crate::types::PeerId;
 
-/// The start-up phase lasts at most this many times the maximum election timeout. It is that long
-/// because other peers may need more time to read their logs.
+/// The start-up phase, in which a peer uses a short election timeout, lasts at most this many times
+/// the maximum election timeout. The phase is that long because other peers may need more time to
+/// load their logs.
 const START_UP_TIMEOUTS: u32 = 10;
 
 /// The longest wait after the leader's connection has closed, however rare heartbeats are.
 const AFTER_HANG_UP_MAX: Duration = Duration::from_millis(100);
 
-/// Bytes that have been arriving from the leader's node since the leader's last message.
+/// A large message that has been arriving from the leader's node since this peer last heard from
+/// the leader. Heartbeats may be queued behind it, so it postpones the election.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IncomingTransfer {
-    /// When that node queued the first of them, on the clock of its connection.
+    /// When the leader's node queued the first of the arriving bytes, on the sender's clock for
+    /// that connection.
     pub(crate) first_sent_at: Duration,
-    /// When they last postponed the election.
+    /// When the arrival of more bytes last postponed the election.
     pub(crate) progress_at: Instant,
 }
 

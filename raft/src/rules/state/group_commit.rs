@@ -19,7 +19,8 @@ use std::time::{Duration, Instant};
 
 use crate::types::Index;
 
-/// The wait ends when no caller has arrived for the duration of this many writes.
+/// The log writer stops waiting for more callers once none has arrived for this many times the
+/// average duration of a write. This interval is called the *quiet time*.
 const QUIET_WRITES: u32 = 2;
 /// The upper limit of that quiet time.
 const QUIET_MAX: Duration = Duration::from_millis(1);
@@ -27,13 +28,14 @@ const QUIET_MAX: Duration = Duration::from_millis(1);
 const QUIET_MIN: Duration = Duration::from_micros(50);
 /// The moving average of write durations gives the latest write a weight of one in this many.
 const WRITES_REMEMBERED: u32 = 8;
-/// An entry waits for others for at most the duration of this many writes.
+/// An entry waits for other entries to join its batch for at most this many times the average
+/// duration of a write.
 const BATCH_WAIT_WRITES: u32 = 8;
 /// The upper limit of that wait.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(4);
 
-/// A batch with this many entries waits for no more, provided that it has
-/// [`FULL_BATCH_ENTRIES_PER_CALLER`] entries per caller on average.
+/// A batch with this many entries is written without waiting for more callers, provided that it
+/// also averages [`FULL_BATCH_ENTRIES_PER_CALLER`] entries per caller.
 const FULL_BATCH_ENTRIES: Index = 200;
 const FULL_BATCH_ENTRIES_PER_CALLER: Index = 16;
 
@@ -83,10 +85,13 @@ impl GroupCommit {
         }
     }
 
-    /// Records a caller with this many entries, and returns whether to wake the threads.
+    /// Records that a caller has appended `entries` entries. Returns whether to wake the log writer
+    /// and to send the entries to the followers.
     ///
-    /// They are woken for the first caller and for the last expected one. If the log writer is
-    /// overdue, they are woken for every caller, so that followers still get the entries.
+    /// The result is true for the first caller of a batch, and for the last caller that is
+    /// expected. If the log writer has not taken the batch within the maximum wait, the result is
+    /// true for every caller, so that a slow disk at the leader does not keep entries from the
+    /// followers.
     pub(crate) fn arrived(&mut self, entries: Index, now: Instant) -> bool {
         let was_full = self.is_batch_full();
         self.entries += entries;
@@ -119,8 +124,9 @@ impl GroupCommit {
             >= FULL_BATCH_ENTRIES.max(FULL_BATCH_ENTRIES_PER_CALLER * Index::from(self.callers))
     }
 
-    /// Until when entries that the log writer has not taken may be held back from followers. This
-    /// is well after the log writer normally takes them, so that one batch goes out as one message.
+    /// The time until which the leader may delay sending entries that the log writer has not taken
+    /// yet. The delay lets a whole batch go to a follower in one message. The deadline is well
+    /// after the time at which the log writer normally takes the batch.
     pub(crate) fn held_until(&self) -> Option<Instant> {
         self.since.map(|since| since + self.linger + BATCH_WAIT_MAX * 2)
     }
@@ -142,7 +148,8 @@ impl GroupCommit {
     pub(crate) fn write_ends(&mut self, now: Instant) {
         if let Some(since) = self.writing_since.take() {
             let took = now.saturating_duration_since(since);
-            // After a pause, one quick write shows that the disk is no longer slow.
+            // If the disk has been idle for a long time, the old average is stale. One quick write
+            // is then enough to lower it.
             let is_recent = since < self.written_at + RECENT;
             let earlier = if is_recent { self.write_takes } else { self.write_takes.min(took) };
             self.written_at = now;
@@ -150,8 +157,9 @@ impl GroupCommit {
         }
     }
 
-    /// The average duration of the writes, or zero if none was recent. Otherwise a disk that was slow
-    /// once would count as slow for as long as its group is idle.
+    /// The average duration of a log write, or zero if there has been no recent write. Without that
+    /// reset, a disk that was slow once would be reported as slow for as long as its Raft group is
+    /// idle.
     pub(crate) fn recent_write_time(&self, now: Instant) -> Duration {
         let is_recent = self.writing_since.unwrap_or(now) < self.written_at + RECENT;
         if is_recent { self.write_takes } else { Duration::ZERO }

@@ -13,8 +13,8 @@ pub enum HealthIssue {
     /// The peer's log is empty, but the cluster is known to be bootstrapped. The peer waits for a
     /// leader.
     WaitsForCluster {
-        /// The peer that knows of the cluster. It is the waiting peer itself if that was started
-        /// with [`may_found`](crate::Options::may_found) set to false.
+        /// The peer that reported the existing cluster. If the waiting peer was started with
+        /// [`may_found`](crate::Options::may_found) set to false, this is the waiting peer's own id.
         founded_by: PeerId,
         /// The voters of that cluster.
         voters: Vec<PeerId>,
@@ -29,8 +29,8 @@ pub enum HealthIssue {
         /// The voters of that cluster.
         voters: Vec<PeerId>,
     },
-    /// The peer's log is empty, and initial voters have refused its connection: they belong to another
-    /// cluster, or have another secret. The peer bootstraps no cluster without them.
+    /// The peer's log is empty, and some initial voters have refused its connection, because they belong to another
+    /// cluster or have a different cluster secret. The peer does not bootstrap a cluster without those voters.
     Refused {
         /// The voters that have refused.
         by: Vec<PeerId>,

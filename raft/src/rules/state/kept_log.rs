@@ -1,9 +1,11 @@
 //! Compacted entries that a leader retains in memory for a follower that is lagging or down.
 //!
-//! Under load, a peer takes a snapshot every few seconds to keep its restart short. Without these
-//! entries, a follower that was merely restarted would have to be sent the whole state. They are
-//! committed, so they remain valid in any later term. They are not persisted, because the snapshot
-//! can always be sent instead.
+//! Under load, a peer takes a snapshot every few seconds to keep its restart time short. If the
+//! leader discarded the compacted entries each time, a follower that had merely restarted would
+//! have to be sent the whole state.
+//!
+//! The retained entries are committed, so they remain valid in any later term. They are not
+//! persisted, because the leader can always send the snapshot instead.
 
 use std::collections::VecDeque;
 

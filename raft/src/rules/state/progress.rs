@@ -23,8 +23,8 @@ use crate::mistake;
 use crate::rules::due::Due;
 use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
 
-/// A snapshot transfer starts over with the newest snapshot if the follower has been silent, or has
-/// had no disk space for a chunk, for this long. The leader can then release the older snapshot.
+/// A snapshot transfer starts over with the newest snapshot if it has been stuck for this long, because the follower
+/// does not reply or has no disk space for the next chunk. The leader can then release the files of the older snapshot.
 const TRANSFER_RESUMABLE_FOR: Duration = Duration::from_secs(10);
 
 /// With a non-blocking persister, the leader delays entries for at most this long to batch them.
@@ -81,8 +81,9 @@ pub(crate) struct LeaderView {
 pub(crate) enum NextMessage {
     /// An `AppendEntries` with the next entries; a `probe` carries fewer bytes.
     Append { probe: bool },
-    /// An `AppendEntries` without entries, after `prev_index`. If that is the last index sent, the
-    /// reply shows whether the entries have arrived, without waiting for the follower's disk.
+    /// An `AppendEntries` without entries, whose preceding entry is at `prev_index`. If `prev_index` is the last index
+    /// that was sent, the reply shows whether the entries in flight have arrived. The follower sends that reply without
+    /// waiting for its disk.
     Heartbeat { prev_index: Index },
     /// The next chunk of the snapshot.
     Chunk,
@@ -97,7 +98,8 @@ pub(crate) struct SentAppend {
     pub(crate) at: Instant,
     /// The follower's [`Progress::epoch`] at that time.
     pub(crate) epoch: u64,
-    /// The round of read confirmations that a reply confirms.
+    /// The leader's latest read round when the message was sent. A reply to the message confirms the leadership for the
+    /// reads of that round (`rules/reads.rs`).
     pub(crate) round: u64,
     pub(crate) prev: EntryId,
     pub(crate) last_index: Index,
@@ -132,12 +134,13 @@ pub(crate) struct Progress {
     /// In `Probe` mode, sending does not advance it.
     pub(crate) next_index: Index,
     pub(crate) mode: ReplicationMode,
-    /// Increases whenever the leader stops tracking the messages in flight, as on a change of
-    /// `mode`.
+    /// A counter that identifies which messages the leader still tracks as in flight. Each message records the epoch in
+    /// which it was sent. The epoch increases whenever the leader stops tracking the messages in flight, for example on
+    /// a change of `mode`.
     ///
-    /// When a pipelined message is lost, the follower rejects every later one. Only the first
-    /// rejection may restart probing, or each of the others would undo the progress made since. So
-    /// rejections and losses from earlier epochs affect neither the window nor the mode. A
+    /// The epoch is needed because, when a pipelined message is lost, the follower rejects every later message. Only
+    /// the first rejection may restart probing; each of the others would undo the progress made since then. So a
+    /// rejection or a loss from an earlier epoch changes neither the count of messages in flight nor the mode. A
     /// successful reply from an earlier epoch still raises `match_index`.
     ///
     /// The exception is a learner's rejection at or below `match_index`. The learner may have lost
@@ -168,9 +171,9 @@ pub(crate) struct Progress {
     news_after: Instant,
     /// The latest round of read confirmations sent to the follower.
     round_sent: u64,
-    /// The latest read round that the follower has confirmed, by replying in this term to a message
-    /// of that round. A rejection of the entries counts too, since it also shows that the follower
-    /// had not moved to a later term.
+    /// The latest read round (`rules/reads.rs`) in which the follower has confirmed this peer's leadership. The
+    /// follower confirms a round by replying, in this term, to a message that was sent in that round. A reply that
+    /// rejects the entries counts too, since it also shows that the follower had not moved to a later term.
     pub(crate) round_acked: u64,
     /// Whether the follower's disk has room, according to its last reply.
     pub(crate) room: Option<bool>,
@@ -253,13 +256,13 @@ impl Progress {
 
     /// Until when the next entries are delayed, so that later ones can share their message.
     ///
-    /// Entries that the log writer has not taken yet are delayed while group commit waits for more,
-    /// or while this follower has unacknowledged messages. The deadline ensures that followers do
-    /// not wait for a slow disk at the leader.
+    /// Entries that the log writer has not taken yet are delayed while group commit waits for more commands, or while
+    /// this follower has unacknowledged messages. The delay has a deadline, so that a slow disk at the leader does not
+    /// keep the entries from the followers.
     ///
-    /// With a non-blocking persister, entries are written at once. They are then delayed while
-    /// messages are unacknowledged, or while the applier is replying to callers, who are likely to
-    /// submit their next commands.
+    /// A non-blocking persister writes entries at once, so no batch accumulates during a sync. In that case, entries
+    /// are delayed while this follower has unacknowledged messages, or while the applier is returning results. The
+    /// callers that get those results are likely to submit their next commands right away.
     fn batching_until(&self, view: &LeaderView) -> Option<Instant> {
         if view.is_instant && self.next_index <= view.taken_index {
             let is_busy = self.in_flight > 0 || view.applied_index < view.commit_index;
@@ -290,8 +293,8 @@ impl Progress {
             && self.has_news(view)
     }
 
-    /// Whether the follower has yet to confirm the latest read round, and no earlier round is in
-    /// flight.
+    /// Whether a message should be sent to confirm the latest read round. That is the case if the follower has not been
+    /// sent that round yet, and has replied to the last round that it was sent.
     fn wants_round(&self, view: &LeaderView) -> bool {
         self.round_sent < view.read_round && self.round_sent == self.round_acked
     }
@@ -308,8 +311,8 @@ impl Progress {
     }
 
     fn next_when_replicating(&self, view: &LeaderView) -> Due<NextMessage> {
-        // Missing replies may only be waiting for the follower's disk, and resending the entries
-        // would slow that disk further. So a heartbeat asks whether the entries have arrived.
+        // If replies are overdue, the follower may just be waiting for its disk, and resending the entries would slow
+        // that disk further. So send a heartbeat instead, whose reply shows whether the entries have arrived.
         let inquire_at = self
             .unanswered_since
             .map(|since| since.max(self.last_heartbeat) + view.heartbeat_interval);
@@ -328,7 +331,8 @@ impl Progress {
         let retry_at = is_message_due.then_some(self.send_after);
         let batch_at = self.batching_until(view).filter(|_| self.next_index <= view.last_index);
 
-        // The entries in flight may be committed by then. A later commit wakes the thread itself.
+        // Wake at `news_after`, because the entries in flight may be committed by then, and the new commit index must
+        // be sent. If they are committed later, that commit wakes the thread.
         let news_at = Some(self.news_after)
             .filter(|&news_at| view.now < news_at && self.commit_sent + 1 < self.next_index);
         let round_at = Some(view.round_after)
@@ -432,8 +436,8 @@ impl Progress {
         let pause = if self.losses == 1 { retry_after } else { view.heartbeat_interval };
         self.round_sent = self.round_acked;
 
-        // Only probes with entries are counted. Heartbeats can pile up behind a long queue, and
-        // then fail one by one.
+        // `probes` counts only probes with entries, so a lost heartbeat must not decrement it. Heartbeats can pile up
+        // behind a long queue, and then fail one by one.
         self.probes = self.probes.saturating_sub(usize::from(sent.with_entries));
         if matches!(self.mode, ReplicationMode::Replicate) && sent.with_entries {
             self.probe_from(self.match_index + 1, view.now);
@@ -444,9 +448,11 @@ impl Progress {
     /// Records that the follower's node is receiving a large message, behind which later messages
     /// are queued.
     ///
-    /// The follower counts as responsive, and its entries as still in flight, since resending them
-    /// would only add to the congestion. This does not apply after a failed call: the node may then
-    /// be running without this follower, so only a reply counts.
+    /// The follower then counts as responsive, and the entries that it was sent count as still in flight, since
+    /// resending them would only add to the congestion.
+    ///
+    /// The report is ignored if the last call to the follower failed. The node may be up and receiving data for other
+    /// Raft groups while this follower is not running, so only a reply from the follower counts then.
     pub(crate) fn on_transfer(&mut self, now: Instant) {
         if self.losses == 0 {
             self.last_contact = now;
@@ -535,8 +541,8 @@ impl Progress {
             && transfer.snapshot.meta.last_included.index == last_included
         {
             let offset = offset.min(transfer.snapshot.len() as u64);
-            // An unchanged offset is the reply to a duplicate; the wanted chunk is already in
-            // flight.
+            // If the follower asks for the same offset again, it is replying to a duplicate of the previous chunk. The
+            // chunk that it wants is already in flight, so nothing is sent.
             if offset != transfer.offset {
                 transfer.offset = offset;
                 transfer.first_sent_at = None;

@@ -18,8 +18,9 @@ pub(crate) struct SnapshotTransfer {
     pub(crate) sent_at: Option<Instant>,
     /// When the chunk at `offset` was sent for the first time.
     pub(crate) first_sent_at: Option<Instant>,
-    /// The factor on the usual timeout for a reply. It doubles with each resend, because resending
-    /// over a slow link only adds to the delay.
+    /// A multiplier for the time that the leader waits for the reply to a chunk. It doubles with
+    /// each resend, because the link may just be slow, and resending would then only add to the
+    /// delay.
     pub(crate) timeout_factor: u32,
 }
 

@@ -26,9 +26,12 @@ pub(crate) const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 pub(crate) enum SnapshotReason {
     /// The log after the last snapshot has more than `limit` bytes.
     LogIsLong { limit: u64 },
-    /// The unsaved entries use too much memory or disk space, or would take too long to replay; or
-    /// a snapshot would free much disk space. `limit` is the same as in `LogIsLong`, and `is_retry`
-    /// says that the last attempt has failed.
+    /// The entries that were applied since the last snapshot use too much memory or disk space, or
+    /// would take too long to replay. This reason also applies if a snapshot would free much disk
+    /// space.
+    ///
+    /// `limit` is the log's size limit, as in `LogIsLong`. `is_retry` says whether the last attempt
+    /// to take a snapshot has failed.
     Costly { limit: u64, is_retry: bool },
     /// The disk is full, and a snapshot at the last entry can replace the whole log.
     DiskIsFull,
@@ -37,8 +40,8 @@ pub(crate) enum SnapshotReason {
 }
 
 impl SnapshotReason {
-    /// The log's size limit, if this kind of snapshot may be postponed or throttled while the log
-    /// grows.
+    /// Returns the log's size limit if a snapshot with this reason may be postponed or throttled
+    /// while the log grows. Returns `None` if the snapshot is urgent.
     pub(crate) fn log_limit(self) -> Option<u64> {
         match self {
             Self::LogIsLong { limit } | Self::Costly { limit, is_retry: false } => Some(limit),
@@ -140,9 +143,13 @@ impl OwnSnapshot {
 
     /// Begins a snapshot up to `index`. Returns whether it may reuse parts of the current snapshot.
     ///
-    /// After failures the answer alternates. If the current snapshot's files are damaged, only a
-    /// complete snapshot can succeed. If space is short, only a partial one may fit. The
-    /// applier may be waiting for a costly snapshot, so its first retry is the quick, partial one.
+    /// After failures, the attempts alternate between a full snapshot and an incremental one,
+    /// because either kind may be the only one that can succeed. If the current snapshot's files
+    /// are damaged, only a full snapshot works. If disk space is short, only an incremental one may
+    /// fit.
+    ///
+    /// For the reason `Costly`, the first retry is the incremental one, because it is quicker and
+    /// the applier may be waiting for it.
     pub(crate) fn begin(&mut self, index: Index, why: SnapshotReason) -> bool {
         self.stage = Stage::Writing(index);
         let is_costly_retry = matches!(why, SnapshotReason::Costly { is_retry: true, .. });
@@ -170,8 +177,9 @@ impl OwnSnapshot {
         self.stage = Stage::None;
     }
 
-    /// Ends the snapshot without a result. If the log's `base` already covers it, it was merely
-    /// overtaken. Otherwise it counts as a failure and is retried a little later.
+    /// Ends the snapshot without a result. If the log's `base` has already reached the snapshot's
+    /// index, a newer snapshot has made this one unnecessary, which is not a failure. Otherwise the
+    /// failure is counted, and the snapshot is retried a little later.
     pub(crate) fn failed(&mut self, base: Index, now: Instant) {
         let Stage::Writing(index) = self.stage else {
             panic!("no snapshot is being written: {self:?}")

@@ -1,15 +1,15 @@
 //! Detects that a follower has stopped receiving the entries that its leader has committed.
 //!
 //! A follower *stalls* when its disk is full, when it rejects entries, and while it receives a snapshot. It still gets
-//! heartbeats, so no election timeout reveals that its state is becoming stale. A follower whose commit index keeps
-//! rising is not stalled, however far behind it is.
+//! heartbeats in these cases, so its election timeout never expires, although its state is becoming stale. A follower
+//! whose commit index keeps rising is not stalled, however far behind it is.
 
 use std::time::{Duration, Instant};
 
 use crate::types::Index;
 
-/// A follower that has had no message from a leader for this long was cut off. If the next message shows that it is
-/// behind, the stall is dated back to the previous message.
+/// A follower that has had no message from a leader for this long is considered to have been partitioned. If the next
+/// message shows that the follower is behind, its stall counts from the last message before the partition.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 
 /// A period in which a follower's commit index has not advanced, although the leader's is higher.
@@ -26,8 +26,8 @@ pub struct Stall {
 #[derive(Debug, Default)]
 pub(crate) struct StallWatch {
     leader_commit: Index,
-    /// The commit index at which the follower was last found to be behind, and when that stall began. It applies only
-    /// while the commit index still has this value.
+    /// The follower's commit index when it was last found to be behind the leader, and the time at which that stall
+    /// began. The stall is over as soon as the commit index has a different value.
     behind: Option<(Index, Instant)>,
     /// The follower's commit index after the last message from a leader, and the time of that message.
     heard: Option<(Index, Instant)>,

@@ -10,7 +10,8 @@ use oarlock_storage::StorageId;
 use crate::peer_header::{LastAcknowledged, VoterSet};
 use crate::types::PeerId;
 
-/// This peer's storage id, and what it has learned about other peers' since it started.
+/// This peer's storage id, which identifies its data directory, and what the peer has learned about
+/// the other peers' storage ids since it started.
 #[derive(Debug, Default)]
 pub(crate) struct StorageIdentity {
     pub(crate) storage_id: StorageId,
@@ -18,11 +19,13 @@ pub(crate) struct StorageIdentity {
     pub(crate) peer_storage_ids: BTreeMap<PeerId, StorageId>,
     /// The state that each peer last acknowledged to this process.
     pub(crate) last_acknowledged: BTreeMap<PeerId, LastAcknowledged>,
-    /// The storage ids that this peer saw while it was in term 0, before any configuration could
-    /// have recorded its own id.
+    /// The other peers' storage ids, as this peer saw them while it was still in term 0. At that
+    /// time, no configuration could have recorded this peer's own id. A bootstrap may proceed with
+    /// a mere majority only if the voters of that majority are listed here.
     pub(crate) met_early: BTreeMap<PeerId, StorageId>,
-    /// Whether a majority granted pre-votes to this peer's empty log, but the bootstrap needs the
-    /// votes of all initial voters.
+    /// Whether this peer, with an empty log, got pre-votes from a majority but could not proceed,
+    /// because the bootstrap needs the votes of all initial voters. This is reported to the
+    /// operator.
     pub(crate) needs_all_initial_voters: bool,
     /// The check for a rolled-back data directory, while it runs.
     pub(crate) rollback_check: Option<RollbackCheck>,
@@ -40,8 +43,9 @@ pub(crate) struct StorageIdentity {
     pub(crate) refusals: BTreeMap<PeerId, Reception>,
 }
 
-/// A freshly started peer asks the voters what it last acknowledged to them, to find out whether
-/// its data directory was rolled back.
+/// The state of the check for a rolled-back data directory. A peer that has just started asks the
+/// voters what it last acknowledged to them. If its disk has less than that, the directory has been
+/// replaced by an older copy.
 #[derive(Debug)]
 pub(crate) struct RollbackCheck {
     /// The voters that have not replied yet.

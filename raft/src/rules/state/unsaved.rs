@@ -10,23 +10,26 @@
 //! more time for work, in proportion to its size.
 //!
 //! A snapshot frees nothing until it is complete, so the applier is paced while one is written:
-//! - The remaining memory is released to the applier in proportion to the snapshot's progress. If
-//!   the applier could use it all at once, it would run at full speed and then block clients until
-//!   the snapshot ends.
-//! - Disk space is released in the same way, unless the disk is full or snapshots keep failing.
-//! - With incremental snapshots, so is an allowance of work. Exceeding it does not block the
-//!   applier, but makes it pause for up to 50 ms between batches.
+//! - The memory that is left under the limit becomes available to the applier gradually, in
+//!   proportion to the snapshot's progress. If the applier could use it all at once, it would run
+//!   at full speed and then block clients until the snapshot ends.
+//! - Disk space becomes available in the same way, unless the disk is full or snapshots keep
+//!   failing.
+//! - With incremental snapshots, the applier also gets a budget of work that grows with the
+//!   snapshot's progress. Exceeding that budget does not block the applier, but makes it pause for
+//!   up to 50 ms between batches.
 
 use std::time::{Duration, Instant};
 
-/// The work after which an incremental snapshot begins.
+/// An incremental snapshot begins once the applier has spent this much CPU time on entries since
+/// the last snapshot.
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(3);
 
 /// The additional work that is allowed while that snapshot is written.
 const WORK_DURING_SNAPSHOT: Duration = Duration::from_millis(1500);
 
-/// An applier that has exceeded its work allowance pauses for this many times the work of its last
-/// batch.
+/// While a snapshot is written, the applier has a budget of CPU time. If it exceeds that budget, it
+/// pauses after each batch for this many times the CPU time that the batch took.
 const THROTTLE_PER_WORK: u32 = 3;
 /// The longest such pause. It also delays reads that wait for unapplied entries.
 const THROTTLE_MAX: Duration = Duration::from_millis(50);
@@ -40,13 +43,14 @@ pub(crate) struct Bounds {
     pub(crate) unapplied_bytes_max: u64,
     /// The size of the log at which a snapshot begins.
     pub(crate) log_bytes_max: u64,
-    /// The size of the applied entries and state changes at which a snapshot begins because of
-    /// limited disk space. The same amount again is allowed while that snapshot is written.
+    /// The disk space limit. A snapshot begins when the entries and state changes since the last
+    /// snapshot reach this size. They may grow by the same amount again while that snapshot is
+    /// written.
     pub(crate) disk_bytes_max: u64,
     /// The work at which a snapshot begins.
     pub(crate) work_max: Duration,
-    /// Whether snapshots are incremental. Only then is the applier throttled for doing too much
-    /// work during one.
+    /// Whether snapshots are incremental. Only then is the applier throttled if it uses too much
+    /// CPU time while a snapshot is written.
     pub(crate) is_incremental: bool,
 }
 
@@ -110,8 +114,8 @@ pub(crate) struct Unsaved {
     recent: Cost,
     saving: Option<Saving>,
 
-    /// How many of the next snapshots should begin without delay, because they free much disk
-    /// space.
+    /// How many of the next snapshots should begin without waiting for any limit to be reached,
+    /// because they will free much disk space.
     freeing_snapshots: u32,
     /// The applier takes no entries before this moment.
     pub(crate) throttled_until: Option<Instant>,
@@ -175,15 +179,18 @@ impl Unsaved {
         saving.bytes.saturating_add(room).min(self.bounds.unsaved_bytes_max)
     }
 
-    /// The memory for entries that are applied while `saving` is written. It is at most half of the
-    /// limit, because those entries stay in memory during the next snapshot, which needs headroom
-    /// of its own.
+    /// The memory that is available for entries which are applied while the snapshot `saving` is
+    /// written. It is at most half of the limit. Those entries stay in memory until the following
+    /// snapshot completes, and memory must be left for the entries that are applied during that
+    /// one.
     fn headroom_during(&self, saving: Saving) -> u64 {
         let bytes_max = self.bounds.unsaved_bytes_max;
         bytes_max.saturating_sub(saving.bytes).min(bytes_max / 2)
     }
 
-    /// The memory at which the applier begins to spill entries: well before it would have to wait.
+    /// The memory use at which the applier begins to spill entries, that is, to move them to
+    /// temporary files. It is well below the level at which the applier would have to wait for a
+    /// snapshot.
     fn spills_at(&self) -> u64 {
         match self.saving {
             Some(saving) => saving.bytes.saturating_add(self.headroom_during(saving) / 8),
@@ -196,7 +203,9 @@ impl Unsaved {
         let spills = self.bytes() > self.spills_at();
         let bytes = if spills { self.bytes_allowed() } else { self.spills_at() };
 
-        // A value that is spilled just before a snapshot begins would be written twice for nothing.
+        // While no snapshot is being written, values are spilled only at a higher threshold than
+        // the one that starts a snapshot. A value that is spilled just before a snapshot begins
+        // would be written to disk twice for no benefit.
         let spills_values_at = if self.saving.is_some() {
             self.spills_at()
         } else {
@@ -209,8 +218,9 @@ impl Unsaved {
         }
     }
 
-    /// How far the snapshot under way should be by now, in thousandths, so that the applier neither
-    /// has to spill nor is throttled.
+    /// The fraction of the current snapshot that should be written by now, in thousandths. If the
+    /// snapshot keeps to this schedule, the applier neither has to spill entries to disk nor is
+    /// throttled.
     pub(crate) fn permille_due(&self) -> u32 {
         let Some(saving) = self.saving else { return 0 };
         let recent_bytes = self.bytes().saturating_sub(saving.bytes);
@@ -259,8 +269,9 @@ impl Unsaved {
 }
 
 impl Saving {
-    /// How much of its allowance the applier may have used by now, in thousandths: a quarter at
-    /// once, and the rest in proportion to the snapshot's progress.
+    /// The fraction of its memory, disk and CPU budgets for this snapshot that the applier may have
+    /// used by now, in thousandths. A quarter is available from the start, and the rest becomes
+    /// available in proportion to the snapshot's progress.
     fn allowed(self) -> u32 {
         250 + self.permille_written * 3 / 4
     }

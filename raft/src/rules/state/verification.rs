@@ -57,14 +57,16 @@ impl Schedule {
 pub(crate) struct Quarantine {
     /// Whether this peer's divergence flag still has to be written to storage.
     pub(crate) must_record: bool,
-    /// Whether this peer may campaign despite its quarantine, because it has seen a candidate whose
-    /// log is behind its own, and has not heard from a leader since.
+    /// Whether this peer may campaign despite its quarantine, because it may be the only peer with
+    /// all committed entries. The flag is set when the peer sees a candidate whose log is behind
+    /// its own, and cleared when it hears from a leader.
     pub(crate) has_needed_log: bool,
     /// The voters that have declined to succeed this peer, and until when they are not asked again.
     pub(crate) declined_until: BTreeMap<PeerId, Instant>,
 }
 
-/// The leader's state of a round. It polls each member until that member has a result or times out.
+/// The leader's record of a running round of comparison, in which it collects the members' results.
+/// The leader polls each member until that member has a result or times out.
 #[derive(Debug)]
 pub(crate) struct Collection {
     pub(crate) round: Round,
@@ -137,8 +139,8 @@ impl Collection {
             member.advanced_at = now;
         }
 
-        // Only progress extends a member's deadline. If any reply did, a link that loses some of
-        // its calls could keep the round open for ever.
+        // Only a report of more bytes read extends a member's deadline. If every reply extended it,
+        // a link that loses only some of its calls could keep the round open for ever.
         let silent_since = member.silent_since.take().unwrap_or(now);
         let settles_at = match examination.outcome {
             Outcome::Silent => {
