@@ -25,9 +25,9 @@ pub(crate) struct PeerHeader {
     pub(crate) voters: VoterSet,
     /// The state that the receiver last acknowledged to the sender.
     pub(crate) receiver: LastAcknowledged,
-    /// Whether the sender saw the receiver's current storage id while the sender was still in term
-    /// 0. The bootstrap uses this to rule out that the receiver's data directory has replaced a
-    /// lost one (`rules/storage_identity.rs`).
+    /// Whether the sender saw the receiver's current storage id before the sender had left its
+    /// initial term (term 0). The bootstrap uses this to rule out that the receiver's data
+    /// directory has replaced a lost one (`rules/storage_identity.rs`).
     pub(crate) met_early: bool,
     /// The index of the last entry on the sender's disk. Followers record this index for their
     /// leader, because a leader does not acknowledge entries as a follower does. The record reveals
