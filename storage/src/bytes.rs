@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::StorageError;
 
-/// The content of a snapshot part or of a segment, in memory or memory-mapped.
+/// The content of a snapshot file or of a log segment, either held in memory or memory-mapped.
 pub trait SnapshotBytes: Send + Sync {
     /// All bytes.
     fn bytes(&self) -> &[u8];

@@ -71,8 +71,9 @@ impl StorageError {
         matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// Turns an out-of-space error into [`StorageError::NoSpace`]. Only for operations that may be
-    /// retried, because nothing acknowledged depends on them.
+    /// Turns an out-of-space error into [`StorageError::NoSpace`], which tells the caller that it
+    /// may retry. Use this only for operations on which no acknowledged data depends, such as
+    /// preallocating a segment.
     pub(crate) fn into_retryable(self) -> Self {
         if !self.is_out_of_space() {
             return self;

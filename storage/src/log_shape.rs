@@ -1,17 +1,19 @@
 //! The shape of a log: its indexes, terms and entry sizes, without the payloads.
 //!
-//! Both persisters validate each batch against the shape before they write it, and use the shape to
-//! compute the log's logical size. An invalid batch must be caught at this point: once it is
-//! durable, recovery may reject the whole directory.
+//! `DiskPersister` and `MemoryPersister` validate each batch against the shape before they write
+//! it. An invalid batch must be caught at this point: once it is durable, recovery may reject the
+//! whole directory. They also use the shape to compute `Persister::raft_state_bytes`.
 
 use std::collections::VecDeque;
 
 use crate::{Batch, Entry, EntryId, HardState};
 
-/// The logical size of an empty log: term (8), vote (1 + 8), and the log's base (8 + 8).
+/// The size of an empty log in `Persister::raft_state_bytes`: the term (8 bytes), the optional vote
+/// (1 + 8), and the index and term of the snapshot's last entry (8 + 8).
 pub(crate) const FIXED_BYTES: u64 = 8 + 9 + 16;
 
-/// The hard state, the base, and the term and length of each entry.
+/// A log's metadata: the current term and vote, the last entry that the snapshot covers (`base`),
+/// and the term and length of each later entry.
 ///
 /// Invariants, checked before every change:
 /// 1. Indexes are contiguous from `base`.
@@ -159,8 +161,9 @@ impl LogShape {
         }
     }
 
-    /// Whether a snapshot up to `last_included` drops the whole log. It does if, once `batch` is
-    /// applied, the log lacks that entry. Panics if the snapshot is not newer than the current one.
+    /// Whether saving a snapshot that ends at `last_included` must discard the whole log. That is
+    /// the case if the log, after `batch` is applied, has no entry with that index and term. Panics
+    /// if the snapshot is not newer than the current one.
     pub(crate) fn resets_log(&self, batch: &Batch, last_included: EntryId) -> bool {
         self.check_newer(last_included);
         let appended = batch.entries.iter().find(|entry| entry.id.index == last_included.index);
@@ -178,8 +181,9 @@ impl LogShape {
         );
     }
 
-    /// Moves the base up to `last_included`. If the log holds that entry, later entries stay;
-    /// otherwise all are dropped.
+    /// Drops the entries that a new snapshot covers, and makes its last entry `last_included` the
+    /// base. If the log has an entry with that index and term, the later entries stay. Otherwise
+    /// all entries are dropped.
     pub(crate) fn compact(&mut self, last_included: EntryId) {
         self.check_newer(last_included);
         if self.term_at(last_included.index) == Some(last_included.term) {

@@ -15,8 +15,8 @@ use crate::{
 
 /// Durable state that lives as long as its handles.
 ///
-/// Clones share the state. One goes to the log writer; the test keeps another, to ask for sizes and
-/// to take a [`copy`](Self::copy) for a restart.
+/// Clones share the state. A test gives one clone to the Raft peer and keeps another. It uses its
+/// own clone to query sizes, and to take a [`copy`](Self::copy) for a restart.
 #[derive(Clone)]
 pub struct MemoryPersister {
     state: Arc<Mutex<State>>,
@@ -38,7 +38,8 @@ pub enum MemoryRoom {
     /// No limit.
     #[default]
     Enough,
-    /// Only the reserve is left: everything still fits, but new entries should not be accepted.
+    /// The disk is nearly full. `Persister::has_room` returns false, so that new entries are not
+    /// accepted, but all writes still succeed.
     Reserve,
     /// Entries do not fit; terms, votes and snapshots do.
     NoEntries,

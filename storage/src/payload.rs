@@ -52,8 +52,9 @@ impl Payload {
         Self::part_like(part, whole, whole)
     }
 
-    /// The slice of `kept` at the position that `part` has in `whole`. `kept` has the same bytes as
-    /// `whole`.
+    /// Returns a payload that points into `kept`, at the same offset and with the same length as
+    /// `part` has in `whole`. `kept` must contain the same bytes as `whole`. If `part` is not a
+    /// slice of `whole`, it is copied.
     fn part_like(part: &[u8], whole: &[u8], kept: &Arc<Vec<u8>>) -> Self {
         let at = position_in(whole, part).and_then(|at| u32::try_from(at).ok());
         match (at, u32::try_from(part.len())) {
@@ -70,15 +71,16 @@ impl Payload {
         }
     }
 
-    /// Whether the bytes are memory-mapped from a snapshot or spill file, so that the kernel can
-    /// evict them from memory. This is false for entries recovered from a segment, even if that
-    /// segment is mapped.
+    /// Whether the bytes are memory-mapped from a snapshot file, or from a temporary file to which
+    /// they were moved to save memory (*spilled*). The kernel can evict such bytes from memory.
+    /// This is false for entries recovered from a log segment, even if that segment is mapped.
     pub fn is_mapped(&self) -> bool {
         matches!(&self.0, Repr::Part { whole, .. } if whole.is_mapped())
     }
 
-    /// Verifies the checksums of bytes that were spilled to a file, and succeeds for all other
-    /// payloads. Call it before sending the bytes to another node.
+    /// Verifies the checksums of the bytes if they were moved to a temporary file to save memory
+    /// (*spilled*). Succeeds for all other payloads. Call it before sending the bytes to another
+    /// node.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), StorageError> {
         match &self.0 {

@@ -33,8 +33,8 @@ pub trait Persister: Send {
     /// [`save_state_and_snapshot`](Self::save_state_and_snapshot) with that batch cannot run out of
     /// space. Fails with [`StorageError::NoSpace`] if there is none now.
     ///
-    /// `persist` does this itself. Call it before `save_state_and_snapshot`, which consumes the
-    /// staged snapshot even if it fails.
+    /// `persist` reserves its space itself. Call this method before `save_state_and_snapshot`,
+    /// because that method consumes the staged snapshot even if it fails for lack of space.
     fn make_room(&mut self, batch: &Batch) -> Result<(), StorageError> {
         let _ = batch;
         Ok(())
@@ -42,17 +42,20 @@ pub trait Persister: Send {
 
     /// Whether there is enough disk space to accept new entries. The call is cheap.
     ///
-    /// When this becomes false, a reserve is still available for entries that were already
-    /// accepted, for terms and votes, and for the snapshot that frees space. It becomes true again
-    /// automatically once space is available.
+    /// When this becomes false, some disk space is still available. It is meant for entries that
+    /// were already accepted, for terms and votes, and for the snapshot that frees space. The
+    /// result becomes true again automatically once more space is available.
     fn has_room(&self) -> bool {
         true
     }
 
-    /// Returns a handle with which any thread can stage snapshots while the log is being written.
+    /// Returns a handle with which any thread can write a snapshot while the log is being written.
+    /// Such a snapshot is only *staged*: it takes effect when it is passed to
+    /// `save_state_and_snapshot`.
     fn snapshot_stage(&self) -> Arc<dyn SnapshotStage>;
 
-    /// Returns a handle with which any thread can verify the files. The default has no files.
+    /// Returns a handle with which any thread can verify the checksums of the stored files. The
+    /// default returns `None`, for a persister without files.
     #[doc(hidden)]
     fn scrubber(&self) -> Option<Arc<dyn Scrubber>> {
         None
@@ -73,8 +76,10 @@ pub trait Persister: Send {
         staged: StagedSnapshot,
     ) -> Result<Snapshot, StorageError>;
 
-    /// The logical size of the state: the hard state, the log's base, and each entry's
-    /// [`logical_bytes`](Entry::logical_bytes). It excludes the snapshot and any overhead in files.
+    /// The size of the Raft state in bytes, independent of how it is stored. It counts the term,
+    /// the vote, the id of the snapshot's last entry, and the
+    /// [`logical_bytes`](Entry::logical_bytes) of each later entry. It excludes the snapshot and
+    /// any overhead in files.
     fn raft_state_bytes(&self) -> u64;
 
     /// The bytes written to the log since opening, including the padding to whole disk blocks. The
@@ -86,25 +91,28 @@ pub trait Persister: Send {
     /// Whether [`persist`](Self::persist) never blocks, as with an in-memory persister. The default
     /// is false.
     ///
-    /// If it is true, a peer persists entries directly under its lock, on the thread that appends
-    /// them.
+    /// If it is true, a Raft peer does not hand new entries to its log writer thread. The thread
+    /// that appends them persists them directly, while it holds the peer's lock.
     #[doc(hidden)]
     fn writes_instantly(&self) -> bool {
         false
     }
 
-    /// Has no effect, and is kept for persisters that implement it.
+    /// Oarlock does not use the result of this method. It remains so that existing persisters which
+    /// implement it still compile. See `writes_instantly`.
     fn is_instant(&self) -> bool {
         false
     }
 
-    /// The storage id, which lets other peers detect that this peer has lost its data. The default
-    /// implementation returns no id, which disables that detection.
+    /// Returns the `StorageId`, a random id that changes when the stored data is wiped. Other peers
+    /// use it to detect that this peer has lost its data. The default implementation returns the id
+    /// 0, which disables that detection.
     fn directory(&self) -> StorageId {
         StorageId::default()
     }
 
-    /// Durably replaces the storage id, because acknowledged entries or votes have been lost.
+    /// Durably replaces the `StorageId`. A peer calls this when it finds that it has lost entries
+    /// or votes that it had acknowledged, so that the other peers no longer count it in majorities.
     fn renumber(&mut self, storage_id: StorageId) -> Result<(), StorageError> {
         let _ = storage_id;
         Ok(())
@@ -146,19 +154,21 @@ pub struct Recovered {
 /// Any number may be under way at once. An unfinished one is removed when its writer is dropped, or
 /// after a crash at the next opening.
 pub trait SnapshotStage: Send + Sync {
-    /// Begins a snapshot of `meta` that reuses the existing parts `below`. The bytes written become
-    /// its last part.
+    /// Begins an incremental or full snapshot with the metadata `meta`. Its content consists of the
+    /// existing parts `below`, which are reused, followed by one new part. The caller writes the
+    /// new part to the returned writer.
     ///
-    /// `below` must be empty, or a prefix of the current snapshot's parts. Within that prefix, a
-    /// compacted part may replace the parts from which it was made.
+    /// `below` must be empty, or be the first parts of the current snapshot, in order. Consecutive
+    /// parts among them may be replaced by the result of compacting them.
     fn begin(
         &self,
         meta: SnapshotMeta,
         below: &[Part],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Begins a compacted part, which will replace `last` and some of the parts before it. The
-    /// default returns `None`, which means that the persister does not support compaction.
+    /// Begins to store the output of a compaction, which combines consecutive snapshot parts into
+    /// one. `last` is the newest of the input parts. The default returns `None`, which means that
+    /// the persister does not support compaction.
     #[doc(hidden)]
     fn begin_merged(&self, last: &Part) -> Result<Option<Box<dyn PartWriter>>, StorageError> {
         let _ = last;
@@ -199,10 +209,11 @@ pub trait SnapshotStage: Send + Sync {
     }
 }
 
-/// Verifies the files of a running peer, and stores the marker which records that its state has
-/// diverged from the other replicas.
+/// Verifies the checksums of a running peer's files (*scrubbing*). It also stores a marker which
+/// records that the peer's state has diverged from that of the other replicas.
 pub trait Scrubber: Send + Sync {
-    /// Reads all needed files from the disk, and returns a description of each corrupt one.
+    /// Reads from the disk all files that a restart could need, and returns a description of each
+    /// corrupt one.
     ///
     /// An error means that the scrub itself could not run, for example for lack of memory or file
     /// descriptors. It does not indicate corruption.
@@ -232,8 +243,9 @@ pub trait Spill: Send + Sync {
 
     /// Fails if corrupt bytes may have been read from any spilled copy.
     ///
-    /// A state machine calls this before it hands values to a new owner that will store them
-    /// permanently, as when a slot migrates to another group.
+    /// A state machine calls this before it passes values to another component that stores them
+    /// permanently, because corruption would go undetected there. An example is the migration of a
+    /// hash slot to another Raft group.
     #[doc(hidden)]
     fn verify_spilled(&self) -> Result<(), StorageError> {
         Ok(())
@@ -254,8 +266,9 @@ pub trait SnapshotWriter: Send {
     /// How many bytes were written so far.
     fn len_bytes(&self) -> u64;
 
-    /// Writes the data that follows the complete content, so that [`finish`](Self::finish) needs no
-    /// more space. May be called again after [`StorageError::NoSpace`].
+    /// Writes the end of the file, such as its checksums, after all content has been written.
+    /// [`finish`](Self::finish) then needs no more disk space. Unlike `finish`, this may be called
+    /// again after [`StorageError::NoSpace`].
     fn complete(&mut self) -> Result<(), StorageError> {
         Ok(())
     }

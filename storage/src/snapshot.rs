@@ -27,14 +27,14 @@ pub struct SnapshotMeta {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartId {
     pub(crate) last_included: EntryId,
-    /// The merge count. It is 0 for a part that a snapshot wrote, and for a compacted part it is
-    /// one higher than that of the last input part. A compacted part has the same `last_included`
-    /// as that input, so the count keeps their file names distinct.
+    /// The *merge count*, which keeps the file names of compacted parts distinct. It is 0 for a
+    /// part that a snapshot wrote. The output of a compaction has the same `last_included` as its
+    /// newest input part, and a merge count that is one higher.
     pub(crate) merges: u32,
 }
 
 impl PartId {
-    /// The id of the result of a merge that ends with this part.
+    /// The id for the output of a compaction whose newest input is this part.
     pub(crate) fn after_merge(self) -> Self {
         Self { merges: self.merges + 1, ..self }
     }
@@ -58,8 +58,9 @@ pub struct Part {
     pub last_included: EntryId,
     merges: u32,
     content: Arc<dyn SnapshotBytes>,
-    /// For a part that was compacted since the persister was opened: the persister's handle to the
-    /// file, which it needs to give the file its final name.
+    /// The persister's handle to this part's file, if the part is the output of a compaction that
+    /// ran since the persister was opened. Such a file starts with a temporary name, and the
+    /// persister needs the handle to give it its final name.
     pub(crate) handle: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -89,7 +90,8 @@ impl Part {
         self.content.prefetch(range);
     }
 
-    /// Verifies the checksums of the bytes in `range`, reading up to 64 KiB more on either side.
+    /// Verifies the checksums of the bytes in `range`. Each checksum covers 64 KiB, so this may
+    /// read up to that much beyond either end of the range.
     ///
     /// Call it before sending the bytes to another node: a disk can corrupt them long after the
     /// snapshot was opened.
@@ -171,7 +173,8 @@ impl Snapshot {
     }
 
     /// The length of the longest part, in bytes. This estimates the size of the state better than
-    /// [`len`](Self::len), which counts overwritten data twice.
+    /// [`len`](Self::len) does, because that total also counts old values that later parts have
+    /// overwritten.
     pub fn len_of_longest_part(&self) -> usize {
         self.parts.iter().map(|part| part.len()).max().expect("there is a part")
     }

@@ -1,10 +1,11 @@
 //! The storage id, which uniquely identifies a data directory.
 //!
-//! Raft is safe only if a peer remembers its votes and the entries that it has acknowledged. A node
-//! id cannot show that, because a node keeps it when its directory is wiped. The layer above
-//! therefore records each voter's storage id in the configuration, sends the sender's id with every
-//! Raft message, and does not count votes or acknowledgements from any other directory. This crate
-//! only generates and stores the id.
+//! Raft is safe only if a peer remembers its votes and the entries that it has acknowledged. The
+//! node id does not show whether it does, because a node keeps that id when its directory is wiped.
+//!
+//! The Raft layer therefore records each voter's storage id in the cluster configuration, and sends
+//! the sender's storage id with every message. It does not count votes or acknowledgements whose
+//! storage id differs from the recorded one. This crate only generates and stores the id.
 
 use std::fmt;
 
@@ -33,7 +34,8 @@ impl StorageId {
         Self(fastrand::u64(2..) & !1)
     }
 
-    /// The next id for a directory that has lost entries or votes which it had acknowledged.
+    /// Derives a replacement for this id. It is used when a directory has lost entries or votes
+    /// that its node had acknowledged, and must therefore count as a different directory.
     #[must_use]
     pub fn renewed(self) -> Self {
         // One step of a linear congruential generator, made odd.

@@ -24,11 +24,12 @@ pub(crate) const DIVERGED: &str = "DIVERGED";
 /// The suffix of temporary files.
 pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
-/// The file in which a node records its progress during cluster discovery. It is written before the
-/// log is created, and this crate never reads it.
+/// The file in which a new node records its progress while it finds the other nodes and agrees with
+/// them on forming a cluster (*discovery*). The node writes it before the log is created. This
+/// crate never reads it.
 pub const DISCOVERY_FILE: &str = "DISCOVERY";
-/// The name prefix of the subdirectories that keep the files of removed nodes. This crate ignores
-/// them.
+/// The name prefix of the subdirectories into which a node's old files are moved after the node has
+/// been removed from its cluster. This crate ignores those subdirectories.
 pub const SET_ASIDE_PREFIX: &str = "set-aside-";
 
 /// The identity stored in the directory; `None` if it has none.
@@ -48,8 +49,11 @@ fn read(files: &Files) -> Result<Option<(Identity, StorageId)>, StorageError> {
     }
 }
 
-/// Returns the directory's identity and storage id, after checking them against the caller's ids.
-/// An empty directory is initialised first. The storage id is 0 in a directory of Oarlock 0.1.
+/// Returns the directory's identity and its `StorageId`. Fails unless the identity matches
+/// `node_id`, and also `cluster_id` if that is given.
+///
+/// An empty directory is initialised first. Oarlock 0.1 wrote no storage id, so the id is 0 in a
+/// directory of that release.
 pub(crate) fn identity_for(
     files: &Files,
     node_id: u64,
@@ -80,8 +84,9 @@ pub(crate) fn identity_for(
 /// Detects that the data directory was removed, moved or unmounted while it was open.
 ///
 /// Writes to a file that is already open keep succeeding in that case, but a restart would not find
-/// them at the configured path. The anchor stores the device and inode of the identity file. As
-/// long as the path resolves to that file, the directory is still in place.
+/// them at the configured path. This type therefore stores the device and inode numbers of the file
+/// `IDENTITY`. As long as that file's path resolves to the same numbers, the directory is still in
+/// place.
 pub(crate) struct DirectoryAnchor((u64, u64));
 
 impl DirectoryAnchor {
@@ -166,8 +171,8 @@ fn is_blank_segment(files: &Files, name: &str) -> Result<bool, StorageError> {
     Ok(true)
 }
 
-/// Creates the first segment and then the identity file. Until that file exists, the directory
-/// counts as new.
+/// Initialises a new directory: creates the first log segment, and then the identity file. Until
+/// the identity file exists, the directory counts as new.
 fn initialise(
     files: &Files,
     (identity, storage_id): (Identity, StorageId),

@@ -16,7 +16,8 @@ pub(crate) struct LockFile {
 }
 
 impl LockFile {
-    /// Takes the lock. If it is held, fails at once with the owner's description.
+    /// Takes the exclusive lock. If another process holds the lock, fails at once with an error
+    /// that names that process.
     pub(crate) fn acquire(files: &Files) -> Result<Self, StorageError> {
         let guard = files.fs().lock(&files.path(LOCK));
         guard.map(|guard| Self { guard }).map_err(|error| refused(files, error))
@@ -30,7 +31,8 @@ impl LockFile {
         Ok(guard.map(|guard| Self { guard }))
     }
 
-    /// Writes the owner's process and node id into the file, for other processes' error messages.
+    /// Writes this process's id and `node_id` into the lock file. Another process that fails to
+    /// take the lock shows this text in its error message.
     pub(crate) fn describe(&self, files: &Files, node_id: u64) -> Result<(), StorageError> {
         let text = format!("process {} (node {node_id})\n", std::process::id());
         match self.guard.describe(&text).map_err(|e| io_error("write", &files.path(LOCK), e)) {

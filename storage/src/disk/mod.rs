@@ -13,9 +13,10 @@
 //!    be retried if it fails with `NoSpace`.
 //! 2. It appends the batch with one write and one sync. If the active segment is full, it first
 //!    rotates to a new one (see `wal`).
-//! 3. If the term or vote has changed, it writes the second copy to the file `VOTE`, which costs
-//!    another sync (see `vote`).
-//! 4. It checks that the directory is still at its path (see `DirectoryAnchor`).
+//! 3. If the term or vote has changed, it writes a second copy of both to the file `VOTE`, which
+//!    costs another sync (see `vote`).
+//! 4. It checks that the directory has not been removed, moved or unmounted (see
+//!    `DirectoryAnchor`).
 //!
 //! [`Persister::save_state_and_snapshot`] receives a snapshot that is already complete and synced
 //! under a temporary name. After step 1 above, it continues as follows:
@@ -32,10 +33,12 @@
 //!
 //! # The fallback snapshot
 //!
-//! When a snapshot becomes current, the one that it replaces is normally kept as the *previous*
-//! snapshot, together with the log after it. Recovery uses them if the current snapshot is corrupt.
-//! A snapshot that *resets the log* has no such fallback. `save_state_and_snapshot` decides when
-//! that is the case.
+//! When a snapshot becomes current, the snapshot that it replaces is normally kept as the
+//! *previous* snapshot, together with the log entries after it. If the current snapshot is corrupt,
+//! recovery loads the previous one and replays those entries.
+//!
+//! A snapshot *resets the log* if all existing entries are discarded when it is saved. Such a
+//! snapshot has no fallback. `save_state_and_snapshot` decides whether a snapshot resets the log.
 //!
 //! # I/O errors
 //!
@@ -82,9 +85,12 @@ use snapshot::DiskStage;
 use vote::VoteFile;
 use wal::Wal;
 
-/// A replaced snapshot is not kept as a fallback if removing it would free more than this many
-/// bytes plus twice the size of the newly written snapshot content. This applies only if the log
-/// has no entries after the new snapshot.
+/// Part of the threshold above which the old snapshot is too large to keep as a fallback for a new
+/// one.
+///
+/// The old snapshot is dropped if that frees more than this many bytes plus twice the size of the
+/// new snapshot's newly written files. This applies only if the log has no entries after the new
+/// snapshot.
 const OVERSIZED_BYTES_MIN: u64 = 32 << 20;
 
 /// The settings for opening a directory.
@@ -95,15 +101,17 @@ pub struct DiskOptions {
     /// The cluster that the directory must belong to. `None` accepts the stored id, and gives a new
     /// directory the id 0.
     pub cluster_id: Option<u64>,
-    /// The size of a log segment, in bytes. A larger batch gets a larger segment. Opening a
-    /// directory copies at most one segment.
+    /// The size of a log segment, in bytes. A batch that does not fit in this size gets a larger
+    /// segment. Opening a directory may copy the last segment, so this size also bounds the cost of
+    /// that copy.
     pub segment_bytes: u64,
     /// Whether snapshots and recovered segments are memory-mapped; otherwise they are read into
     /// memory. Turn it off where other programs may truncate files, as on network file systems.
     pub map_files: bool,
-    /// Whether background threads preallocate the next segments and remove obsolete files. Without
-    /// them, the thread that writes the log does both, and [`Persister::has_room`] gives no early
-    /// warning of a full disk.
+    /// Whether background threads preallocate the next log segments and remove obsolete files. If
+    /// this is false, the thread that writes the log does both jobs. [`Persister::has_room`] then
+    /// gives no early warning of a full disk, because that warning comes from a failed
+    /// preallocation.
     pub prepare_spares: bool,
 }
 
@@ -145,16 +153,17 @@ pub struct DiskPersister {
     /// Whether the current snapshot was unreadable, so that recovery fell back on the previous one.
     /// The next snapshot must not keep the corrupt one as its fallback.
     current_is_damaged: bool,
-    /// Whether the directory was marked as diverged when it was opened.
+    /// Whether the marker file `DIVERGED` existed when the directory was opened. The file records
+    /// that this replica's state differs from that of the other replicas.
     was_diverged: bool,
-    /// The files that a scrub verifies. A file is taken off this list before it is deleted, so that
-    /// a concurrent scrub does not report it as missing.
+    /// The files that a scrub (a background check of all checksums) verifies. A file is taken off
+    /// this list before it is deleted, so that a concurrent scrub does not report it as missing.
     needed: Arc<Mutex<NeededFiles>>,
     recovered: Option<Recovered>,
     /// The first error, after which every call is refused.
     failure: Option<String>,
-    /// Removes old files in the background, if `prepare_spares` is set. It is dropped before the
-    /// lock, so the lock is held until all removals have ended.
+    /// Removes old files in the background, if `prepare_spares` is set. This field is dropped
+    /// before `_lock`, so the directory stays locked until all removals have ended.
     remover: Option<Remover>,
     _lock: LockFile,
 }
@@ -163,8 +172,9 @@ impl DiskPersister {
     /// Opens the directory, or creates it. When this returns, the snapshot and the log after it are
     /// completely verified and durable.
     ///
-    /// Older segments are only a fallback for a corrupt snapshot, so normally only their headers
-    /// are read. A write that a crash interrupted was never acknowledged, and is discarded.
+    /// Segments whose entries are all in the current snapshot are needed only if that snapshot is
+    /// corrupt, so normally only their headers are read. A write that a crash interrupted was never
+    /// acknowledged, and is discarded.
     ///
     /// Errors:
     /// - [`StorageError::Damaged`] for corruption from which the directory has no means to recover.
@@ -212,8 +222,9 @@ impl DiskPersister {
         directory::read_identity(&Files::new(Arc::new(RealFs), dir))
     }
 
-    /// Checks that [`open`](Self::open) would make a new store in `dir`, which exists and has no
-    /// identity. Fails if it holds the remains of a store, or another program's files.
+    /// Checks that [`open`](Self::open) would treat `dir` as a new, empty data directory. `dir`
+    /// must exist and have no identity file. Fails if it contains data from an earlier log, or
+    /// another program's files.
     pub fn check_is_empty(dir: &Path) -> Result<(), StorageError> {
         directory::check_has_no_data(&Files::new(Arc::new(RealFs), dir))
     }
@@ -235,8 +246,11 @@ impl DiskPersister {
         self.recovered.as_ref().is_some_and(|it| it.snapshot.is_none() && it.entries.is_empty())
     }
 
-    /// Runs `change`, which may write, unless an earlier call failed. The persister counts as
-    /// failed while `change` runs, so that a panic also blocks further writes.
+    /// Runs `change`, which may write to the disk, and records its error so that all later calls
+    /// fail. Does not run `change` if an earlier call has failed.
+    ///
+    /// `failure` is set before `change` runs and cleared if it succeeds, so that a panic also
+    /// blocks further writes.
     fn latched<T>(
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<T, StorageError>,
@@ -255,8 +269,10 @@ impl DiskPersister {
         }
     }
 
-    /// Reserves space for `batch`. A snapshot mark is part of the batch header, so it needs no
-    /// additional space. Any error other than `NoSpace` blocks all further writes.
+    /// Reserves disk space for `batch`. Any error other than `NoSpace` blocks all further writes.
+    ///
+    /// The reservation also suffices for a batch that saves a snapshot, because the record that
+    /// refers to the snapshot (`SnapshotMark`) is part of the batch header.
     fn reserve_space(&mut self, batch: &Batch) -> Result<(), StorageError> {
         match self.wal.make_room(extent_of(&batch.entries)) {
             Err(error @ StorageError::NoSpace { .. }) => Err(error),
@@ -305,8 +321,9 @@ impl DiskPersister {
         needed.active_end = self.wal.active_end();
     }
 
-    /// Whether keeping the current snapshot as a fallback would take far more space than `staged`
-    /// needs.
+    /// Whether the current snapshot is too large to keep as a fallback once `staged` replaces it.
+    /// This compares the size of the files that only the current snapshot uses with the size of the
+    /// new files of `staged`.
     fn is_current_snapshot_oversized(&self, staged: &StagedSnapshot) -> Result<bool, StorageError> {
         let Some(current) = self.state.current else { return Ok(false) };
         let (below, staged_bytes) = snapshot::reused_parts_and_new_bytes(staged);
@@ -356,8 +373,8 @@ impl DiskPersister {
 
 /// The files of each snapshot that the log refers to, keyed by the snapshot's last entry.
 ///
-/// `None` means that the snapshot's list of files is unreadable. Such a snapshot could build on any
-/// older file, so all older files are kept.
+/// `None` means that the snapshot's list of files is unreadable. An incremental snapshot can reuse
+/// any older snapshot file, so all older files are kept in that case.
 type SnapshotFiles = BTreeMap<EntryId, Option<Vec<PartId>>>;
 
 /// Whether any of these snapshots needs, or may need, this `file`.
@@ -411,12 +428,14 @@ impl Persister for DiskPersister {
         self.shape.check(batch);
         let last_included = staged.meta.last_included;
 
-        // A snapshot resets the log if the log does not contain its last entry. Otherwise the
-        // replaced snapshot and the log after it are normally kept as a fallback.
+        // Decide whether the snapshot resets the log, that is, discards every entry. It must if the
+        // log does not contain the snapshot's last entry. Otherwise the old snapshot and the log
+        // after it are normally kept as a fallback.
         //
-        // The fallback is dropped if disk space is low or most of the state was deleted. That is
-        // also recorded as a reset. Because a reset discards every entry, it is allowed only if the
-        // log has no entries after this snapshot.
+        // The fallback is given up if disk space is low, or if most of the state was deleted so
+        // that the old snapshot is far larger than the new one. Giving it up is also recorded as a
+        // reset. A reset discards every entry, so this is allowed only if the log has no entries
+        // after the new snapshot.
         let is_whole_log = batch.entries.is_empty() && self.shape.last() == last_included;
         let resets_log = self.shape.resets_log(batch, last_included)
             || is_whole_log && (!self.has_room() || self.is_current_snapshot_oversized(&staged)?);

@@ -3,12 +3,12 @@
 //! Recovery first locks the directory, and checks that it belongs to the expected node and cluster.
 //! It then runs in three phases:
 //!
-//! 1. **Verify.** It reads `VOTE`, the log and the current snapshot, and verifies their checksums.
-//!    This phase writes nothing, so a directory that is rejected stays intact for inspection and
-//!    repair.
-//! 2. **Make durable.** It replaces the last segment with a synced copy, writes the preceding
-//!    segment's seal if that is missing, syncs the directory, and rewrites the newest slot of
-//!    `VOTE`.
+//! 1. **Verify.** It reads the log, the current snapshot and the file `VOTE`, which has a second
+//!    copy of the term and vote. It verifies their checksums. This phase writes nothing, so a
+//!    directory that is rejected stays intact for inspection and repair.
+//! 2. **Make durable.** It replaces the last segment with a synced copy. If the preceding segment
+//!    lacks its closing record (*seal*), it writes that record. It then syncs the directory, and
+//!    writes the newest term and vote to `VOTE` again.
 //! 3. **Clean up.** It removes obsolete files, and returns the persister.
 //!
 //! A crash during any phase leaves a directory that can be recovered again.
@@ -21,10 +21,15 @@
 //! committed entries, so recovery fails with an error that names the file and the offset.
 //! `reading::scan` explains how the two cases are distinguished.
 //!
-//! The exception is corrupt data that can be rebuilt from elsewhere: a current snapshot that has a
-//! fallback, a slot of `VOTE`, a last batch that contains only a hard state, and the header of a
-//! seal. Corruption in data that recovery does not read, such as the content of the previous
-//! snapshot, does not prevent a start either.
+//! The exception is corrupt data that can be rebuilt from elsewhere:
+//!
+//! - the current snapshot, if the previous snapshot and the log after it were kept;
+//! - a copy of the term and vote in `VOTE`, because the log has them too;
+//! - a last batch that contains only a term and vote, because `VOTE` has them too;
+//! - the header of a seal.
+//!
+//! Corruption in data that recovery does not read, such as the content of the previous snapshot,
+//! does not prevent a start either.
 //!
 //! # Why readable does not mean durable
 //!
@@ -117,8 +122,8 @@ pub(crate) fn open(
     Ok(persister)
 }
 
-/// Lists the files of the snapshots that `state` refers to. `opened` is the snapshot that is
-/// already open.
+/// Lists the files of the current and the previous snapshot in `state`. `opened` is the snapshot
+/// that recovery has already opened, whose headers need not be read again.
 fn snapshot_files(files: &Files, state: &LogState, opened: Option<&Snapshot>) -> SnapshotFiles {
     let known = [state.current, state.previous].into_iter().flatten();
     let of = |id: EntryId| match opened.filter(|opened| opened.meta.last_included == id) {
@@ -199,8 +204,9 @@ fn make_durable(
     files.sync_dir()?;
     let state = &log.replay.state;
     if state.generation.0 > 0 {
-        // Rewrite the vote slot, which may also be only in the page cache. This comes last, because
-        // a slot must never refer to a batch that is not durable.
+        // Write the term and vote to `VOTE` again, because that copy may also be only in the page
+        // cache. This comes last, because the copy names the log batch with the same values, and
+        // must never name a batch that is not durable.
         let batch = log.hard_state_batch.unwrap_or((0, false));
         vote.write((state.generation, state.hard_state), batch)?;
     }
@@ -272,8 +278,9 @@ fn assemble(
 
 /// Deletes the temporary files that a crash has left.
 ///
-/// With `in_background` it only renames them, and returns the new names for the remover thread. A
-/// file system that sends discards to its disk can take a second to delete a large snapshot.
+/// With `in_background` it only renames the files, and returns the new names for a background
+/// thread to delete. Deleting a large snapshot can take a second on a file system that sends
+/// discard (TRIM) commands to its disk.
 fn clear_temp_files(files: &Files, in_background: bool) -> Result<Vec<String>, StorageError> {
     let mut leftovers = Vec::new();
     for name in files.list()?.into_iter().filter(|name| name.ends_with(TEMP_SUFFIX)) {
@@ -310,9 +317,13 @@ pub(crate) fn rename_for_removal(
 /// - The remains of a torn write may follow the last valid batch. New batches must be written over
 ///   zeros, or the next recovery could not distinguish a torn write from corruption.
 ///
-/// The copied batches become the new file's *born batches*: they are synced before the file gets
-/// its name, so a later defect in them is always corruption. The copy is skipped if the segment
-/// contains nothing but born batches, is not recycled, and has the current block size.
+/// The new file's header records the copied batches as its *born batches*. They are synced before
+/// the file gets its final name, so a later defect in them is always corruption and never a torn
+/// write.
+///
+/// The copy is skipped if nothing has been written to the segment since it was created. The segment
+/// must also use the current block size, and must not be an old file that Oarlock 0.1 reused
+/// without zeroing it.
 ///
 /// `leftovers` are obsolete files whose space is needed because the disk is full. One of them may
 /// be reused for the copy, and the others are removed.
@@ -332,8 +343,9 @@ fn rewrite_last_segment(
         return Ok(Segment::new(files.open(&name, OpenMode::WriteLog)?, head, *end));
     }
 
-    // Copy the valid batches, re-encoded with the new file's salt. The salt changes so that a stale
-    // sector of the old file can never be accepted as part of the new one.
+    // Copy the valid batches. Each batch contains the *salt*, a random number that identifies its
+    // file, so it is re-encoded with a new salt. A stale sector of the old file can then never be
+    // accepted as part of the new one.
     let salt = fastrand::u64(..);
     let mut chain = head.previous_chain;
     let mut content = Vec::with_capacity(bytes.len());
@@ -415,7 +427,8 @@ fn reuse_leftover(
     Ok(taken)
 }
 
-/// Writes the seal of the second-to-last segment, if it is missing or invalid.
+/// Writes the *seal*, the record that closes a segment, to the second-to-last segment if it is
+/// missing or invalid there.
 ///
 /// A seal asserts that the next segment exists, and that segment's name may so far be only in the
 /// page cache. The directory is therefore synced first. Otherwise a power failure could keep the

@@ -25,7 +25,8 @@ use super::{directory, segment, snapshot};
 use crate::snapshot::PartId;
 use crate::{Identity, Scrubber, StorageError};
 
-/// The files that recovery would read, or could fall back on.
+/// The files that a restart depends on: those that recovery reads, and those that it would read if
+/// the current snapshot were corrupt.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NeededFiles {
     /// The numbers of the sealed segments. The active segment has the next number.
@@ -111,8 +112,8 @@ impl DiskScrubber {
         }
     }
 
-    /// Verifies a closed segment up to its seal, or the active segment up to the end of its durable
-    /// batches.
+    /// Verifies the batches of segment `number`. A closed segment is checked up to its closing
+    /// record (seal). The active segment is checked up to the end of its durable batches.
     fn verify_segment(
         &self,
         number: u64,
@@ -147,7 +148,8 @@ impl DiskScrubber {
     }
 }
 
-/// Describes the corruption that `error` indicates. If it indicates none, returns the error itself.
+/// Converts `error` into a description of a corrupt file. If the error does not indicate
+/// corruption, it is returned as `Err`.
 fn describe_damage(error: StorageError) -> Result<String, StorageError> {
     match error {
         StorageError::Damaged { path, offset, what, .. } => {

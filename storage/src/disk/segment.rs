@@ -8,8 +8,8 @@
 //! failure can destroy the whole block that is being written, so packing batches more tightly would
 //! put the previous, acknowledged batch at risk.
 //!
-//! A batch is never appended over the old content of an obsolete segment. Recovery can still read
-//! such *recycled* segments, which Oarlock 0.1 wrote (see `format::sector_sums`).
+//! Obsolete segment files are never reused for new batches without being zeroed. Oarlock 0.1 did
+//! reuse them, and recovery can still read such *recycled* segments (see `format::sector_sums`).
 
 use super::files::{File, Files};
 use crate::format::{
@@ -72,7 +72,8 @@ pub(crate) fn zero(file: &File, from: u64, to: u64) -> Result<(), StorageError> 
     Ok(())
 }
 
-/// The end of a segment's batches: the offset, number and chain value of the next batch.
+/// The position after a segment's last batch: the file offset and number of the next batch, and the
+/// running checksum (*chain value*) that its header must contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchesEnd {
     pub(crate) at: u64,
@@ -117,7 +118,8 @@ impl Segment {
         Ok(Self::new(file, head, BatchesEnd { at: head.batches_at(), next_batch, chain }))
     }
 
-    /// Whether a batch of `len` bytes fits, with room for the seal after it.
+    /// Whether a batch of `len` bytes fits, and still leaves space for the record that closes the
+    /// segment (seal).
     pub(crate) fn has_room(&self, len: usize) -> bool {
         self.end_of(len) + SECTOR_BYTES as u64 <= self.file_bytes
     }
@@ -137,9 +139,11 @@ impl Segment {
         self.file_bytes.saturating_sub(self.end.at + len as u64) < self.file_bytes / 8
     }
 
-    /// Encodes a batch of `len` bytes in `buffer`, and makes it durable with one write and one
-    /// sync. `buffer` must be one block longer than the batch. Returns the bytes used in the
-    /// segment.
+    /// Encodes a batch in `buffer`, and makes it durable with one write and one sync. Returns how
+    /// many bytes of the segment it used, including padding.
+    ///
+    /// `len` is the batch's encoded length. `buffer` must be one disk block longer, to leave space
+    /// for the padding.
     pub(crate) fn append(
         &mut self,
         buffer: &mut [u8],
@@ -160,8 +164,9 @@ impl Segment {
         Ok(end_at - at)
     }
 
-    /// Durably writes the seal. The next segment must already be durable, because recovery treats a
-    /// seal without a next segment as a lost file.
+    /// Closes the segment by durably writing its *seal*, a final record which says that another
+    /// segment follows. The next segment must already be durable, because recovery treats a seal
+    /// without a next segment as a lost file.
     pub(crate) fn seal(&self) -> Result<(), StorageError> {
         let mut block = Page([0; PAGE_BYTES]);
         let frame = seal_frame(self.salt, self.end.next_batch, self.end.chain);
@@ -171,9 +176,10 @@ impl Segment {
     }
 }
 
-/// Writes `head` to `file` and syncs the file, then renames it from `temp_name` to the segment's
-/// name and syncs the directory. The first sync also covers everything that the caller has written
-/// to the file.
+/// Writes the header `head` to `file`, and gives the file its final name.
+///
+/// The file is synced, then renamed from `temp_name`, and then the directory is synced. The sync of
+/// the file also covers everything that the caller has written to it.
 pub(crate) fn publish(
     files: &Files,
     temp_name: &str,

@@ -2,17 +2,18 @@
 //! writer does not have to wait for that when it rotates.
 //!
 //! Overwriting a zero-filled segment needs no new disk space, except on a copy-on-write file
-//! system. A full disk therefore shows up first as a spare that cannot be created, while no
-//! acknowledgement depends on the space yet. [`Persister::has_room`](crate::Persister::has_room)
-//! then returns false, so that a leader can reject writes while it still has a reserve. The thread
-//! retries every half second.
+//! system. So the first sign of a full disk is that a spare cannot be created, while the log can
+//! still be written. [`Persister::has_room`](crate::Persister::has_room) then returns false, so
+//! that a leader can reject new writes before the log runs out of space. The thread retries the
+//! spare every half second.
 //!
 //! # Lending space to a snapshot
 //!
-//! A snapshot frees disk space, but needs some first. If a snapshot runs out of space, it takes a
-//! [`Loan`]: the pool deletes its spares, and creates no new ones until the loan ends. Without that
-//! pause, the thread would compete with the snapshot for the space that was just freed. A spare
-//! that the log is about to need is not deleted.
+//! Saving a snapshot frees disk space, because old segments can then be deleted, but the snapshot
+//! needs space first. If it runs out of space, it takes a [`Loan`]: the pool deletes its spares,
+//! and creates no new ones until the loan ends. Without that pause, the thread would compete with
+//! the snapshot for the space that was just freed. A spare that the log is about to need is not
+//! deleted.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -30,8 +31,9 @@ use crate::fs::OpenMode;
 /// The number of spares kept ready for a growing log.
 pub(crate) const SPARES_MAX: usize = 2;
 
-/// The bytes zero-filled between two syncs. Small steps keep the log's own syncs from waiting long.
-/// While the log writer waits for the spare, the intermediate syncs are skipped.
+/// How many bytes of a spare are filled with zeros between two syncs. A small amount keeps these
+/// syncs short, so that they do not delay the syncs of the log. While the log writer is waiting for
+/// the spare, only the final sync is made.
 const STEP_BYTES: u64 = 1 << 20;
 
 /// How long to wait before retrying after the disk was full.
@@ -47,8 +49,9 @@ struct Shared {
     files: Arc<Files>,
     file_bytes: u64,
     state: Mutex<State>,
-    /// Notified when `state` changes. The thread waits on it for work, the log writer for a spare,
-    /// and a borrower for the thread to pause.
+    /// Notified when `state` changes. Three kinds of thread wait on it: the pool's thread waits for
+    /// work, the log writer waits for a spare, and a snapshot writer that takes a `Loan` waits for
+    /// the pool's thread to pause.
     changed: Condvar,
 }
 
@@ -57,7 +60,7 @@ struct State {
     ready: VecDeque<ZeroedFile>,
     /// How many spares the log has asked for and not yet taken.
     wanted: usize,
-    /// How many ready spares must not be lent.
+    /// How many ready spares the log is about to need. A `Loan` does not delete these.
     kept: usize,
     /// How many spares have been started. The newest spare has this number in its file name.
     begun: u64,
@@ -69,8 +72,8 @@ struct State {
     retry_at: Option<Instant>,
     /// How many snapshots have borrowed the space.
     loans: usize,
-    /// How many borrowers are still deleting the spares' files. Dropping the pool waits until this
-    /// is zero, so that no deletion happens after the directory is unlocked.
+    /// How many threads that take a `Loan` are still deleting the spares' files. Dropping the pool
+    /// waits until this is zero, so that no deletion happens after the directory is unlocked.
     lending: usize,
     /// Whether the thread should end, or has ended.
     is_stopped: bool,
@@ -81,8 +84,9 @@ impl State {
         self.wanted.saturating_sub(self.ready.len())
     }
 
-    /// Takes the spares whose space may be lent. If requested spares are missing as a result, the
-    /// pool reports that it is short of space.
+    /// Removes and returns the ready spares that may be deleted to free space for a snapshot: all
+    /// except the first `kept`. If fewer spares than wanted remain, the pool reports from now on
+    /// that it is short of space.
     fn take_lendable(&mut self) -> VecDeque<ZeroedFile> {
         let lendable = self.ready.split_off(self.kept.min(self.ready.len()));
         if self.missing() > 0 {
@@ -139,8 +143,8 @@ impl SegmentPool {
         }
     }
 
-    /// Takes a spare, and waits for the unfinished one if none is ready. Returns `None` if none was
-    /// asked for, or none can be made now.
+    /// Takes a spare. If none is ready, waits for the one that is being filled. Returns `None` if
+    /// no spare was requested, or if none can be created now.
     pub(crate) fn take(&self) -> Option<ZeroedFile> {
         let mut state = self.shared.wait_for_one();
         let taken = state.ready.pop_front()?;
@@ -148,7 +152,8 @@ impl SegmentPool {
         Some(taken)
     }
 
-    /// Whether a spare is ready, after waiting for the unfinished one to succeed or fail.
+    /// Whether a spare is ready. If none is ready but one is being filled, first waits until that
+    /// has succeeded or failed.
     pub(crate) fn is_one_ready(&self) -> bool {
         !self.shared.wait_for_one().ready.is_empty()
     }
@@ -179,8 +184,9 @@ impl SegmentPool {
 impl Drop for SegmentPool {
     /// Stops the thread, and closes the spares without deleting them; the next recovery does that.
     ///
-    /// A snapshot writer can outlive the pool and still request a loan. It must find no spares to
-    /// delete, because the directory's next owner uses the same file names.
+    /// A snapshot writer can outlive the pool and still request a `Loan`, which deletes the ready
+    /// spares. The list of spares is therefore emptied here. Otherwise that writer could delete
+    /// files of the directory's next owner, which uses the same file names.
     fn drop(&mut self) {
         self.shared.state.lock().is_stopped = true;
         self.shared.changed.notify_all();
@@ -222,8 +228,9 @@ impl Shared {
     fn run(&self) {
         let _exit = ThreadExit(self);
         let mut filling = None;
-        // Warn once for each shortage. `retry_at` cannot track that, because a loan sets it too,
-        // and a snapshot that does not fit takes a loan on every attempt.
+        // Whether the current shortage of disk space has been logged, so that it is logged only
+        // once. `retry_at` cannot serve as this flag, because a loan sets it too, and a snapshot
+        // that does not fit takes a loan on every attempt.
         let mut has_warned = false;
         while let Some(number) = self.wait_until_wanted(&mut filling) {
             let made = self.fill(&mut filling, number);
@@ -266,15 +273,17 @@ impl Shared {
         }
     }
 
-    /// Notifies all waiting threads, unless a test has activated the mutant named `mistake`.
+    /// Notifies all waiting threads. A test can suppress the notification by activating the
+    /// deliberate bug named `mistake`, to show that it detects a lost wake-up.
     fn notify_unless(&self, mistake: &'static str) {
         if !planted(mistake) {
             self.changed.notify_all();
         }
     }
 
-    /// Continues the unfinished spare, or starts spare `number`. Returns `None` if the work is
-    /// interrupted because a loan has begun or the pool is stopping.
+    /// Continues to fill the unfinished spare with zeros, or starts a new spare with the given
+    /// `number`. Returns `None` if the work is interrupted, because a snapshot has borrowed the
+    /// space or the pool is stopping.
     ///
     /// If a write runs out of space, the zeros written so far are kept, so that a retry has little
     /// to write. If a sync fails, the file is discarded, because a later sync would not guarantee
@@ -314,8 +323,9 @@ impl Shared {
         Ok(filling.take().map(|filling| filling.blank))
     }
 
-    /// Waits until a spare is wanted and may be tried, and returns its number; `None` if the thread
-    /// should end. Discards the unfinished spare while the space is lent.
+    /// Waits until a spare is needed and any retry delay has passed, and returns the number for
+    /// that spare's file name. Returns `None` if the thread should exit. If a snapshot borrows the
+    /// space meanwhile, the unfinished spare is deleted.
     fn wait_until_wanted(&self, filling: &mut Option<UnfinishedSpare>) -> Option<u64> {
         let mut state = self.state.lock();
         loop {
@@ -377,8 +387,9 @@ impl Shared {
 pub(crate) struct ReservedSpace(Arc<Shared>);
 
 impl ReservedSpace {
-    /// Removes the lendable spares, and makes no new ones until the loan ends. The log counts as
-    /// short of space until a spare is ready again.
+    /// Frees disk space for a snapshot by deleting the spares, except one that the log is about to
+    /// need. No new spare is created until the returned `Loan` is dropped. The log counts as short
+    /// of space until a spare is ready again.
     pub(crate) fn lend(&self) -> Loan {
         let shared = &self.0;
         let mut state = shared.state.lock();

@@ -1,10 +1,13 @@
 //! Spilling: moves bytes out of memory into an unlinked temporary file, and memory-maps that file.
 //!
-//! When a snapshot takes long and memory is short, the applier spills large entries and values
-//! until the snapshot has stored them. The kernel can evict mapped pages and read them back on
-//! demand, so spilled bytes do not count as anonymous memory, and can be reclaimed under a cgroup's
-//! memory limit. The file's space is freed after its last payload is dropped, or when the process
-//! exits. Spilled data need not survive a crash, because replaying the log recreates it.
+//! Applied changes stay in memory until a snapshot has stored them. If a snapshot takes long and
+//! memory is short, the thread that applies entries (the *applier*) spills large entries and
+//! values.
+//!
+//! The kernel can evict mapped pages and read them back on demand. So spilled bytes do not count as
+//! anonymous memory, and can be reclaimed under a cgroup's memory limit. A file's space is freed
+//! after the last `Payload` that points into it is dropped, or when the process exits. Spilled data
+//! need not survive a crash, because replaying the log recreates it.
 //!
 //! # Detecting corruption
 //!
@@ -24,9 +27,9 @@
 //! After one checksum mismatch, every later snapshot fails until the directory is opened again,
 //! because there is no way to know where the corrupt bytes were copied.
 //!
-//! A verification may have to read the file from disk, and it is often the applier that drops a
-//! file. Dropped files are therefore verified by a background thread, which runs only while there
-//! are such files.
+//! A verification may have to read the file from disk. The last reference to a file is often
+//! dropped by the applier, which should not wait for that read. Dropped files are therefore
+//! verified by a background thread, which runs only while there are such files.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -80,8 +83,8 @@ struct Content {
 }
 
 impl Content {
-    /// Whether all bytes that were handed out have been verified. It does not wait for a
-    /// verification.
+    /// Whether the file has not been read since its last verification. Returns false without
+    /// waiting if a verification is in progress.
     fn is_verified(&self) -> bool {
         self.verifying.try_lock().is_some_and(|_verifying| !self.was_read.load(Ordering::Acquire))
     }
@@ -98,7 +101,8 @@ impl Content {
     }
 }
 
-/// A mapped file. It counts toward [`FILES`] for as long as it is in the registry.
+/// A memory-mapped spill file. It counts toward the process-wide total in [`FILES`] until it is
+/// removed from the `Registry`, which may be later than the drop of this value.
 struct Spilled {
     number: u64,
     content: Arc<Content>,
@@ -135,7 +139,9 @@ impl Spills {
         Arc::new(Self { dir: files.dir().to_owned(), registry: Mutex::default() })
     }
 
-    /// Mapped copies of `pieces`; `None` if the disk has no space, or too much is spilled already.
+    /// Writes `pieces` to a new spill file, and returns a memory-mapped copy of each. Returns
+    /// `None` if the write fails, if the pieces total 4 GiB or more, or if the process already has
+    /// `FILES_MAX` spill files.
     pub(crate) fn spill(self: &Arc<Self>, files: &Files, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
         let len: usize = pieces.iter().map(|piece| piece.len()).sum();
         if FILES.load(Ordering::Relaxed) >= FILES_MAX || u32::try_from(len).is_err() {
@@ -213,8 +219,9 @@ impl Spills {
         self.registry.lock().count
     }
 
-    /// Verifies those of the first `count` files that have been read since their last verification.
-    /// Fails if this or any earlier verification has found corruption.
+    /// Verifies the first `count` spill files that were created, skipping any file that has not
+    /// been read since its last verification. Fails if this or any earlier verification has found
+    /// corruption.
     pub(crate) fn verify_first(&self, count: u64) -> Result<(), StorageError> {
         let contents: Vec<Arc<Content>> =
             self.registry.lock().files.range(..count).map(|(_, it)| Arc::clone(it)).collect();

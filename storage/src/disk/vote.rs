@@ -5,9 +5,12 @@
 //! has lost looks the same as one that was never written. The second copy closes that gap.
 //!
 //! A new hard state is synced to the log first, then synced to this file, and only then
-//! acknowledged. Because of this order, a valid slot proves that its batch was durable. If that
-//! batch is the last one and is missing or corrupt, recovery rebuilds it from the slot, provided
-//! that it contained only the hard state. If it contained more, recovery fails.
+//! acknowledged. The copy in this file, called a *slot*, also records the number of the log batch
+//! with the first copy. Because of the order of the writes, a valid slot proves that this batch was
+//! durable.
+//!
+//! If that batch is the last one and is missing or corrupt, recovery rebuilds it from the slot,
+//! provided that it contained only the hard state. If it contained more, recovery fails.
 //!
 //! The file has two slots in separate disk blocks, which are written alternately. A torn write of a
 //! new state can therefore destroy only the older of the two stored states. Recovery rewrites the
@@ -22,8 +25,8 @@ use crate::{HardState, StorageError};
 pub(crate) const VOTE: &str = "VOTE";
 const FILE_BYTES: usize = 2 * SLOT_STRIDE;
 
-/// Reads the valid slot with the newest generation, if any. A corrupt slot is not an error, because
-/// the log has the same state and recovery rewrites the slot.
+/// Reads both slots, and returns the valid one with the newer hard state, if any. A corrupt slot is
+/// not an error, because the log has the same state and recovery rewrites the slot.
 pub(crate) fn read(files: &Files) -> Result<Option<VoteSlot>, StorageError> {
     let Some(bytes) = files.read_small(VOTE, FILE_BYTES as u64)? else { return Ok(None) };
     let mut newest: Option<VoteSlot> = None;
@@ -65,8 +68,9 @@ impl VoteFile {
         Ok(Self { file: files.open(VOTE, OpenMode::Write)?, identity })
     }
 
-    /// Durably writes `hard_state` over the older slot. `batch` is the number of the batch with the
-    /// first copy, which must already be durable. `alone` says that the batch holds nothing else.
+    /// Durably writes `hard_state` over the older slot. `batch` is the number of the log batch that
+    /// contains the same hard state, and that batch must already be durable. `alone` says that the
+    /// batch contains nothing else.
     pub(crate) fn write(
         &self,
         (generation, hard_state): (Generation, HardState),

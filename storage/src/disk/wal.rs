@@ -11,9 +11,10 @@
 //! steps. [`Wal::make_room`] allocates any file that the batch needs, and can fail without changing
 //! the log. [`Wal::append`] then writes only over zeros that are already on disk.
 //!
-//! If spare segments are enabled, some space is also held in reserve for short batches, such as a
-//! vote or a snapshot mark. A node with a full disk needs those to take part in elections and to
-//! save the snapshot that frees space. While the disk has no space for a spare, a long batch is
+//! If spare segments (preallocated by `SegmentPool`) are enabled, some space is also held in
+//! reserve for short batches, such as a vote or the record that makes a snapshot current. A node
+//! with a full disk needs those to take part in elections and to save the snapshot that frees
+//! space. While the disk has no space for a spare, a batch longer than `SHORT_BATCH_BYTES` is
 //! subject to two restrictions:
 //!
 //! - It may use the last eighth of the active segment only if a spare is already available.
@@ -134,8 +135,9 @@ impl Wal {
         }
 
         if is_long {
-            // Keep the last spare for short batches. The next recovery also needs its space, to
-            // copy a segment.
+            // A long batch may not start a new segment while the disk is full. The last spare is
+            // kept for short batches. The next recovery also needs the spare's space, to copy the
+            // last segment.
             self.check_has_room()?;
         }
 
@@ -144,7 +146,8 @@ impl Wal {
             return Ok(());
         }
 
-        // An existing file is too short, and the new one needs its name.
+        // If a file was already prepared for the next segment, it is too short for this batch.
+        // Delete it, because its replacement may need the same name.
         if let Some(ZeroedFile { name, .. }) = self.next.take() {
             self.files.unlink(&name)?;
         }
@@ -152,9 +155,11 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes one batch durable and returns its number. `make_room` must have succeeded for this
-    /// batch. `state` is the result of all earlier batches, and goes into the segment header if the
-    /// log rotates.
+    /// Appends one batch, makes it durable and returns its number. `make_room` must have succeeded
+    /// for this batch.
+    ///
+    /// `state` is the state of the log before this batch. If the batch starts a new segment, that
+    /// state is stored in the segment's header.
     pub(crate) fn append(
         &mut self,
         state: &LogState,
@@ -179,8 +184,9 @@ impl Wal {
         Ok(number)
     }
 
-    /// Requests a spare once the active segment is half full. When the segment is nearly full, the
-    /// log is about to need that spare, so a snapshot must not borrow its space.
+    /// Asks the pool for a spare segment once the active segment is half full. Once the active
+    /// segment is nearly full, the log is about to need that spare, so the pool is also told not to
+    /// delete it to free space for a snapshot.
     fn prepare_ahead(&mut self) {
         if self.uses_spares && self.active.is_half_full() {
             self.pool.prepare(1);
@@ -192,7 +198,7 @@ impl Wal {
     ///
     /// The steps must become durable in this order:
     /// 1. The new segment gets its header and its final name.
-    /// 2. The old segment is sealed.
+    /// 2. The old segment gets its *seal*, the record that closes it.
     /// 3. The caller writes the first batch to the new segment.
     ///
     /// A seal therefore proves that the next segment existed, which lets recovery detect that the
@@ -250,8 +256,8 @@ impl Wal {
         })
     }
 
-    /// Fails with `NoSpace` while the pool cannot make a spare; making a segment here would fail
-    /// too.
+    /// Fails with `NoSpace` while the disk has no space for a spare segment. An attempt to create a
+    /// segment directly would then fail too.
     fn check_has_room(&self) -> Result<(), StorageError> {
         if self.has_room() {
             return Ok(());
@@ -261,8 +267,9 @@ impl Wal {
         Err(StorageError::NoSpace { operation: "make", path, source })
     }
 
-    /// Drops the oldest segments that the log no longer needs because they end at or below index
-    /// `floor`, and returns their file names, oldest first. The caller removes the files.
+    /// Forgets the oldest segments whose last entry is at or below the index `floor`, because the
+    /// log no longer needs them. Returns their file names, oldest first. The caller removes the
+    /// files.
     ///
     /// A power failure can undo any subset of those removals, which may leave a gap in the segment
     /// numbers. Recovery ignores and removes the segments before the gap.

@@ -12,8 +12,9 @@
 //! - The *chain value* is the CRC of the previous batch's header, which in turn covers the CRC of
 //!   that batch's payload and its own chain value.
 //!
-//! `disk::reading::scan` explains how the count of unchanged sectors and the trailer distinguish a
-//! torn write from corruption.
+//! The header also counts the sectors that the write leaves unchanged, and a fixed trailer ends the
+//! batch. `disk::reading::scan` explains how recovery uses these two to distinguish a torn write
+//! from corruption.
 
 use std::fmt;
 
@@ -27,8 +28,9 @@ use crate::{EntryId, HardState};
 pub(crate) const BATCH_HEADER_BYTES: usize = 144;
 /// The length of the trailer: the last bytes of the last sector.
 pub(super) const TRAILER_BYTES: usize = 8;
-/// The last byte of a header, and of a batch. A zero in its place means that the write was torn.
-/// Four bits are set, so that one or two flipped bits cannot look like a torn write.
+/// The value of the last byte of a batch header, and of the last byte of a whole batch. A zero in
+/// its place means that the write was torn. The value has four bits set, so that one or two flipped
+/// bits cannot turn it into zero.
 const END: u8 = 0xa5;
 const HEADER_END_AT: usize = BATCH_HEADER_BYTES - 1;
 
@@ -70,9 +72,12 @@ pub(crate) struct BatchHeader {
     pub(crate) payload_crc: u32,
     /// The chain value before this batch: the header CRC of the batch before it.
     pub(crate) previous_chain: u32,
-    /// The number of sectors in this batch whose new content equals their old content, which is all
-    /// zeros unless the segment is recycled. If recovery finds more such sectors than this, some
-    /// sectors were never written, and the write was torn.
+    /// The number of this batch's sectors that writing it leaves unchanged. Normally these are the
+    /// all-zero sectors, because a segment is filled with zeros in advance. In a file that Oarlock
+    /// 0.1 reused without zeroing it, they are the sectors that equal the old content.
+    ///
+    /// If recovery finds more unchanged sectors than this, some sectors were never written, and the
+    /// write was torn.
     pub(crate) unchanged_sectors: u32,
     pub(crate) changes: Changes,
     /// Whether this is a seal and not a batch. A seal ends its segment, and says that the next
@@ -150,8 +155,8 @@ impl BatchHeader {
         crc
     }
 
-    /// The header at the beginning of `block` and its chain value; `None` if there is none, or it
-    /// is corrupt.
+    /// Decodes the header at the beginning of `block`. Also returns the header's CRC, which is the
+    /// chain value for the next batch. Returns `None` if there is no header, or it is corrupt.
     pub(crate) fn decode(block: &[u8]) -> Option<(Self, u32)> {
         let block = block.get(..BATCH_HEADER_BYTES)?;
         if get_u32(block, 0) != MAGIC {
@@ -198,8 +203,8 @@ impl BatchHeader {
         extent(self.payload_bytes as usize)
     }
 
-    /// Whether the trailer and the payload's CRC are right. `batch` is the [`extent`](Self::extent)
-    /// bytes from the header on.
+    /// Whether the trailer and the payload's CRC are correct. `batch` must begin with this header,
+    /// and be [`extent`](Self::extent) bytes long.
     pub(crate) fn is_body_valid(&self, batch: &[u8]) -> bool {
         let trailer_at = batch.len() - TRAILER_BYTES;
         get_u64(batch, trailer_at) == trailer(self.salt, self.number)
@@ -252,13 +257,14 @@ pub(crate) fn is_header_cut_short(sector: &[u8], salt: u64, number: u64) -> bool
     [0..4, 8..24].into_iter().flatten().all(|at| at >= written || sector[at] == expected[at])
 }
 
-/// Re-encodes a valid batch in place, so that it can be copied to a zero-filled segment with a
-/// different salt and chain value. Returns the chain value after the batch.
+/// Re-encodes a valid batch in place with a different salt and chain value, so that it can be
+/// copied to a new zero-filled segment. Returns the chain value after the batch.
 pub(crate) fn reencode_batch(batch: &mut [u8], salt: u64, previous_chain: u32) -> u32 {
     let (header, _) = BatchHeader::decode(batch).expect("only verified batches are moved");
     let trailer_at = batch.len() - TRAILER_BYTES;
     put_u64(batch, trailer_at, trailer(salt, header.number));
-    // Count again, because the batch may come from a recycled segment.
+    // Count the unchanged sectors again. If the batch comes from a reused file of Oarlock 0.1, its
+    // count refers to that file's old content and not to zeros.
     let unchanged_sectors = zero_sectors(batch);
     BatchHeader { salt, previous_chain, unchanged_sectors, ..header }.encode(batch)
 }

@@ -49,8 +49,9 @@ impl Identity {
     }
 }
 
-/// The second copy of the hard state. It is written after the batch with the first copy is durable,
-/// so it also proves that the batch existed.
+/// One of the two records in the file `VOTE`: a second copy of the term and vote (hard state). The
+/// first copy is in a batch of the log. This record is written only after that batch is durable, so
+/// it also proves that the batch existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct VoteSlot {
     pub(crate) identity: Identity,

@@ -14,7 +14,8 @@ pub(crate) fn extent_of(entries: &[Entry]) -> usize {
 }
 
 /// Encodes a batch of `entries` into `buffer`, and zeroes the rest of the buffer. The fields of
-/// `header` that describe the entries are filled in here. Returns the new chain value.
+/// `header` that describe the entries are filled in here. Returns the CRC of the header, which the
+/// next batch stores as its `previous_chain`.
 pub(crate) fn encode_batch(buffer: &mut [u8], header: BatchHeader, entries: &[Entry]) -> u32 {
     let mut at = BATCH_HEADER_BYTES;
     for entry in entries {
@@ -52,7 +53,8 @@ pub(crate) fn batch_without_entries(header: BatchHeader) -> ([u8; SECTOR_BYTES],
     (bytes, chain)
 }
 
-/// The frame that ends a segment. `number` is the first batch of the next one.
+/// Encodes a *seal*, the record that closes a segment. `number` is the number of the first batch in
+/// the next segment.
 pub(crate) fn seal_frame(salt: u64, number: u64, previous_chain: u32) -> [u8; SECTOR_BYTES] {
     let header = BatchHeader { salt, number, previous_chain, is_seal: true, ..Default::default() };
     batch_without_entries(header).0

@@ -40,11 +40,15 @@ pub(crate) struct SegmentHead {
     /// was renamed to its final name. They cannot be torn, so a defect in one is always corruption.
     /// Recovery creates such files when it copies the last segment.
     pub(crate) born_batches: u64,
-    /// For a recycled segment, the CRC of the old sectors' checksums, which follow the header.
-    /// `None` for a zero-filled segment.
+    /// Set for a *recycled* segment: an old file that Oarlock 0.1 reused without zeroing it. In
+    /// such a file, a table with the checksum of each sector's old content follows the header, and
+    /// this is the CRC of that table. `None` for a zero-filled segment.
     pub(crate) sums_crc: Option<u32>,
-    /// Appended batches begin at a multiple of this size. Born batches are aligned only to sectors,
-    /// because no block of theirs is written after the file has its final name.
+    /// The size of a disk block. Each appended batch begins at a multiple of it, so that a power
+    /// failure during the write cannot destroy an earlier batch.
+    ///
+    /// The batches that recovery copied into the file (`born_batches`) are aligned only to sectors.
+    /// That is safe because their blocks are never written again once the file has its final name.
     pub(crate) block_bytes: u32,
     pub(crate) state: LogState,
 }

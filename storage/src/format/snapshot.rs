@@ -2,9 +2,11 @@
 //! footer.
 //!
 //! The checksums form a tree. Each 64 KiB chunk of the content has a CRC in the table. The footer
-//! contains a CRC of that table, the configuration, and the header's references to earlier files.
-//! The footer's own CRC therefore identifies the whole content, including that of the earlier
-//! files, while any range can be verified without reading the rest.
+//! contains one CRC that covers three things: that table, the cluster configuration, and the
+//! header's references to the files of earlier snapshots that this snapshot reuses.
+//!
+//! The footer's own CRC therefore identifies the whole content, including the content of the
+//! earlier files. Yet any range can be verified without reading the rest.
 
 use super::block::{
     self, BlockError, FIELDS_AT, FormatVersion, get_u32, get_u64, put_u32, put_u64,
@@ -23,8 +25,9 @@ pub(crate) const FOOTER_BYTES: usize = 64;
 /// The most files that a header can list.
 pub(crate) const LISTED_PARTS_MAX: usize = (HEAD_BYTES - LIST_AT) / REF_BYTES;
 
-/// The offset of the header's links to other files: either a single reference (format 3), or a
-/// merge count and a list of references after an empty reference (format 5).
+/// The offset in the header of the *links*, the references to earlier files. In format 3, a single
+/// reference is stored here. In format 5, that reference is left empty, and is followed by the
+/// file's compaction counter (`PartId::merges`) and a list of references.
 const LINKS_AT: usize = FIELDS_AT + 24;
 const MERGES_AT: usize = LINKS_AT + REF_BYTES;
 const COUNT_AT: usize = MERGES_AT + 4;
@@ -65,10 +68,12 @@ impl From<&SnapshotRef> for PartRef {
     }
 }
 
-/// The earlier files of a snapshot, whose content precedes that of its own file.
+/// The files that an incremental snapshot reuses from earlier snapshots. Their content precedes the
+/// content of the snapshot's own file.
 ///
-/// `Chain` and `List` each have their own major version. An older release would otherwise ignore
-/// the references, and mistake one part for the whole snapshot.
+/// A header with `Chain` or `List` is written with a newer major format version, so that releases
+/// without that feature reject the file. They would otherwise ignore the references, and mistake
+/// one file for the whole snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EarlierParts {
     Nothing,
@@ -109,7 +114,8 @@ impl SnapshotHead {
         block
     }
 
-    /// Writes the links into `block`. Returns the version that they need, and where they end.
+    /// Writes the references to earlier files into the header `block`. Returns the format version
+    /// that this encoding requires, and the offset at which the references end.
     fn encode_links(&self, block: &mut [u8]) -> (FormatVersion, usize) {
         match (&self.below, self.id.merges) {
             (EarlierParts::Nothing, 0) => (FormatVersion::V1, LINKS_AT),
@@ -129,8 +135,9 @@ impl SnapshotHead {
         }
     }
 
-    /// The CRC of the header's links and of `table`, which consists of the configuration and the
-    /// chunk CRCs. Including the links makes the footer's CRC depend on the earlier files too.
+    /// Computes the CRC that the footer stores. It covers the header's references to earlier files,
+    /// and `table`, which consists of the configuration and the chunk CRCs. Including the
+    /// references makes the footer's own CRC depend on the earlier files too.
     pub(crate) fn table_crc(&self, table: &[u8]) -> u32 {
         let mut block = [0; HEAD_BYTES];
         let (_, links_end) = self.encode_links(&mut block);
@@ -160,8 +167,9 @@ impl SnapshotHead {
         Ok(Self { cluster_id: field(0), id, below })
     }
 
-    /// Whether this is a plausible header for the file `id`. The referenced files and this file
-    /// must end at strictly increasing log indexes, which also rules out a cycle of references.
+    /// Whether this is a plausible header for the file `id`. The header must contain that id. The
+    /// files that it refers to, followed by this file, must end at strictly increasing log indexes.
+    /// That also rules out a cycle of references.
     pub(crate) fn fits(&self, id: PartId) -> bool {
         let ids = self.below.references().iter().map(|below| below.id).chain([id]);
         self.id == id && ids.is_sorted_by(|a, b| a.last_included.index < b.last_included.index)

@@ -26,8 +26,9 @@ pub(crate) struct SnapshotRef {
     pub(crate) content_bytes: u64,
     /// The CRC of the snapshot's footer, which covers everything else in the file.
     pub(crate) footer_crc: u32,
-    /// Whether the log before this snapshot was dropped, for example because it conflicted with the
-    /// snapshot or ended before it. Such a snapshot has no fallback.
+    /// Whether all log entries were discarded when this snapshot was saved, for example because the
+    /// log conflicted with the snapshot or ended before it. If such a snapshot is corrupt, recovery
+    /// cannot fall back on an older one.
     pub(crate) resets_log: bool,
 }
 
@@ -57,12 +58,13 @@ pub(crate) struct LogState {
     pub(crate) generation: Generation,
     /// The last index of the log.
     pub(crate) last_index: u64,
-    /// The term at `last_index`; `None` if that entry was purged and all later ones were truncated.
+    /// The term of the entry at `last_index`. It is `None` if a truncation has removed all later
+    /// entries, and the segment with that entry has already been deleted.
     pub(crate) last_term: Option<u64>,
     /// The current snapshot.
     pub(crate) current: Option<SnapshotRef>,
-    /// The previous snapshot, kept as a fallback. It does not help if a file that both share is
-    /// corrupt.
+    /// The previous snapshot, which recovery uses if the current one is corrupt. The two snapshots
+    /// may share files, and the previous one does not help if a shared file is corrupt.
     pub(crate) previous: Option<SnapshotRef>,
 }
 
@@ -70,8 +72,9 @@ impl LogState {
     /// The index after which all entries must be retained, so that the previous snapshot and the
     /// log can replace the current snapshot if it is corrupt.
     ///
-    /// Without a previous snapshot, the whole log is the fallback. A snapshot that reset the log
-    /// has no fallback, so only the entries after it are retained.
+    /// If there is no previous snapshot, recovery would replay the log from its beginning, so all
+    /// entries are retained. If the log was discarded when the current snapshot was saved
+    /// (`resets_log`), that snapshot cannot be rebuilt, so only the entries after it are retained.
     pub(crate) fn retention_floor(&self) -> u64 {
         match (self.current, self.previous) {
             (None, _) => 0,
@@ -80,9 +83,11 @@ impl LogState {
         }
     }
 
-    /// Makes `mark` the current snapshot. The replaced snapshot becomes the previous one, unless it
-    /// is corrupt (`replaces_damaged`), in which case the existing previous snapshot is kept. A
-    /// snapshot that resets the log has no previous snapshot.
+    /// Makes `mark` the current snapshot. The replaced snapshot becomes the previous one.
+    ///
+    /// If the replaced snapshot is corrupt (`replaces_damaged`), the existing previous snapshot is
+    /// kept instead. If the new snapshot discards the log (`resets_log`), no previous snapshot is
+    /// kept.
     pub(crate) fn apply_mark(&mut self, mark: SnapshotRef, replaces_damaged: bool) {
         if !replaces_damaged {
             self.previous = self.current;

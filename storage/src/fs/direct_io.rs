@@ -1,16 +1,17 @@
 //! Direct I/O (`O_DIRECT`) for log writes and for scrubbing, on Linux file systems that support it.
 //!
 //! A segment that is being written is not read through the page cache until the next recovery, so
-//! caching it only wastes memory. Copying the data into the cache also accounts for a third of the
-//! kernel's CPU time for a 4 KiB write and its sync, and for half with a 1 MiB write.
+//! caching it only wastes memory. Copying the data into the cache also costs CPU time in the
+//! kernel: a third of the total for a 4 KiB write and its sync, and half for a 1 MiB write.
 //!
 //! A direct write must consist of whole sectors, and come from page-aligned memory (see
 //! `write_buffer`). All other writes go through the page cache, as do all writes on a file system
 //! without direct I/O. The two kinds can be mixed. Both need a sync to become durable, because a
 //! direct write may still be in the drive's cache.
 //!
-//! A scrub reads with direct I/O because it must see what is on the disk. Evicting the file from
-//! the page cache first would not work, because the kernel keeps pages that are mapped.
+//! A scrub (the background check of all checksums) reads with direct I/O, because it must see what
+//! is on the disk and not a cached copy. Evicting the file from the page cache first would not
+//! work, because the kernel keeps pages that are memory-mapped.
 
 use std::fs::{File, OpenOptions};
 use std::io;

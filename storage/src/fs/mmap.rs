@@ -2,10 +2,10 @@
 //! this crate.
 //!
 //! A mapping is exposed as a `&[u8]`, so its bytes must not change for as long as it exists. The
-//! compiler cannot check that for a file. It holds because this crate never modifies or truncates a
-//! range that it has mapped, and discards such a file only by removing its name. In particular,
-//! zeroing an obsolete segment to reuse it as a spare would be unsound, because entries that point
-//! into it may still be alive.
+//! compiler cannot check that for a file. The rule holds because this crate never modifies or
+//! truncates a range that it has mapped, and discards a mapped file only by unlinking it. In
+//! particular, it would be unsound to zero an obsolete segment and reuse it as a new one, because
+//! entries that point into the old segment may still be in use.
 #![expect(unsafe_code, reason = "mapping a file is unsafe by nature; the argument is at the call")]
 
 use std::fs::File;
@@ -46,8 +46,9 @@ impl SnapshotBytes for Mmap {
 /// Maps `len` bytes of `file` from `offset`. A file that is already too short gives an error here,
 /// not a signal later.
 ///
-/// The caller has just written the content, or verified it through `read`. The content must never
-/// change again: it is a complete snapshot, the batches of a closed segment, or a spilled file.
+/// The caller must have just written the content, or verified it through `read`. The content must
+/// never change again. That holds for a complete snapshot file, for the batches of a closed
+/// segment, and for a spill file (a temporary file with values that were moved out of memory).
 pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn SnapshotBytes>> {
     if len == 0 {
         return Ok(Arc::new(Vec::new()));

@@ -103,8 +103,9 @@ pub(crate) trait Fs: Send + Sync {
     /// [`io::ErrorKind::WouldBlock`] if another process holds it. Dropping the guard releases the
     /// lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
-    /// Takes a shared lock, which keeps owners out, without creating or writing the file. Returns
-    /// `None` if the file does not exist.
+    /// Takes a shared lock for a tool that only reads. It prevents any process from taking the
+    /// exclusive lock. The file is neither created nor written. Returns `None` if the file does not
+    /// exist.
     fn lock_to_read(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>>;
 }
 
@@ -126,6 +127,7 @@ pub(crate) trait FsFile: Send + Sync {
 
 /// A held lock.
 pub(crate) trait LockGuard: Any + Send {
-    /// Replaces the text in the lock file, which a refused process reports.
+    /// Replaces the text in the lock file. Another process that fails to take the lock shows this
+    /// text in its error message.
     fn describe(&self, text: &str) -> io::Result<()>;
 }

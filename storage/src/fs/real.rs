@@ -80,7 +80,8 @@ impl Fs for RealFs {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        // Do not truncate: until the lock is taken, the file's text is the current owner's.
+        // Do not truncate the file. Another process may hold the lock, and the text in the file
+        // describes that process.
         let mut options = OpenOptions::new();
         options.mode(FILE_MODE);
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;

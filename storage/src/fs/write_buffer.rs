@@ -2,11 +2,12 @@
 //! one.
 //!
 //! For direct I/O, the kernel passes the device one address for each physically contiguous range of
-//! memory, and a huge page is a single range. That saves a fifth of the time of a 64 KiB write and
-//! its sync, and a third for writes of 256 KiB or more.
+//! memory. A huge page is a single such range, whereas normal pages are scattered. Using one saves
+//! a fifth of the time of a 64 KiB write and its sync, and a third for writes of 256 KiB or more.
 //!
 //! Successive writes use successive regions of the buffer instead of reusing its start. Memory that
-//! a device has just read can be slow to write again, because of caches on the host.
+//! a device has just read for one write can be slow to overwrite for the next, because of caches on
+//! the host machine.
 
 use std::io;
 

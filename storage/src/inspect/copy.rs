@@ -15,8 +15,9 @@ const BATCH_ENTRIES_MAX: usize = 1024;
 /// A batch ends with the entry that brings it to this size.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// A directory under construction: first the snapshot, if any, then the entries after it. Each call
-/// is durable when it returns. Drop this value before a node opens the directory.
+/// Builds a new data directory. The caller first writes the snapshot, if there is one, and then
+/// appends the entries after it. Each call is durable when it returns. Drop this value before a
+/// node opens the directory.
 pub struct Copy(DiskPersister);
 
 impl Copy {

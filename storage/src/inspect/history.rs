@@ -20,8 +20,8 @@ pub struct History {
 }
 
 impl History {
-    /// Reads the newest snapshot in `dir` that ends at or before `index_max`, and all entries after
-    /// it. Modifies nothing.
+    /// Finds the newest snapshot in `dir` that ends at or before `index_max`. Reads that snapshot
+    /// and all entries after it, including those beyond `index_max`. Modifies nothing.
     ///
     /// Returns `None` if the directory does not reach back that far. Fails if a node would refuse
     /// to start from it.

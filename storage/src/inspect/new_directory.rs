@@ -18,8 +18,11 @@ use crate::{Entry, Identity, Snapshot, StorageError};
 /// exist if it is empty.
 ///
 /// The files are written to `DIR.unfinished`, which is renamed once all of them are durable. An
-/// interrupted call can be repeated. If `is_backup` is set, the directory also records its last
-/// index, which [`is_whole_backup`](super::Salvage::is_whole_backup) checks.
+/// interrupted call can be repeated.
+///
+/// If `is_backup` is set, the index of the last entry is also written to a separate file.
+/// [`is_whole_backup`](super::Salvage::is_whole_backup) uses that file to detect a backup that has
+/// lost its last entries.
 pub fn create_directory(
     dir: &Path,
     identity: Identity,

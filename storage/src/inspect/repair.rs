@@ -12,8 +12,9 @@ use crate::DiskOptions;
 use crate::fs::{Fs, RealFs};
 use crate::{Identity, StorageError};
 
-/// Replaces `dir` with a directory that holds its readable part, for the node `new_node_id`, an id
-/// that was never used.
+/// Replaces the corrupt directory `dir` with a new one that contains the data which is still
+/// readable. The new directory belongs to the node `new_node_id`, which must be an id that has
+/// never been used.
 ///
 /// The corrupt directory is kept next to it. Repeat an interrupted repair with the same id.
 ///

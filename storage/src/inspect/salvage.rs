@@ -1,4 +1,5 @@
-//! Salvages the newest readable snapshot and log from a node's directory, for another node.
+//! Reads the newest intact snapshot and the readable log after it from a node's directory, and
+//! builds a replacement directory with that data for a new node.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -28,8 +29,8 @@ pub(super) fn backup_end_text(snapshot: Option<&Snapshot>, entries: &[Entry]) ->
 
 /// The readable part of a directory. No node can use the directory while this value exists.
 ///
-/// The fields may be changed, for example to append entries, before the result is
-/// [put in place](Self::put_in_place).
+/// The caller may change the fields, for example to append entries, before it writes the new
+/// directory and [puts it in place](Self::put_in_place) of the old one.
 pub struct Salvage {
     /// The node and cluster that the directory belongs to.
     pub identity: Identity,
@@ -85,7 +86,8 @@ impl Salvage {
         Ok(self.reading.files.read_small(BACKUP_END, 32)?.is_some_and(|it| it == end.as_bytes()))
     }
 
-    /// The file that marks the data as different from that of the other replicas, if there is one.
+    /// The path of the marker file which records that this replica's data differed from that of the
+    /// other replicas. `None` if the directory has no such marker.
     #[doc(hidden)]
     pub fn divergence_mark(&self) -> Result<Option<PathBuf>, StorageError> {
         let files = &self.reading.files;
@@ -177,7 +179,9 @@ impl Salvage {
 /// anything is copied.
 pub(super) fn resolve_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     let Ok(place) = dir.canonicalize() else {
-        // An interrupted repair may have moved the directory. Other problems show when it is read.
+        // The path does not resolve, perhaps because an interrupted repair has renamed the
+        // directory. That is not an error here. Any other cause is reported when the directory is
+        // read.
         let parent = dir.parent().unwrap_or(Path::new(""));
         return Ok(dir.read_link().map_or_else(|_| dir.into(), |place| parent.join(place)));
     };
@@ -200,7 +204,7 @@ pub(super) struct SalvagedState {
 /// it, up to the first defect.
 ///
 /// Snapshots are found by file name, because the log that refers to them may be corrupt. If the log
-/// does not match the snapshot's last entry, no entries are returned.
+/// lacks the snapshot's last entry, or has a different term at that index, no entries are returned.
 pub(super) fn read_salvageable(
     files: &Files,
     identity: Identity,
@@ -248,7 +252,8 @@ pub(super) fn read_salvageable(
     Ok(SalvagedState { current_term, snapshot: newest, entries })
 }
 
-/// Describes the entries and votes that are lost. The entries up to `kept` are saved.
+/// Describes, for the operator, the entries and votes that the repair loses. `kept` is the index of
+/// the last entry that is saved.
 fn given_up(files: &Files, identity: Identity, kept: u64) -> Result<Vec<String>, StorageError> {
     let mut last_index = 0;
     let mut has_votes = false;

@@ -34,8 +34,9 @@ impl Scratch {
         held_bytes > self.memory_bytes_max
     }
 
-    /// Calls `produce` to write a new file, and returns the file's memory-mapped content. Fails if
-    /// spilled bytes are corrupt, because the content may have been derived from them.
+    /// Calls `produce` to write a new temporary file, and returns the file's memory-mapped content.
+    /// Fails if a value that `spill_if_short` moved to disk earlier has become corrupt, because
+    /// `produce` may have copied that value.
     pub fn write(
         &self,
         produce: impl FnOnce(&mut dyn Write) -> io::Result<()>,

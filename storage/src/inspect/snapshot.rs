@@ -19,15 +19,15 @@ pub struct SnapshotReport {
     pub cluster_id: Option<u64>,
     /// The last entry it covers.
     pub last_included: Option<EntryId>,
-    /// The last entry of the earlier snapshot on which this one builds, if any. That snapshot holds
-    /// the first part of the state.
+    /// For an incremental snapshot, the last log entry of the earlier snapshot on which it builds.
+    /// The files of that earlier snapshot hold the first part of the content.
     pub below: Option<EntryId>,
     /// The length of its content.
     pub content_bytes: Option<u64>,
     /// The length of the configuration in it.
     pub configuration_bytes: Option<u32>,
-    /// The checksum by which the log refers to the file. Equal files have the same one on every
-    /// node.
+    /// The CRC of the file's footer. The log stores it to identify this file. Equal files have the
+    /// same checksum on every node.
     pub checksum: Option<u32>,
     /// The defects, with one for each corrupt chunk.
     pub defects: Vec<Defect>,

@@ -84,8 +84,8 @@ impl Staging {
             files.unlink(name)?;
         }
 
-        // A directory without an identity file must be empty, so the other removals must be durable
-        // first.
+        // Make these removals durable before the identity file is removed. Otherwise a crash could
+        // leave data files without an identity file, and such a directory is rejected as corrupt.
         files.sync_dir()?;
         if names.iter().any(|name| name == IDENTITY) {
             files.unlink(IDENTITY)?;
@@ -93,11 +93,11 @@ impl Staging {
         files.sync_dir()
     }
 
-    /// Renames the old directory to `evidence`, unless that is done, and moves the new one into its
-    /// place.
+    /// Renames the old directory to `evidence`, unless an interrupted repair has already done so.
+    /// Then moves the new directory into its place.
     ///
-    /// The parent is synced between the two renames. Otherwise a crash could keep the second and
-    /// lose the first, and with it the old directory.
+    /// The parent directory is synced between the two renames. Otherwise a crash could preserve the
+    /// second rename and undo the first, and the old directory would be lost.
     pub(super) fn exchange(&self) -> Result<(), StorageError> {
         if !self.is_moved {
             self.rename(&self.dir, &self.evidence)?;
@@ -105,7 +105,8 @@ impl Staging {
         self.publish()
     }
 
-    /// Gives the new directory its name, which must be free or that of an empty directory.
+    /// Renames the new directory to `DIR`. That path must either not exist, or be an empty
+    /// directory.
     pub(super) fn publish(&self) -> Result<(), StorageError> {
         self.rename(&self.new_dir, &self.dir)
     }

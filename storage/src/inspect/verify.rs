@@ -125,7 +125,9 @@ impl Report {
         }
     }
 
-    /// Checks the standby segments, which the current snapshot covers and a starting node skips.
+    /// Checks the oldest segments, whose entries are all in the current snapshot (*standby
+    /// segments*). A starting node reads only their headers, so the recovery code has not verified
+    /// them.
     fn check_standby(
         &mut self,
         reading: &LockedDirectory,

@@ -1,5 +1,6 @@
-//! Crashes before every operation, with every kind of data loss. Recovery must find the
-//! acknowledged state, with or without the one step that was in flight.
+//! Simulates a crash before each disk operation of a workload, with different combinations of
+//! unsynced changes lost. Recovery must find the acknowledged state. The one call that was in
+//! progress may or may not have taken effect.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,8 +15,9 @@ use crate::DiskOptions;
 use crate::fs::simulation::{Fault, SimFs};
 use crate::{Batch, Entry, EntryId, Persister};
 
-/// A workload with every kind of step: appends of one and of many sectors, rotation, a conflict,
-/// votes, both kinds of snapshot, removal of old files, and restarts.
+/// A workload with every kind of step: appends of one and of many sectors, segment rotation, a
+/// truncation of conflicting entries, votes, snapshots that keep the log and snapshots that discard
+/// it, removal of old files, and restarts.
 fn standard() -> Vec<Step> {
     random_steps(4, 40)
 }
@@ -41,7 +43,8 @@ fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> Model {
     found
 }
 
-/// Choices of the unsynced changes that survive: none, all, all but one, only one, and random sets.
+/// Returns the combinations of unsynced changes that survive a power cut, with one flag per change.
+/// The combinations are: none, all, all but one, only one, and random sets.
 fn losses(fs: &SimFs, random: &mut fastrand::Rng, mixtures: usize) -> Vec<Vec<bool>> {
     let choices = fs.choices();
     if choices <= 6 {
@@ -208,10 +211,11 @@ fn each_crash_of_opening(
     }
 }
 
-/// A process is killed between renaming a new segment and syncing the directory. The next recovery
-/// sees both segments and seals the first. If a power cut then lost the second's name but kept the
-/// seal, the directory would be refused. So recovery must sync the directory before it writes a
-/// seal.
+/// A process is killed after it has renamed a new segment, but before it has synced the directory.
+/// The next recovery sees both segments, and writes the *seal* to the older one: the record which
+/// says that another segment follows. If a power cut then undid the rename but kept the seal, the
+/// newer segment would seem lost and the directory would be refused. So recovery must sync the
+/// directory before it writes a seal.
 #[test]
 fn a_power_cut_during_recovery_from_a_kill_is_survived() {
     let mut openings = 0;

@@ -1,14 +1,16 @@
-//! A damaged directory is either refused, unchanged and with an error that names file, offset and
-//! index, or it is opened with every value right.
+//! Corrupts a data directory in many ways, and opens it. Recovery must either return exactly the
+//! right state, or refuse the directory without changing it. A refusal must name the file, the
+//! offset and the log index.
 //!
-//! One exception is unavoidable. Damage to the last batch looks like a torn write if its sectors
-//! have their old content or end in zeros. Nothing else on the disk refers to that batch, unless it
-//! held a vote.
+//! One exception is unavoidable. Corruption of the last batch looks like a torn write if the
+//! batch's sectors have their old content again, or end in zeros. Recovery then drops the batch.
+//! Nothing else on the disk shows that the batch was durable, unless it contained a vote.
 //!
-//! Every test runs on zero-filled segments and on recycled ones.
+//! Every test runs on zero-filled segments, and on *recycled* segments: old files that Oarlock 0.1
+//! reused without zeroing them.
 //!
-//! Every test says how many cases there were of each kind: `cargo test -p oarlock-storage damage --
-//! --nocapture`.
+//! Every test prints how many cases had each outcome:
+//! `cargo test -p oarlock-storage damage -- --nocapture`.
 
 mod reference;
 mod used;
@@ -66,8 +68,9 @@ fn flip_bits(ground: Ground) {
     );
 }
 
-/// Some sectors of the last batch were written with the bytes that they already had. They must not
-/// make damage look like a torn write.
+/// Some sectors of the last batch were written with the bytes that they already had, so they look
+/// as if they were never written. Recovery must not take them as evidence of a torn write when a
+/// bit is flipped elsewhere in the batch.
 #[test]
 fn a_flipped_bit_beside_unchanged_sectors_is_refused() {
     let mut unchanged = 0;
@@ -214,9 +217,10 @@ fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)
     put(b, a);
     let outcome = reference.check(&contents, &described);
 
-    // The last batch may be lost only if the swapped-in sector looks unwritten. In a zero-filled
-    // segment, that is a sector of another file that ends with zeros and whose loss there goes
-    // unnoticed. In a recycled segment, it is a sector that equals the old content.
+    // Recovery may drop the last batch only if the sector that was swapped into it looks as if it
+    // was never written. In a zero-filled segment, the sector must end with zeros, and come from a
+    // place in another file where its loss goes unnoticed. In a recycled segment, it must equal the
+    // old content at its new position.
     let may_lose = |to: (&String, usize), from| {
         let looks_unwritten = match reference.ground {
             Ground::Zeros => sector(from).ends_with(&[0; 8]),

@@ -77,7 +77,8 @@ fn after_the_first_error_nothing_is_tried_again() {
     assert!(failures > 300, "{failures} failures");
 }
 
-/// The engine refuses everything, touches nothing, and a restart finds every acknowledged entry.
+/// Checks the persister after `step` has failed. It must reject all further calls without touching
+/// the disk, and a restart must find every acknowledged entry.
 fn check_dead(fs: &SimFs, persister: &mut DiskPersister, step: &Step, acked: &Model) {
     // A snapshot is staged in a file that nothing depends on yet, so an error there is not fatal.
     let is_alive = matches!(step, Step::Snapshot(..) | Step::Merge(..))

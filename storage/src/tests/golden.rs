@@ -1,5 +1,6 @@
-//! The reference directories under `testdata/`, one for each major format. Every later version must
-//! open them, and their bytes must be where the documents in `docs/` say.
+//! Tests with the reference directories under `testdata/`, one for each major format version. Every
+//! later release must be able to open them. Their fields must be at the offsets that the format
+//! documents in `docs/` give.
 //!
 //! `OARLOCK_WRITE_GOLDEN=<dir> cargo test -p oarlock-storage golden` writes the newest directory
 //! again. Do that only for a new major format.

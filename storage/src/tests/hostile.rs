@@ -8,8 +8,8 @@ use super::workload::{Model, random_steps, run};
 use crate::Persister;
 use crate::fs::simulation::SimFs;
 
-/// A block with its own checksum: its file, offset and length, and the offset of its CRC. That last
-/// offset also determines which bytes the CRC covers.
+/// The location of a checksummed block in a directory: its file, offset and length, and the offset
+/// of its CRC. The offset of the CRC also determines which bytes the CRC covers.
 struct Block {
     name: String,
     at: usize,
@@ -58,7 +58,9 @@ fn a_segment_header_must_match_the_preceding_segments() {
         .collect();
     assert!(blocks.len() > 1, "there are segments to compare");
 
-    // First batch, last index and term, generation, term, vote, chain, current snapshot.
+    // The offsets of these fields in the segment header: first batch number, last index, last term,
+    // sequence number of the hard state, current term, vote, checksum of the previous batch, and
+    // the reference to the current snapshot.
     for field in [56, 72, 80, 88, 96, 104, 112, 120, 128, 136, 144] {
         let mut contents = reference.contents();
         let block = &blocks[blocks.len() - 1];

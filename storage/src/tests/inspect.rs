@@ -1,5 +1,5 @@
-//! The tools report every defect, with the same message as a node that refuses to start. They
-//! change nothing.
+//! Tests of the offline tools in `inspect`. They must report every defect, with the same message as
+//! a node that refuses to start, and must not modify the directory.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,6 +1,7 @@
-//! Explores the interleavings (`oarlock_sync::model`) of three threads: the one that makes spare
-//! segments, the writer that takes them, and a borrower of their disk space. The scheduler may
-//! switch threads at each operation of the simulated disk.
+//! Explores the interleavings (`oarlock_sync::model`) of three threads: the thread that
+//! preallocates spare segments, the log writer that takes them, and a snapshot writer that borrows
+//! their disk space by deleting them. The scheduler may switch threads at each operation of the
+//! simulated disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -52,8 +53,8 @@ fn taken() {
     drop(spares);
 }
 
-/// The space is lent while spares are being made. No spare uses it during the loan, and the spares
-/// are made afterwards.
+/// A snapshot borrows the spares' disk space while spares are being created. No spare may occupy
+/// the space during the loan, and the spares must be created after it.
 fn lent() {
     let (fs, mut spares) = spares();
     let lender = spares.reserved_space();

@@ -1,4 +1,5 @@
-//! Snapshots that list merged parts: which files are kept, and the effect of a crash or of damage.
+//! Tests of snapshots that include compacted (merged) parts: which files are kept, and the effect
+//! of a crash or of corruption.
 
 use super::open;
 use super::workload::{Model, Step, run};
@@ -7,7 +8,8 @@ use crate::format::CHUNK_BYTES;
 use crate::fs::simulation::{Fault, SimFs};
 use crate::{Batch, Entry, EntryId, Persister, StorageError};
 
-/// A chain of three parts. The first two are merged, and then the result is merged with the third.
+/// A workload that writes a snapshot of three parts. It compacts the first two parts, and then
+/// compacts the result with the third.
 fn history(merged_bytes: usize) -> Vec<Step> {
     let id = |index| EntryId::new(index, 1);
     let entry = |index| Entry { id: id(index), tag: 0, data: Vec::new().into() };
@@ -26,7 +28,8 @@ fn history(merged_bytes: usize) -> Vec<Step> {
     ]
 }
 
-/// The index of each file's last entry, with a prime for each merge.
+/// Describes the snapshot files as text. Each file appears as the index of its last entry, followed
+/// by one prime mark for each compaction in its merge count.
 fn files(fs: &SimFs) -> String {
     let names = fs.contents().into_keys().filter(|name| name.starts_with("snapshot-"));
     let mut ids: Vec<_> = names.map(|name| snapshot::part_id_of(&name).expect(&name)).collect();

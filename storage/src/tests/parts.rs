@@ -26,7 +26,8 @@ impl Rounds {
         Self { persister, current }
     }
 
-    /// Appends an entry, and takes a snapshot that builds on `kept` parts of the current one.
+    /// Appends an entry, and takes an incremental snapshot that reuses the first `kept` parts of
+    /// the current snapshot.
     fn next(&mut self, kept: usize) {
         let index = self.current.as_ref().map_or(0, |s| s.meta.last_included.index) + 1;
         let entry = Entry { id: EntryId::new(index, 1), tag: 0, data: vec![7; 100].into() };

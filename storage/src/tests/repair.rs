@@ -84,8 +84,9 @@ fn a_directory_that_need_not_or_must_not_be_repaired_is_left_alone() {
     assert!(error.to_string().contains("start a new node"), "{error}");
 }
 
-/// A leader may have sent the snapshot just before the node stopped, to replace entries that were
-/// never committed.
+/// The log may contradict the snapshot. This happens if a leader sent the snapshot just before the
+/// node stopped, to replace entries that were never committed. A repair must not keep those
+/// entries.
 #[test]
 fn entries_that_do_not_continue_the_snapshot_are_not_saved() {
     let (_parent, dir) = damaged(39);

@@ -100,8 +100,9 @@ fn check(tree: &Tree, before: &Contents, context: &str) -> bool {
     was_complete
 }
 
-/// Repairs a tree from `fresh`, with a crash before each operation in turn. Calls `visit` with each
-/// state that the crash can leave. Returns the number of operations.
+/// Runs a repair many times, each time on a new file system from `fresh` and with a crash before a
+/// different operation. Calls `visit` with each state that the crash can leave. Returns the number
+/// of operations in a repair.
 fn each_crash(fresh: impl Fn() -> Tree, seed: u64, mut visit: impl FnMut(&Tree, u64)) -> u64 {
     let mut random = fastrand::Rng::with_seed(seed);
     for operation in 0.. {

@@ -1,4 +1,5 @@
-//! Standby segments, which the current snapshot covers, are not read until they are needed.
+//! Tests of *standby segments*: the oldest log segments, whose entries are all in the current
+//! snapshot. Recovery must not read their batches unless that snapshot is corrupt.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -102,7 +103,8 @@ fn written(fs: &SimFs) -> tempfile::TempDir {
     above
 }
 
-/// Zeroes the last two batches and the seal of a segment, so that the segment alone looks intact.
+/// Zeroes the last two batches of a segment, and the record that closes it. The segment still looks
+/// intact unless it is compared with the next one.
 fn cut_short(fs: &SimFs, number: u64) -> SimFs {
     let mut contents = fs.contents();
     let content = contents.get_mut(&segment::name(number)).unwrap();

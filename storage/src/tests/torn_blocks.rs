@@ -18,8 +18,9 @@ fn long_segments() -> DiskOptions {
     DiskOptions { segment_bytes: 32 << 10, ..options() }
 }
 
-/// Checks that all acknowledged data is still there. Returns whether the directory opens. If the
-/// batch in flight holds bytes that were never written, the directory is refused as damaged.
+/// Opens `fs`, and checks that all acknowledged data is still there. Returns false if the directory
+/// is refused as corrupt. That happens if the power cut has left garbage in the batch that was
+/// being written.
 #[track_caller]
 fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> bool {
     match open_with(fs, &long_segments()) {
@@ -41,9 +42,9 @@ fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> bool {
     }
 }
 
-/// Runs `steps` on disks that `start` makes, cuts the power before each operation, and spoils each
-/// physical sector that was being written. Returns how many directories were opened, and how many
-/// refused.
+/// Runs `steps` many times, each time on a new disk from `start` and with a power cut before a
+/// different operation. Destroys in turn each physical sector that was being written, and opens the
+/// result. Returns how many of these directories were opened, and how many were refused.
 fn spoil_each_block(start: impl Fn() -> SimFs, steps: &[Step], acked: &Model) -> (usize, usize) {
     let mut opened = 0;
     let mut refused = 0;
@@ -82,8 +83,9 @@ fn append(index: u64) -> Step {
     Step::Persist(Batch { entries: vec![entry], ..Batch::default() })
 }
 
-/// The directory has segments whose batches share physical sectors of the new disk, and one of them
-/// lacks its seal.
+/// A directory is moved to a disk with larger physical sectors, so that its existing batches share
+/// sectors. One segment also lacks its closing record (seal), which recovery must write without
+/// endangering the batch before it.
 #[test]
 fn a_directory_that_moves_to_a_disk_with_longer_sectors_loses_nothing() {
     let mut unsealed = 0;

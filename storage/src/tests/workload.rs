@@ -17,8 +17,9 @@ pub(super) enum Step {
     Persist(Batch),
     /// The last field is the number of parts of the current snapshot that the new one builds on.
     Snapshot(Batch, EntryId, Vec<u8>, usize),
-    /// Merges these parts of the current snapshot, and takes a snapshot that builds on the result and
-    /// on the other parts. Both new files get this content.
+    /// Compacts the given range of the current snapshot's parts into one. Then takes a snapshot
+    /// that reuses the result and the other parts. The bytes are the content of both the compacted
+    /// file and the new snapshot's own file.
     Merge(Range<usize>, EntryId, Vec<u8>),
     Restart,
 }
@@ -84,8 +85,8 @@ impl Model {
     }
 }
 
-/// Three small numbers that yield a valid step in any state. A list of seeds thus stays valid when
-/// it is shrunk.
+/// Three small numbers from which the function `step` derives a valid step in any state. Tests
+/// generate seeds instead of steps, so that a workload stays valid when `proptest` shrinks it.
 pub(super) type Seed = (u8, u8, u8);
 
 /// The step that `seed` stands for in state `model`.

@@ -3,19 +3,24 @@
 //! Valid checksums within each segment do not show that the log is complete. This module also
 //! detects missing and misplaced data:
 //!
-//! - Each segment's header must match the batch number, chain value and state at the end of the
-//!   previous segment. This detects batches lost from the end of a closed segment.
-//! - The last segment must not be sealed, because a seal proves that another segment followed.
-//! - The last segment must contain all of its born batches, and the log must reach the batch to
-//!   which `VOTE` refers. Those batches are known to have been durable, so they cannot be torn.
-//! - The oldest segment must reach back to `LogState::retention_floor`. Segments before a gap in
-//!   the numbering are left over from an interrupted removal, and are ignored.
+//! - Each segment's header must match the end of the previous segment: the next batch number, the
+//!   running checksum of all batches (*chain value*), and the state of the log. This detects
+//!   batches lost from the end of a closed segment.
+//! - The last segment must not end with a *seal*, the record that closes a segment. A seal is
+//!   written only after the next segment exists, so it proves that a segment is missing.
+//! - Batches that are known to have been durable must be present, because they cannot be torn
+//!   writes. These are the batch to which the file `VOTE` refers, and the last segment's *born
+//!   batches*, which an earlier recovery copied into that file and synced.
+//! - The log must reach back far enough to recover from the previous snapshot (see
+//!   `LogState::retention_floor`). Segments before a gap in the numbering are left over from an
+//!   interrupted removal, and are ignored.
 //!
 //! # Standby segments
 //!
 //! *Standby segments* are the oldest segments, whose entries are all covered by the current
-//! snapshot. They are kept only as a fallback for that snapshot, and can make up half of the log.
-//! To shorten a restart, recovery normally reads only their headers.
+//! snapshot. They are needed only if that snapshot is corrupt, and can make up half of the log. To
+//! shorten a restart, recovery normally reads only their headers. They are unrelated to a standby
+//! cluster, and to the preallocated spare segments.
 
 use std::sync::Arc;
 
@@ -29,17 +34,20 @@ use crate::disk::vote;
 use crate::format::{Generation, Identity, SegmentHead, SnapshotRef, VoteSlot};
 use crate::{Entry, StorageError};
 
-/// The advice for a last batch that contains bytes which the node never wrote. A disk can leave
-/// such bytes when it loses power during the write. The directory alone does not show whether that
-/// happened, or whether an acknowledged batch was corrupted.
+/// The advice in the error for a corrupt last batch that may never have been acknowledged.
+///
+/// A disk that loses power during a write can leave bytes that the node never wrote. The files
+/// alone do not show whether that happened, or whether an acknowledged batch was corrupted later,
+/// so the operator must decide.
 const LAST_BATCH_ADVICE: &str = "type `oarlock log repair DIR --as-node ID` to save everything before it for a node \
                                   with a new ID; if the power failed during the last write, that is all that was acknowledged";
 
 /// The content of a log.
 pub(crate) struct Log {
     pub(crate) replay: Replay,
-    /// The number of the batch with the newest hard state, and whether that batch holds nothing
-    /// else. `None` if the batch was purged or not read.
+    /// The number of the batch that contains the newest term and vote (hard state), and whether
+    /// that batch contains nothing else. `None` if the batch's segment has been deleted or was not
+    /// read.
     pub(crate) hard_state_batch: Option<(u64, bool)>,
     /// The oldest segments, which the current snapshot covers. Their batches were not read.
     pub(crate) standby: Vec<StandbySegment>,
@@ -85,13 +93,15 @@ pub(crate) struct LastSegment {
     pub(crate) end: BatchesEnd,
     /// Whether the remains of a torn write follow the last valid batch.
     pub(crate) is_torn: bool,
-    /// The vote slot from which to rebuild the next batch. That batch was durable, held only this
-    /// hard state, and has been lost.
+    /// Set if the batch after the last valid one was durable, contained only a term and vote, and
+    /// has been lost. The value is the second copy of that term and vote, from the file `VOTE`.
+    /// Recovery rebuilds the batch from it.
     pub(crate) lost: Option<VoteSlot>,
 }
 
-/// Reads and verifies the log. `slot` is the second copy of the hard state, and `segment_bytes` the
-/// approximate size of a segment.
+/// Reads and verifies the log. `slot` is the copy of the term and vote that was read from the file
+/// `VOTE`. `segment_bytes` is the approximate size of a segment, and determines how many threads
+/// read.
 ///
 /// With `map`, the entries of all segments but the last point into memory-mapped files.
 pub(crate) fn read(
@@ -138,10 +148,13 @@ pub(crate) fn read(
     let last = last.expect("the last segment was read");
 
     if let Some(oldest) = standby.first() {
-        // The headers can be misleading in two cases, and the whole log must then be read. A later
-        // truncation can make the log reach further back than the oldest header says. Also, the
-        // current snapshot may have replaced a corrupt one that covered more entries, so that some
-        // entries of the skipped segments are needed.
+        // The standby segments were skipped because of what their headers say. In two cases the
+        // headers are misleading, and the whole log must be read after all:
+        //
+        // - The oldest header suggests that required entries are missing. A later truncation can
+        //   have made the log reach further back than that header says.
+        // - The current snapshot does not cover all skipped entries. That happens if it replaced a
+        //   corrupt snapshot that covered more entries.
         let covers = |current: SnapshotRef| current.last_included.index >= replay.start_index();
         if oldest.start_index > replay.state.retention_floor()
             || !replay.state.current.is_some_and(covers)
@@ -162,14 +175,16 @@ pub(crate) fn read(
     Ok(log)
 }
 
-/// Finds the standby segments at the start of `run`, using only segment headers.
+/// Finds the standby segments, whose entries are all in the current snapshot, by reading only
+/// segment headers. `run` holds consecutive segment numbers, oldest first.
 ///
-/// The last segment's header names the snapshot that was current when that segment was created. A
-/// snapshot mark within the segment may name a newer one, which covers at least as many entries
-/// unless it replaces a corrupt snapshot. The caller checks for that exception.
+/// The current snapshot is taken from the last segment's header, which was written when that
+/// segment was created. A batch in the segment may have made a newer snapshot current since. The
+/// newer snapshot covers at least as many entries, unless it replaced a corrupt one. The caller
+/// checks for that exception.
 ///
-/// The last two segments are never standby segments. The second-to-last must be read because its
-/// seal may be missing.
+/// The last two segments are never standby segments. The second-to-last must be read because a
+/// crash may have prevented its closing record (seal) from being written.
 fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<StandbySegment>, StorageError> {
     let mut standby = Vec::new();
     let [others @ .., _, last] = run else { return Ok(standby) };
@@ -202,8 +217,9 @@ pub(crate) struct SalvagedLog {
     pub(crate) current_term: u64,
 }
 
-/// Reads the log up to its first defect. It starts at the newest segment that begins at or before
-/// index `base`, or at the oldest segment if there is no such one.
+/// Reads as much of a corrupt log as possible, up to its first defect. Reading starts at the newest
+/// segment that begins at or before the log index `base`. If no segment begins that early, it
+/// starts at the oldest one.
 pub(crate) fn salvage(
     files: &Files,
     identity: Identity,
@@ -277,7 +293,7 @@ impl<'a> Reader<'a> {
             .log_if_due(format_args!("opening {dir}: {done} of {count} segments are read"));
     }
 
-    /// Adds the last valid entry to an error about corruption.
+    /// If `error` reports corruption, adds the index of the last valid entry to its message.
     fn add_position(&self, mut error: StorageError) -> StorageError {
         if let StorageError::Damaged { what, .. } = &mut error {
             let place = match &self.log {
@@ -289,8 +305,9 @@ impl<'a> Reader<'a> {
         error
     }
 
-    /// Checks that the segment with this header starts exactly where the previous one ended. The
-    /// header of the first segment initializes the replay instead.
+    /// Checks that the segment with the header `head` starts exactly where the previous segment
+    /// ended. The first segment that is read has no predecessor, so its header provides the initial
+    /// state of the replay instead.
     fn check_continues(&mut self, head: &SegmentHead) -> Result<(), StorageError> {
         let files = self.files;
         let (Some(before), Some(replay)) = (self.closed.last(), &mut self.log) else {
@@ -304,7 +321,8 @@ impl<'a> Reader<'a> {
             return Err(files.damaged(&segment::name(before.head.number), at, what));
         }
 
-        // The replay may not know the last entry's term, if that entry was in a purged segment.
+        // The replay does not know the last entry's term if a truncation went back into a segment
+        // that has since been deleted. Take the term from this header then.
         if replay.state.last_term.is_none() {
             replay.state.last_term = head.state.last_term;
             replay.start_term = head.state.last_term;
@@ -339,9 +357,18 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Applies the last segment, and decides whether it is safe to continue from its last valid
-    /// batch. That is not the case if a seal, a slot of `VOTE` or the count of born batches proves
-    /// that more data was durable, unless that data can be rebuilt from the slot.
+    /// Replays the last segment, and decides whether it is safe to continue the log after its last
+    /// valid batch.
+    ///
+    /// That is unsafe if more data is known to have been durable. There are three kinds of
+    /// evidence:
+    ///
+    /// - The segment ends with a seal, so another segment existed.
+    /// - The file `VOTE` refers to a later batch.
+    /// - The segment's header says that the file was created with more batches (`born_batches`).
+    ///
+    /// The exception is a lost batch that contained only a term and vote, because it can be rebuilt
+    /// from the copy in `VOTE`.
     fn add_last(&mut self, mut segment: ReadSegment) -> Result<(), StorageError> {
         let name = segment::name(segment.head.number);
         let head = segment.head;
@@ -410,8 +437,9 @@ impl<'a> Reader<'a> {
         Ok(segment.found)
     }
 
-    /// The vote slot that can rebuild batch `number`: it proves that the batch was durable and held
-    /// only the next hard state.
+    /// Returns the copy of the term and vote from the file `VOTE`, if batch `number` can be rebuilt
+    /// from it. The copy must refer to that batch, say that the batch contained nothing else, and
+    /// be the next change after the log's own term and vote.
     fn lost_hard_state(&self, number: u64) -> Option<VoteSlot> {
         let generation = self.log.as_ref()?.state.generation.next();
         self.slot.filter(|slot| slot.batch == number && slot.alone && slot.generation == generation)
@@ -422,8 +450,11 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Checks that the slot of `VOTE` is not ahead of the log, and that they agree if they have the
-/// same generation. The slot may be behind, because the log is written first.
+/// Checks `slot`, the copy of the term and vote in the file `VOTE`, against the log.
+///
+/// Each change of the term or vote has a sequence number, its *generation*. The copy may have an
+/// older generation than the log, because the log is written first. It must not have a newer one,
+/// and if the generations are equal, the values must be equal too.
 fn check_slot(
     files: &Files,
     identity: Identity,

@@ -10,7 +10,8 @@ use std::sync::{Arc, OnceLock};
 use crate::format::{BATCH_HEADER_BYTES, BatchHeader, LogState, RawEntry, split_entry};
 use crate::{Entry, EntryId, Payload, SnapshotBytes};
 
-/// The state after some batch, with the entries of the segments that still exist.
+/// The state of the log after the batches replayed so far, with the entries that those batches
+/// contain.
 ///
 /// Invariant: `entries` is contiguous and ends at `state.last_index`.
 pub(crate) struct Replay {
@@ -31,8 +32,9 @@ impl Replay {
         self.state.last_index - self.entries.len() as u64
     }
 
-    /// Applies a batch whose checksums match. Its entries are the next `split.entry_count` of
-    /// `entries`. An error means that the batch does not fit the batches before it.
+    /// Applies a batch whose checksums have been verified. The batch's entries are the next
+    /// `split.entry_count` items of the iterator `entries`. An error means that the batch
+    /// contradicts the batches before it, for example by leaving a gap.
     pub(crate) fn apply(
         &mut self,
         header: &BatchHeader,
@@ -129,7 +131,8 @@ impl Replay {
     }
 }
 
-/// The bytes of a segment, into which its entries' payloads point. They are set once the segment
+/// The bytes of a segment, into which the payloads of its entries point. The payloads are created
+/// while the segment is still being read, so this cell starts empty. It is filled once the segment
 /// has been read to its end.
 #[derive(Default)]
 pub(crate) struct SegmentBytes(OnceLock<Arc<dyn SnapshotBytes>>);

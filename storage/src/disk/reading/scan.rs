@@ -27,9 +27,12 @@
 //! # Limits
 //!
 //! If the disk loses a whole sector of an acknowledged last batch and returns zeros, the result is
-//! identical to a torn write. `log_reader` can detect this only if a slot of `VOTE` refers to the
-//! batch, or if it is a born batch. Conversely, a power failure that leaves garbage in the last
-//! block is reported as corruption, although the batch was never acknowledged.
+//! identical to a torn write. `log_reader` can detect the loss only if something else proves that
+//! the batch was durable: either the file `VOTE` refers to the batch, or an earlier recovery copied
+//! it into the segment (see `SegmentHead::born_batches`).
+//!
+//! Conversely, a power failure that leaves garbage in the last block is reported as corruption,
+//! although the batch was never acknowledged.
 //!
 //! # Recycled segments
 //!
@@ -59,8 +62,9 @@ pub(crate) struct Defect {
     /// The offset in the file.
     pub(crate) offset: usize,
     pub(crate) what: String,
-    /// The number of the corrupt batch, if it is the last one in the segment. The caller may then
-    /// be able to rebuild it, if it was a seal or contained only a hard state.
+    /// The number of the corrupt batch, if it is the last one in the segment. The caller may be
+    /// able to rebuild such a batch, if it was the segment's closing record (seal) or contained
+    /// only a term and vote.
     pub(crate) last_batch: Option<u64>,
 }
 
@@ -70,8 +74,9 @@ pub(crate) struct Scan {
     /// Whether the file was zero-filled, and not recycled.
     was_zero_filled: bool,
     file_bytes: usize,
-    /// The number of the first batch after the born batches. From this batch on, batches are
-    /// aligned to `block_bytes`. Born batches are aligned only to sectors.
+    /// The number of the first batch that was appended to this file. Appended batches start at a
+    /// multiple of `block_bytes`. Any earlier batches were copied in when recovery created the
+    /// file, and are aligned only to sectors.
     aligned_from: u64,
     block_bytes: usize,
     at: usize,
@@ -102,8 +107,9 @@ impl Scan {
         self.chain = header.previous_chain;
     }
 
-    /// Finds the next batch or seal of this file after the cursor, and returns its offset and
-    /// header. `rest` begins at the cursor.
+    /// Searches past the cursor for a valid header of a batch or seal that belongs to this file.
+    /// Returns the header and its offset in the file. `rest` holds the file's bytes from the cursor
+    /// on.
     pub(crate) fn find_later_batch(&self, rest: &[u8]) -> Option<(usize, BatchHeader)> {
         let headers = rest.chunks(SECTOR_BYTES).enumerate().skip(1);
         let is_later =
@@ -124,7 +130,8 @@ impl Scan {
         self.number
     }
 
-    /// The chain value so far.
+    /// The running checksum of the batches before the cursor (*chain value*). The next batch's
+    /// header must contain it.
     pub(crate) fn chain(&self) -> u32 {
         self.chain
     }
@@ -143,8 +150,8 @@ impl Scan {
         Some((header, batch))
     }
 
-    /// Whether `rest` is too short to decide, because it may be the beginning of a valid batch or
-    /// seal.
+    /// Whether the caller must read more bytes before the data at the cursor can be judged. That is
+    /// the case if `rest` may be the beginning of a valid batch or seal.
     pub(crate) fn needs_more(&self, rest: &[u8]) -> bool {
         let is_cut = |(header, _): (BatchHeader, u32)| {
             self.check_order(&header).is_ok() && header.extent() > rest.len()
@@ -171,7 +178,8 @@ impl Scan {
 
     /// Classifies the bytes at the cursor, where [`batch`](Self::batch) found no valid batch.
     ///
-    /// `rest` reaches to the end of the file. For a recycled segment, it must have passed through
+    /// `rest` holds the file's bytes from the cursor to the end. For a recycled segment, the caller
+    /// must first replace the sectors that still have their old content with zeros, using
     /// [`SectorSums::as_if_zero_filled`](crate::format::SectorSums::as_if_zero_filled).
     pub(crate) fn classify_end(&self, rest: &[u8]) -> Result<End, Defect> {
         if rest.len() < SECTOR_BYTES {
@@ -244,16 +252,18 @@ impl Scan {
         }
     }
 
-    /// Classifies bytes without a valid header: the end, a torn write that lacks its first sector,
-    /// or corruption.
+    /// Classifies the bytes at the cursor if they do not begin with a valid header. They are either
+    /// the unused rest of the segment, a torn write whose first sector is missing, or corruption.
     fn without_header(&self, rest: &[u8]) -> Result<End, Defect> {
         let number = self.number;
         let (first, after) = rest.split_at(SECTOR_BYTES);
 
-        // A later batch proves that this one was synced, so it cannot be torn. The search also
-        // covers the data of this batch's entries, but that cannot produce a false match. A client
-        // cannot forge a header because it does not know the salt, and copies of this file's
-        // earlier headers have lower batch numbers.
+        // A batch is written only after the previous one is synced. So if a later batch follows,
+        // this one was complete and is now corrupt.
+        //
+        // The search for a later header also runs over the data of this batch's entries, but cannot
+        // find a false match there. A client cannot forge a header, because it does not know the
+        // segment's random salt. Copies of this file's earlier headers have lower batch numbers.
         if let Some((offset, _)) = self.find_later_batch(rest) {
             let what = format!("batch {number} is unreadable, and a later one follows at {offset}");
             return Err(self.defect(what));

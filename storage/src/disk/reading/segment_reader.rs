@@ -68,8 +68,9 @@ pub(crate) struct SegmentReader<'a> {
 }
 
 impl SegmentReader<'_> {
-    /// Reads the segments `numbers` on `threads` threads, and passes them to `take` in order. The
-    /// last segment is kept in memory. Stops at the first error.
+    /// Reads the segments with the given `numbers` on `threads` threads, and passes them to the
+    /// callback `take` in order. The last segment is copied into memory and never mapped. Stops at
+    /// the first error.
     pub(crate) fn read_all(
         &self,
         numbers: &[u64],
@@ -84,8 +85,9 @@ impl SegmentReader<'_> {
         }
 
         Thread::scope(|scope| {
-            // The threads take segments round-robin, so it is known which thread has the next one.
-            // Each blocks when it is two segments ahead, which bounds the memory.
+            // Segments are assigned to the threads round-robin, so the receiving loop knows which
+            // thread has the next segment. A thread blocks when it has read two segments that have
+            // not been received yet, which bounds the memory.
             let (readers, receivers): (Vec<_>, Vec<_>) = (0..threads)
                 .map(|first| {
                     let (sender, receiver) = sync_channel(1);
@@ -131,7 +133,7 @@ impl SegmentReader<'_> {
         buffer: &mut Vec<u8>,
     ) -> Result<ReadSegment, StorageError> {
         let OpenedSegment { file, head, old_content } = self.open(number)?;
-        // `open` has verified the header, and this length against the file.
+        // `open` has verified the header, and has checked that `file_bytes` is the file's length.
         let file_bytes = usize::try_from(head.file_bytes).expect("it was compared with the file's");
         let keep = is_last || !self.map;
         let mut window = Window::new(&file, file_bytes, keep, std::mem::take(buffer))?;
@@ -240,12 +242,14 @@ pub(crate) struct OpenedSegment {
     pub(crate) old_content: OldContent,
 }
 
-/// The checksums of a recycled segment's old sectors; `None` for a zero-filled segment.
+/// The checksums of what each sector held before the file was reused as a segment. Only Oarlock 0.1
+/// reused files without zeroing them (*recycled* segments). `None` for a segment that was filled
+/// with zeros.
 pub(crate) struct OldContent(Option<SectorSums>);
 
 impl OldContent {
-    /// Whether `gap`, the padding after a batch at offset `at`, is intact: each sector is zeros or
-    /// has its old content.
+    /// Whether the padding `gap` after a batch is unchanged. `at` is the padding's offset in the
+    /// file. Each sector must be all zeros or, in a recycled segment, still have its old content.
     pub(crate) fn is_padding_intact(&self, at: usize, gap: &[u8]) -> bool {
         let is_as_before = |(nth, sector): (usize, &[u8])| {
             let sums = self.0.as_ref();

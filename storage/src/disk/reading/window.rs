@@ -1,5 +1,5 @@
-//! Reads a file from start to end through a sliding window, which is small enough to stay in the
-//! processor's cache until its checksums are verified.
+//! Reads a file from start to end through a sliding window. The window is small, so that its bytes
+//! are still in the processor's cache when the caller verifies their checksums.
 
 use crate::StorageError;
 use crate::disk::files::File;
@@ -44,8 +44,9 @@ impl<'a> Window<'a> {
         self.begin + self.len == self.file_bytes
     }
 
-    /// Reads more, and drops the bytes before `at` unless `keep` is set. The buffered bytes after
-    /// `at` at least double, so that a long batch takes few reads.
+    /// Reads more of the file, and discards the bytes before the offset `at` unless `keep` is set.
+    /// Each call reads at least as many bytes as are already buffered after `at`, so that a long
+    /// batch takes few reads.
     pub(crate) fn read_more(&mut self, at: usize) -> Result<(), StorageError> {
         assert!(at >= self.begin, "read on from {at}, which is forgotten");
         if !self.keep {

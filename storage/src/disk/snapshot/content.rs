@@ -17,8 +17,8 @@ use crate::disk::files::{CORRUPTION_ADVICE, File};
 use crate::format::{CHUNK_BYTES, HEAD_BYTES};
 use crate::{SnapshotBytes, StorageError};
 
-/// The number of chunks in one read: 256 KiB, which stay in the processor's cache until they are
-/// verified.
+/// How many chunks are read at a time. They total 256 KiB, which is small enough to stay in the
+/// processor's cache until the checksums are verified.
 const PIECE_CHUNKS: usize = (256 << 10) / CHUNK_BYTES;
 
 /// Content of at least this size is verified by two threads.
@@ -100,8 +100,8 @@ pub(super) struct Unverified<'a> {
 }
 
 impl Unverified<'_> {
-    /// Verifies all chunks. It uses `read` and not the map, so that a disk failure is an error and
-    /// not a signal.
+    /// Verifies the CRCs of all chunks. It reads the file with `read` and not through a memory
+    /// mapping, so that a disk failure produces an error instead of `SIGBUS`.
     ///
     /// The inner error is the file offset of the first bad chunk. `report` is called repeatedly
     /// with the approximate number of bytes verified.

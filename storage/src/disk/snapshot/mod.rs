@@ -1,18 +1,21 @@
 //! Snapshot files: writing, publishing, opening and verifying them.
 //!
 //! A snapshot consists of one or more *parts*, each stored in an immutable file. An incremental
-//! snapshot writes only its last part, and its header refers to the earlier files. Each reference
-//! includes the CRC of the other file's footer, and the log refers to the snapshot's own file in
-//! the same way. One reference in the log thus determines the content of all parts, and recovery
-//! detects a file that was replaced by another one with the same name.
+//! snapshot writes only its last part, and reuses the files of earlier snapshots for the others.
+//! The header of the new file refers to those earlier files.
+//!
+//! Each such reference includes the CRC of the earlier file's footer, which depends on that file's
+//! whole content. The log refers to the snapshot's newest file in the same way. One reference in
+//! the log thus determines the content of all parts, and recovery detects a file that was replaced
+//! by another one with the same name.
 //!
 //! # Lifecycle of a file
 //!
 //! 1. **Staged.** Any thread writes the file under a temporary name, makes it read-only and syncs
 //!    it. Nothing refers to it yet, so a failure does not affect the persister.
 //! 2. **Published.** The log writer renames the file and syncs the directory.
-//! 3. **Current.** The log writer syncs a batch with the snapshot mark. Only now does recovery use
-//!    the snapshot.
+//! 3. **Current.** The log writer syncs a log batch that refers to the snapshot (the *snapshot
+//!    mark*). Only now does recovery use the snapshot.
 //! 4. **Removed.** The file is deleted once neither the current nor the previous snapshot includes
 //!    it. Existing memory mappings stay valid.
 //!
@@ -22,11 +25,12 @@
 //! selects the parts and produces the content; this module only stores the result.
 //!
 //! The input files cannot be replaced in place, because the current and previous snapshots refer to
-//! them by checksum. The result is instead a new file, whose name has the index and term of the
-//! last input and a merge count that is one higher. It keeps its temporary name until it is
-//! published together with the first snapshot that includes it. Compaction therefore needs no
-//! commit point of its own: a crash before then leaves only a temporary file, which recovery
-//! deletes.
+//! them by checksum. The output is instead a new file. Its name has the same index and term as that
+//! of the last input file, and a counter (the *merge count*) that is one higher.
+//!
+//! The output keeps its temporary name until it is published together with the first snapshot that
+//! includes it. Compaction therefore needs no commit point of its own. A crash before then leaves
+//! only a temporary file, which recovery deletes.
 //!
 //! A header normally refers only to the preceding part, so that the files form a chain. That does
 //! not work after a compaction, because the headers of the later parts still refer to the input
@@ -44,8 +48,8 @@ pub(crate) use stage::{DiskStage, publish, reused_parts_and_new_bytes};
 use crate::EntryId;
 use crate::snapshot::PartId;
 
-/// The file name of a part. An [`EntryId`] stands for the last part of the snapshot that ends at
-/// that entry.
+/// The name of the file that stores a snapshot part. If `part` is an [`EntryId`], this is the
+/// newest file of the snapshot that ends at that entry.
 pub(crate) fn name(part: impl Into<PartId>) -> String {
     let PartId { last_included: EntryId { index, term }, merges } = part.into();
     match merges {
@@ -62,8 +66,9 @@ pub(crate) fn part_id_of(file_name: &str) -> Option<PartId> {
     (name(id) == file_name).then_some(id)
 }
 
-/// The last entry of the snapshot whose last part has this file name. Returns `None` for a
-/// compacted file, which is not a snapshot by itself.
+/// Parses the name of a snapshot's newest file, and returns the last log entry that the snapshot
+/// covers. Returns `None` for other names, including the output of a compaction, which is not a
+/// snapshot by itself.
 pub(crate) fn id_of(name: &str) -> Option<EntryId> {
     part_id_of(name).filter(|id| !id.is_merged()).map(|id| id.last_included)
 }

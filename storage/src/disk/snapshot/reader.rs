@@ -15,9 +15,11 @@ use crate::{EntryId, Part, Snapshot, SnapshotBytes, SnapshotMeta, StorageError};
 
 const WRONG_CONTENT: &str = "the checksum of the content does not match";
 
-/// The reference to the file of the part `id`, and the files that its header names.
+/// Builds the reference with which a new snapshot's header names the existing file of the part
+/// `id`. Also returns the earlier files that this file's own header refers to.
 ///
-/// Reads the header and the footer, so that no new snapshot depends on a missing or corrupt file.
+/// The file's header and footer are read and checked, so that no new snapshot depends on a missing
+/// or corrupt file.
 pub(super) fn reference_to(
     files: &Files,
     id: PartId,
@@ -43,8 +45,9 @@ fn head_of(file: &File, id: PartId) -> Result<Option<SnapshotHead>, StorageError
     Ok(head.filter(|head| head.fits(id)))
 }
 
-/// Lists the files of the snapshot up to `last_included`: its own, and those it builds on. Returns
-/// `None` if a header that names some of them is missing or invalid.
+/// Lists all files of the snapshot that ends at `last_included`: its newest file, and the files
+/// that it reuses from earlier snapshots. Returns `None` if the list cannot be determined, because
+/// a header is missing or invalid.
 pub(crate) fn snapshot_files(
     files: &Files,
     last_included: EntryId,
@@ -145,8 +148,8 @@ fn verified_file(
     Ok(VerifiedFile { content, configuration, below })
 }
 
-/// Verifies the file of the part `id` for a [scrub](crate::Scrubber::scrub), without the files that
-/// it builds on.
+/// Verifies the checksums of the file of the part `id`, for a [scrub](crate::Scrubber::scrub). The
+/// earlier files that its header refers to are not verified here.
 pub(crate) fn scrub(
     files: &Files,
     id: PartId,

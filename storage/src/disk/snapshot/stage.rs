@@ -1,5 +1,7 @@
-//! Stages snapshots and compacted parts, and publishes a snapshot together with the compacted parts
-//! that it is the first to include. The parent module describes the lifecycle of these files.
+//! Writes new snapshots and the output of compactions under temporary names (*staging*), and later
+//! renames them to their final names (*publishing*). The output of a compaction is published
+//! together with the first snapshot that includes it. The parent module describes the lifecycle of
+//! these files.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -19,8 +21,8 @@ use crate::{
 
 /// Writes snapshots to temporary files. Any thread may use it.
 ///
-/// On a full disk, a snapshot may borrow the space of the spare segments, because saving it allows
-/// old segments to be removed. A compaction may not borrow that space.
+/// On a full disk, a snapshot may use the space of the preallocated spare log segments, because
+/// saving the snapshot allows old segments to be removed. A compaction may not use that space.
 pub(crate) struct DiskStage {
     pub(crate) files: Arc<Files>,
     pub(crate) cluster_id: u64,
@@ -31,9 +33,12 @@ pub(crate) struct DiskStage {
 }
 
 impl DiskStage {
-    /// Builds the header's references to the earlier `parts`. They form a chain, which older
-    /// releases can read, unless one of the parts is compacted. In that case they are listed
-    /// explicitly.
+    /// Builds the references with which a new snapshot's header names the existing `parts` that it
+    /// reuses.
+    ///
+    /// Normally the header refers only to the preceding file, which in turn refers to its
+    /// predecessor. Older releases can read such a chain. If one of the parts is the output of a
+    /// compaction, the header lists all parts instead.
     fn name_parts(&self, parts: &[Part]) -> Result<EarlierParts, StorageError> {
         if parts.iter().any(|part| part.id().is_merged()) {
             assert!(parts.len() <= LISTED_PARTS_MAX, "a head cannot list {} parts", parts.len());
@@ -103,8 +108,9 @@ struct DiskWriter {
     below: Vec<Part>,
     map: bool,
     spills: Arc<Spills>,
-    /// The number of spill files created before the snapshot began. Later files cannot contain any
-    /// of its state, so `finish` does not verify them.
+    /// The number of spill files (temporary files that hold values moved out of memory) that had
+    /// been created when the snapshot began. `finish` verifies only these, because later files
+    /// cannot contain any of the snapshot's state.
     spilled_before: u64,
 }
 
@@ -170,8 +176,8 @@ struct Staged {
     content: Arc<dyn SnapshotBytes>,
 }
 
-/// Returns the ids of the already published parts that a staged snapshot reuses, and the total
-/// content size of its new files.
+/// Returns two values for a staged snapshot: the ids of the parts that it reuses and that already
+/// have their final names, and the total content size of its new files.
 pub(crate) fn reused_parts_and_new_bytes(staged: &StagedSnapshot) -> (Vec<PartId>, u64) {
     let staged = staged.handle.downcast_ref::<Staged>().expect("staged by this persister");
     let reused = staged.below.iter().filter(|part| unpublished_file(part).is_none());
@@ -185,8 +191,8 @@ impl Staged {
     }
 }
 
-/// Durably renames the new files of a staged snapshot to their final names. It becomes current only
-/// with a mark in the log.
+/// Durably renames the new files of a staged snapshot to their final names. The snapshot becomes
+/// current only when the caller has also written the returned `SnapshotRef` to the log.
 pub(crate) fn publish(
     stage: &DiskStage,
     staged: StagedSnapshot,

@@ -16,7 +16,8 @@ use crate::{SnapshotBytes, StorageError};
 /// seconds.
 const CHUNKS_UNSYNCED: usize = (2 << 20) / CHUNK_BYTES;
 
-/// The spare segments' space, which a snapshot borrows when the disk is full.
+/// The disk space of the preallocated spare log segments. When the disk is full, a snapshot borrows
+/// that space by deleting the spares.
 struct BorrowableSpace {
     /// `None` for a file that may not borrow.
     reserved: Option<ReservedSpace>,
@@ -81,8 +82,9 @@ impl FileWriter {
         configuration: Arc<[u8]>,
         reserved: Option<ReservedSpace>,
     ) -> Result<Self, StorageError> {
-        // The name is random for two reasons: two snapshots of the same entry may be in progress,
-        // and a previous owner of the directory may still be writing one.
+        // The temporary name is random, to avoid two kinds of collision. Two snapshots that end at
+        // the same log entry may be in progress. Also, a snapshot writer from an earlier opening of
+        // this directory may still be running.
         let random = fastrand::u64(..);
         let temp = TempFile {
             name: format!("{}.{random:016x}{TEMP_SUFFIX}", name(head.id)),

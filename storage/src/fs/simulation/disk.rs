@@ -1,8 +1,8 @@
-//! A simulated disk in memory, for tests. A power cut can lose any unsynced sector or name, and any
-//! operation can be made to fail.
+//! A simulated disk in memory, for tests. A power cut can lose any unsynced sector, and any
+//! unsynced creation, rename or removal of a file. Any operation can be made to fail.
 //!
-//! The disk is deliberately harsher than a real file system: unsynced sectors and names survive in
-//! any combination. Only the write of one sector and a rename are atomic.
+//! The disk is deliberately harsher than a real file system: unsynced sectors and directory changes
+//! survive a power cut in any combination. Only the write of one sector and a rename are atomic.
 
 mod file;
 
@@ -25,8 +25,9 @@ pub enum Fault {
     /// Only this operation fails, with this error, and changes nothing. After a failed sync the
     /// data stays readable, but never becomes durable.
     Error(io::ErrorKind),
-    /// The operation runs out of space. A write first completes half of its bytes, in whole sectors
-    /// where it overwrites existing data.
+    /// The operation fails for lack of space. A write stores the first half of its bytes before it
+    /// fails. If it would stop within existing data, it stops at the preceding sector boundary
+    /// instead.
     Short,
 }
 
@@ -48,8 +49,8 @@ struct Disk {
     plan: Option<(u64, Fault)>,
     /// How many bytes fit, if that is limited.
     capacity: Option<usize>,
-    /// If removed files free their space only at the next restart: the bytes that they still
-    /// occupy.
+    /// The bytes that removed files still occupy. This is `Some` only after `free_late`, which
+    /// makes removed files keep their space until the next restart.
     late_bytes: Option<usize>,
     /// How many reads will still succeed, if that is limited.
     reads_left: Option<u64>,
@@ -189,7 +190,8 @@ impl SimFs {
         Self(Arc::new(Mutex::new(disk)))
     }
 
-    /// The disk after a power cut. `survives` decides for each unsynced sector and name.
+    /// Returns the state of the disk after a power cut. `survives` is called for each unsynced
+    /// sector and each unsynced directory change, and decides whether it is kept.
     #[must_use]
     pub fn after_power_cut(&self, mut survives: impl FnMut() -> bool) -> Self {
         let old = self.0.lock();
@@ -227,9 +229,9 @@ impl SimFs {
 
     /// The disk after a power cut that destroys a physical sector.
     ///
-    /// The sector is the `nth` unsynced one in non-temporary files, and is filled with `fill`. All
-    /// other unsynced changes survive or none does, as `survives` says. Returns `None` if there are
-    /// not that many unsynced sectors.
+    /// The destroyed sector is the `nth` of the unsynced physical sectors, not counting temporary
+    /// files. It is filled with the byte `fill`. All other unsynced changes are kept if `survives`
+    /// is true, and lost otherwise. Returns `None` if there are not that many unsynced sectors.
     #[cfg(test)]
     pub fn after_torn_block(&self, nth: usize, fill: u8, survives: bool) -> Option<Self> {
         let old = self.0.lock();
@@ -350,8 +352,8 @@ impl Disk {
         self.after_failure.clear();
     }
 
-    /// Frees the content of files that are unreachable by name, and would stay so after a power
-    /// cut.
+    /// Frees the content of each file that has no name now, and could not get one back through a
+    /// power cut that undoes directory changes.
     fn drop_unnamed(&mut self) {
         let mut named: BTreeSet<usize> =
             self.names.values().chain(self.durable_names.values()).copied().collect();

@@ -1,8 +1,9 @@
 //! The real file system with a simulated power cut, which undoes unsynced writes. Without it, a
 //! test that crashes a peer would find all that peer's writes in the page cache.
 //!
-//! Every write and every change of a name first records how to undo it. A sync deletes the records
-//! that it covers. [`PowerCut::forget`] undoes the remaining ones, newest first.
+//! Every write, and every creation, rename or removal of a file, records how to undo it. A sync
+//! deletes the undo records of the changes that it makes durable. [`PowerCut::forget`] undoes the
+//! remaining changes, newest first.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};

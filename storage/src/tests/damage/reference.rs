@@ -1,4 +1,5 @@
-//! The reference directory for the damage tests, and the checks of what recovery makes of it.
+//! The intact directory that the corruption tests start from, and the checks of how recovery
+//! handles a corrupted copy of it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -133,7 +134,8 @@ pub(super) fn reference(ground: Ground, last: Batch) -> Reference {
     assert!(before.contains_key(name), "the last batch is not the first of its segment");
     let was = &before[name];
 
-    // Batches begin and end alike, so the first and the last byte may be as they were.
+    // Find the last batch by comparing the file before and after it was written. The batch's first
+    // and last bytes may equal the bytes that were there, so round to whole sectors.
     let begin = was.iter().zip(end).position(|(a, b)| a != b).unwrap() / SECTOR * SECTOR;
     let end = was.iter().zip(end).rposition(|(a, b)| a != b).unwrap().next_multiple_of(SECTOR);
     let last_batch = (name.clone(), begin..end, model);
@@ -256,7 +258,8 @@ impl Reference {
     }
 }
 
-/// Whether `error` names the file, for damage also the offset, and for a segment also the entries.
+/// Whether `error` locates the problem. It must name the file. An error about corruption must also
+/// give the offset and, if the file is a segment, the affected entries.
 fn names_the_place(error: &StorageError) -> bool {
     let text = error.to_string();
     let has_index =

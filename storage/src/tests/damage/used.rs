@@ -15,8 +15,8 @@ pub(super) fn in_used_files(contents: &Contents) -> Contents {
     moved.collect()
 }
 
-/// Rewrites one segment as a recycled one. `chain` holds the chain value at the end of the previous
-/// segment, and is advanced to the end of this one.
+/// Rewrites one segment as a recycled one. `chain` holds the running checksum of the batches at the
+/// end of the previous segment, and is advanced to the end of this one.
 fn in_used_file(content: &[u8], chain: &mut Option<u32>) -> Vec<u8> {
     let head = SegmentHead::decode(&content[..HEAD_BYTES]).unwrap();
     let file_bytes = content.len() + HEAD_BYTES;
