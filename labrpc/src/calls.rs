@@ -1,8 +1,9 @@
-//! The calls in flight, and the stages that each passes from its request to its reply.
+//! The table of calls in flight. Each call moves through up to three stages: its request travels to the server, the
+//! server handles it, and its reply travels back.
 //!
-//! The delivery thread owns this table. Every call has exactly one deadline, at which [`Calls::next_due`] advances it
-//! to its next stage. The methods take the current time as an argument, and never block or run a handler, so they can
-//! be tested without threads.
+//! The network's delivery thread owns this table. Every call has exactly one deadline, at which [`Calls::next_due`]
+//! advances it to its next stage. The methods take the current time as an argument, and never block or run a handler,
+//! so they can be tested without threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use crate::message::{CallId, NewCall, Request};
 use crate::state::State;
 use crate::topology::{EndId, Incarnation, Topology};
 
-/// While a server works on a call, the network checks this often that the caller still reaches it.
+/// The interval of the *liveness check*. While a server is handling a call, the network checks this often that the
+/// caller is still connected to that server, and fails the call otherwise.
 const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Work for the delivery thread, to be done without the network's lock.
@@ -52,8 +54,8 @@ enum Stage {
     Failing,
 }
 
-/// A call that its server has received. The reply leaves when the handler has returned and the
-/// reply slot has been used, in either order.
+/// A call that its server has received. The reply is sent only after two events, in either order: the handler has
+/// returned, and the service has filled or dropped the call's `ReplySlot`.
 struct AtServer {
     server: Incarnation,
     fate: Fate,
@@ -148,7 +150,8 @@ impl Calls {
         now: Instant,
         update: impl FnOnce(&mut AtServer),
     ) {
-        // A call that failed its liveness check has already been removed, although its handler kept running.
+        // The call may be gone. It is failed and removed when its caller is disconnected from the server, although its
+        // handler keeps running.
         let Some(mut call) = self.remove(id) else { return };
         let Stage::AtServer(at_server) = &mut call.stage else {
             unreachable!("a server answers {id:?}, which is not at a server");

@@ -15,8 +15,8 @@ use crate::state::Shared;
 use crate::topology::Topology;
 use crate::workers::Workers;
 
-/// An idle worker thread exits after this time. It is longer than the heartbeat interval, so an idle cluster keeps its
-/// workers.
+/// An idle worker thread, which runs request handlers, exits after this time. The time is longer than Raft's heartbeat
+/// interval, so the heartbeats of an idle cluster keep its workers alive.
 const WORKER_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// The delivery thread's own state.
@@ -87,7 +87,7 @@ impl Delivery {
 
     fn perform(&mut self, action: Action) {
         match action {
-            // A prompt service promises not to block, so it needs no thread of its own.
+            // A service whose `is_prompt` is true promises not to block, so its handler runs on this thread.
             Action::Handle(id, request) if request.server.service.is_prompt() => {
                 run_handler(&self.shared, id, request);
                 self.calls.on_handler_returned(
@@ -126,7 +126,8 @@ fn run_handler(shared: &Arc<Shared>, id: CallId, request: Request) {
 }
 
 fn abort(why: &str) -> ! {
-    // The test harness captures `eprintln!`, and the captured text would be lost with the process.
+    // Write to standard error directly. The test harness captures `eprintln!`, and the captured text would be lost when
+    // the process aborts.
     drop(writeln!(io::stderr(), "labrpc: {why}; aborting"));
     std::process::abort()
 }

@@ -14,11 +14,12 @@ const LOST_ONE_IN: u64 = 10;
 const NOT_HELD_ONE_IN: u64 = 3;
 /// A held reply is late by at least this many milliseconds.
 const HOLD_MS_MIN: u64 = 200;
-/// A held reply is late by up to this many milliseconds more. Short times are more frequent.
+/// A delayed reply gets an additional delay of up to this many milliseconds, on top of `HOLD_MS_MIN`. Short delays are
+/// more likely than long ones.
 const HOLD_MS_EXTRA_MAX: u64 = 1999;
 /// A call that reaches no server fails after 0 to this many milliseconds.
 const UNREACHABLE_MS_MAX: u64 = 99;
-/// The same bound with long delays.
+/// Replaces `UNREACHABLE_MS_MAX` when `Faults::long_delays` is set.
 const UNREACHABLE_LONG_MS_MAX: u64 = 6999;
 
 /// The network's fault settings.

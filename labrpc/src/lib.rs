@@ -3,11 +3,12 @@
 //!
 //! # Components
 //!
-//! - A **client end** ([`ClientEnd`]) makes calls. It has a name, is connected *once* to the name of
-//!   a server, and is **disabled** at first. Disabling an end cuts one direction between two peers.
-//! - A **server** is a [`Service`](oarlock_rpc_core::Service) under a name; a
-//!   [`Router`](oarlock_rpc_core::Router) puts several services behind one name. A restarted peer takes
-//!   over the name, and from then on the old server's replies are lost.
+//! - A **client end** ([`ClientEnd`]) makes calls. It has a name of its own, and can be connected to a server's name
+//!   only once. It is **disabled** at first, and the calls of a disabled end fail. Disabling an end cuts one direction
+//!   between two peers.
+//! - A **server** is a [`Service`](oarlock_rpc_core::Service) that is registered under a name. A
+//!   [`Router`](oarlock_rpc_core::Router) puts several services behind one name. A restarted peer registers under the
+//!   same name, and from then on the old server's replies are lost.
 //!
 //! # Faults
 //!
@@ -29,13 +30,15 @@
 //!                            └───────────reply───────────────┘
 //! ```
 //!
-//! 1. The client end draws the call's fate, and sends the request into the network's channel.
-//! 2. The delivery thread holds the request for its delay, and then gives it to the server's handler.
-//!    A handler gets a worker thread, which it may block for any time. Only the handlers of a
-//!    [prompt](oarlock_rpc_core::Service::is_prompt) service run on the delivery thread itself.
-//! 3. The handler, or any thread later, fills the reply slot. That sends the reply into the channel.
-//! 4. The delivery thread holds the reply for its delay, and then runs the caller's completion, which
-//!    must not block. Handlers and completions must not rely on any order.
+//! 1. The client end chooses the call's delays and losses, and sends the request into the network's channel.
+//! 2. The network's delivery thread holds the request for its delay, and then gives it to the server's handler. A
+//!    handler gets a worker thread, which it may block for any time. Only the handlers of a
+//!    [prompt](oarlock_rpc_core::Service::is_prompt) service, which promises not to block, run on the delivery thread
+//!    itself.
+//! 3. The handler puts the reply into the call's `ReplySlot`, or leaves that to another thread. This sends the reply
+//!    into the channel.
+//! 4. The delivery thread holds the reply for its delay, and then runs the caller's callback (`Completion`), which must
+//!    not block. Handlers and completions must not rely on any order.
 //!
 //! While the server is handling a call, the network makes a **liveness check** every 100 ms, and once more when the
 //! server replies. If the end has been disabled, or the server has been deleted or replaced, the call fails. The

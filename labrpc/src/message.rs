@@ -33,14 +33,15 @@ pub(crate) struct NewCall {
     pub(crate) done: Completion,
     /// `None` if the request is lost, or if the end reaches no server.
     pub(crate) request: Option<Request>,
-    /// When the request reaches the server. Without a request, when the call fails.
+    /// The time at which the request reaches the server. If `request` is `None`, this is the time
+    /// at which the call fails.
     pub(crate) arrival: Instant,
 }
 
 /// A request that will reach its server.
 pub(crate) struct Request {
-    /// The server that had the name when the call started. It gets the request even if it has been
-    /// deleted or replaced since.
+    /// The server that was registered under the target name when the call started. It gets the
+    /// request even if it has been deleted or replaced since.
     pub(crate) server: Arc<Server>,
     pub(crate) method: Method,
     pub(crate) args: Vec<u8>,

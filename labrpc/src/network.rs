@@ -19,8 +19,9 @@ use crate::workers::Workers;
 
 /// A handle of a simulated network. Clones share the network.
 ///
-/// A new network is reliable, with long delays and long reordering off. It ends with
-/// [`Network::shutdown`], or when its last handle is dropped; later changes have no effect.
+/// A new network is reliable, with long delays and long reordering off. It shuts down when
+/// [`Network::shutdown`] is called, or when its last handle is dropped. Changes to its ends and
+/// servers have no effect after that.
 ///
 /// A name is anything that can be displayed: a server may be called `2`, and an end `"clerk-7"`.
 #[derive(Clone)]
@@ -31,8 +32,8 @@ pub struct Network(Arc<Owner>);
 #[error("no server is named {0:?}")]
 pub struct NoSuchServer(pub String);
 
-/// Held by the handles alone, not by ends or threads, so that dropping the last handle shuts the
-/// network down.
+/// Shuts the network down when it is dropped. Only `Network` handles hold a reference to it. Client
+/// ends and the network's threads do not, so they do not keep the network running.
 struct Owner {
     shared: Arc<Shared>,
     delivery: Mutex<Option<Thread<(Topology, Workers)>>>,
@@ -108,7 +109,8 @@ impl Network {
         self.state().faults.reliable = reliable;
     }
 
-    /// With long delays a call that reaches no server takes up to 7 s to fail, otherwise 100 ms.
+    /// Sets how long a call takes to fail if it reaches no server: up to 7 s with `long_delays`,
+    /// and up to 100 ms without.
     pub fn set_long_delays(&self, long_delays: bool) {
         self.state().faults.long_delays = long_delays;
     }
@@ -139,9 +141,12 @@ impl Network {
     /// Shuts the network down: calls in flight fail, servers are dropped, and later calls fail at
     /// once. A second shutdown does nothing.
     ///
-    /// Waits for the completions of the failed calls and for handlers that still run, so the caller
-    /// must hold no lock that those take. Called by a completion or a prompt handler, it does not
-    /// wait: the delivery thread ends the network when that completion or handler has returned.
+    /// This waits for the completions of the failed calls, and for handlers that are still running.
+    /// The caller must therefore hold no lock that a completion or a handler takes.
+    ///
+    /// Completions and the handlers of non-blocking services (`Service::is_prompt`) run on the
+    /// network's delivery thread. If one of them calls this method, it does not wait. The network
+    /// then shuts down once that completion or handler has returned.
     ///
     /// # Panics
     /// With the first panic of a handler or a completion.
@@ -153,8 +158,9 @@ impl Network {
         self.0.shared.state.lock()
     }
 
-    /// Applies `change` unless the network has stopped. Its result is dropped without the lock,
-    /// because that may be a server whose drop uses the network.
+    /// Applies `change` to the ends and servers, unless the network has stopped. The value that
+    /// `change` returns is dropped after the lock is released, because it may be a removed server
+    /// whose destructor uses the network.
     fn change_topology<T>(&self, change: impl FnOnce(&mut Topology) -> T) {
         let mut state = self.state();
         if state.is_stopped {
@@ -182,7 +188,8 @@ impl Owner {
         if !delivery.is_current() {
             thread_panic = match delivery.join() {
                 Ok((topology, workers)) => {
-                    // The servers go first: a handler may block until its server is dropped.
+                    // Drop the servers before joining the workers, because a handler may block
+                    // until its server is dropped.
                     drop(topology);
                     workers.join()
                 }

@@ -18,8 +18,8 @@ pub(crate) type Panic = Box<dyn Any + Send>;
 
 /// Shared by all handles, client ends and threads of one network.
 pub(crate) struct Shared {
-    /// Never held while a handler or a completion runs, or while a server is dropped: all three may
-    /// use the network.
+    /// This lock is never held while a handler or a completion runs, or while a server is dropped.
+    /// Each of those may call into the network, which takes the lock.
     pub(crate) state: Mutex<State>,
     /// The channel to the delivery thread. It is unbounded, so sending never waits.
     pub(crate) messages: Sender<Message>,

@@ -1,7 +1,8 @@
 //! The client ends, the servers, and the connections between them.
 //!
-//! Users know ends and servers by name, and may use a name again. Inside, each has a number that is
-//! never used again, so that a call cannot mistake a restarted server for the one it was sent to.
+//! Users refer to ends and servers by name, and may reuse a name. Internally, each end and each
+//! server also has a number that is never reused. A call can therefore tell a restarted server from
+//! the server to which it was sent.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -3,10 +3,12 @@
 //!
 //! An [`End`] is the client side of a connection. It offers one operation: call a method with some
 //! bytes, and get the reply's bytes or `None`. `None` means that the call was lost, refused or
-//! timed out, or that the server is dead; the caller never learns which. Only a caller that asks for
-//! it learns of a [`Denial`], which no retry would change. Two networks implement the
-//! interface: [`tcp`] in this crate, and the labs' simulated network in `oarlock-labrpc`. Both
-//! carry the bytes that [`codec`] produces.
+//! timed out, or that the server is dead; the caller never learns which. The exception is a
+//! permanent refusal, such as for a wrong password. A caller that uses `Call::reply` or
+//! `Completion::with_denial` gets that as a [`Denial`].
+//!
+//! Two networks implement the interface: [`tcp`] in this crate, and the labs' simulated network in
+//! `oarlock-labrpc`. Both carry the bytes that [`codec`] produces.
 //!
 //! **Boundary:** this crate does not know what the bytes mean.
 //!

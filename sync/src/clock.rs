@@ -1,10 +1,12 @@
 //! Simulated time for interleaving tests. It stands still while any thread can run, and then jumps to the next
 //! deadline.
 //!
-//! Some schedules also let it jump while other threads can still run.
+//! In some test runs, the scheduler also lets the time jump while other threads can still run. That simulates threads
+//! which are slow to be scheduled.
 //!
-//! A dedicated thread, the *clock*, advances the time; `scheduler.rs` runs it last. The clock parks
-//! while no thread waits for a deadline, so a thread that is never woken shows up as a deadlock.
+//! A dedicated thread, the *clock*, advances the time. `scheduler.rs` normally runs that thread only when no other can
+//! run. The clock parks while no thread waits for a deadline. So if a thread is never woken, all threads are blocked
+//! and the test fails with a deadlock.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::AtomicBool;
@@ -22,8 +24,8 @@ pub(crate) struct Waiter {
     pub(crate) notified: AtomicBool,
 }
 
-/// The simulated time of one execution, which is one run of a test under one schedule. All its threads share one OS
-/// thread.
+/// The simulated time of one *execution*: one run of a test with one particular interleaving of its threads. The test
+/// scheduler runs all those threads on one OS thread, so they share this value through a thread-local variable.
 #[derive(Default)]
 struct Time {
     elapsed: Cell<Duration>,
@@ -56,7 +58,8 @@ pub(crate) fn elapsed() -> Duration {
 pub(crate) fn start() -> JoinHandle<()> {
     TIME.with(|time| {
         time.elapsed.set(Duration::ZERO);
-        // Leftover waiters belong to a failed execution, and must not be dropped outside it.
+        // Any remaining waiters belong to an earlier execution that failed. Leak them, because their condition
+        // variables must not be dropped outside that execution.
         time.waiters.take().into_iter().for_each(std::mem::forget);
         time.is_over.set(false);
     });
@@ -114,11 +117,12 @@ fn next_deadline() -> Option<Instant> {
     TIME.with(|time| time.waiters.borrow().iter().map(|(deadline, _)| *deadline).min())
 }
 
-/// No test needs this much simulated time; reaching it means that a thread is stuck.
+/// The limit on the simulated time of one execution. No test needs this much, so reaching it means that a thread is
+/// stuck.
 const OVER_BY: Duration = Duration::from_secs(120);
 
-/// Advances the time and wakes the threads whose deadlines have passed. A thread that has not
-/// fallen asleep yet is woken in the next round.
+/// Advances the time to `deadline`, and wakes the threads whose deadlines have passed. A thread that has registered its
+/// deadline but is not waiting yet misses this wake-up. It stays registered, so the next call wakes it.
 fn advance_to(deadline: Instant) {
     let is_stuck = deadline - origin() > OVER_BY;
     assert!(!is_stuck, "a thread waits for ever, while others wait for one deadline after another");

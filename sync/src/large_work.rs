@@ -1,16 +1,19 @@
 //! The process-wide permit for work that needs a lot of memory.
 //!
-//! A single command may briefly need a few hundred MiB, and each group of a node has an applier that may run such a
-//! command. With the permit, the process needs that memory only once. Threads get the permit in the order in which they
-//! ask. It only delays work, and never changes a result.
+//! A single command may briefly need a few hundred MiB. A node runs several Raft groups, and each group has its own
+//! thread that applies commands (its *applier*). The permit lets only one of these threads run such a command at a
+//! time, so that their peaks do not add up. Threads get the permit in the order in which they ask. Waiting for it only
+//! delays work, and never changes a result.
 //!
-//! A command needs the permit if it uses more than its group's share of memory. Its budget requests the permit while it
-//! charges the command. A script also requests it when its heap exceeds half of that share.
+//! Each group may use its own share of the node's memory without the permit. A command's memory use is counted while it
+//! runs (see `budget.rs` in the keyspace crate), and the command waits for the permit once the count exceeds that
+//! share. A Lua script also waits for it once its heap exceeds half of the share.
 //!
-//! A command's writes stay in memory until a snapshot contains them. So if they exceed the group's share, the applier
-//! *keeps* the permit after the command, until that snapshot is written.
+//! A command's writes stay in memory until a snapshot contains them. If those writes exceed the group's share, the
+//! applier therefore *keeps* the permit after the command has ended, until that snapshot is written.
 //!
-//! A large reply stays in memory until it has been sent. So the next holder also waits for such [`Transfer`]s.
+//! A large reply stays in memory until it has been sent. A thread that gets the permit therefore first waits for the
+//! large messages that are still being sent or received ([`Transfer`]s).
 //!
 //! To avoid a deadlock, a thread that holds the permit must not wait for a thread that may request it.
 
@@ -24,10 +27,12 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::simulated_process::ProcessLocal;
 
-/// Another thread may take over a kept permit after this time, because the snapshot may never be written.
+/// How long a thread may keep the permit after its work, while it waits for a snapshot. After this time another thread
+/// may take the permit over, because the snapshot may never be written.
 const KEEP_MAX: Duration = Duration::from_secs(30);
 
-/// The longest time that a new holder of the permit waits for transfers, because the other side may hang.
+/// The longest time that a new holder of the permit waits for large messages to be transferred. The wait is limited
+/// because the remote side of a transfer may hang.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
 
 /// The minimum size of a message that counts as a `Transfer`. Log entries are smaller than this.
@@ -111,8 +116,8 @@ pub fn free_bytes() -> Option<usize> {
     FREE_BYTES.get()
 }
 
-/// Declares that this thread's current work uses `bytes` of memory. Waits for the permit if that exceeds
-/// [the thread's limit](set_free_bytes) and the thread is in a [`Scope`].
+/// Declares that this thread's current work uses `bytes` of memory. If that exceeds
+/// [the thread's limit](set_free_bytes), waits for the permit. Outside a [`Scope`], this does nothing.
 #[inline]
 pub fn need(bytes: usize) {
     if free_bytes().is_some_and(|free| bytes > free) && SCOPES.get() > 0 {
@@ -120,10 +125,11 @@ pub fn need(bytes: usize) {
     }
 }
 
-/// Ends a piece of work, and releases the permit if this thread holds it, unless `keeps` returns true.
+/// Ends a piece of work. If this thread holds the permit, `keeps` decides what happens to it: the thread keeps the
+/// permit if `keeps` returns true, and releases it otherwise.
 ///
-/// The argument of `keeps` says whether the thread had already kept the permit after earlier work. Once the time limit
-/// for keeping it has passed, the permit is released without calling `keeps`.
+/// The argument of `keeps` says whether the thread had already kept the permit after earlier work. Once the thread has
+/// kept the permit for `KEEP_MAX`, it is released without calling `keeps`.
 pub fn finish(keeps: impl FnOnce(bool) -> bool) {
     if STAGE.get() != Stage::Without {
         let is_kept = PERMIT.finish(thread::current().id(), KEEP_MAX, keeps);
@@ -140,7 +146,7 @@ fn take() {
 
 struct Permit {
     state: Mutex<State>,
-    /// Predicate: the holder, or the first thread that waits, has changed; or a transfer has ended.
+    /// Notified when the holder changes or finishes its work, and when a transfer ends.
     changed: Condvar,
 }
 
@@ -293,7 +299,8 @@ mod tests {
                 }
             }
 
-            // The keeper can go on working, and must not queue behind the threads that wait for it.
+            // A thread that has kept the permit can start new work at once. It must not queue behind the threads that
+            // are waiting for the permit.
             permit.take(me);
             assert!(!permit.finish(me, KEEP_MAX, |_| false));
         });

@@ -1,8 +1,8 @@
 //! The locks, condition variables, threads and clock that all crates of Oarlock use.
 //!
-//! In a normal build these are re-exports from `parking_lot` and the standard library. The test
-//! feature `interleavings` replaces them with equivalents under a scheduler that picks the next
-//! thread, so that tests can explore the interleavings of the shipped code: see `model`.
+//! In a normal build these are re-exports from `parking_lot` and the standard library. The test feature `interleavings`
+//! replaces them with equivalents that run under a test scheduler, which decides which thread runs next. Tests can then
+//! explore the thread interleavings of the production code (see `model`).
 //!
 //! Items hidden from this documentation are for Oarlock's other crates, and are not a public API.
 
@@ -59,8 +59,8 @@ pub fn deadline_in(timeout: std::time::Duration) -> std::time::Instant {
     now() + timeout.min(LONG)
 }
 
-/// Whether the deliberate bug (mutant) with this description is active. Only tests with the feature `interleavings`
-/// activate one, to show that they detect it.
+/// Whether a test has activated the deliberate bug (mutant) with this description. Such tests show that they would
+/// detect the bug. They need the feature `interleavings`, so in this build the result is always false.
 #[cfg(not(feature = "interleavings"))]
 #[inline]
 #[doc(hidden)]

@@ -1,7 +1,8 @@
-//! Tells a logger which group a line is about.
+//! Tells the logger which Raft group a log line is about.
 //!
-//! A process may run peers of many groups, and the code of a peer does not know its group. So a
-//! thread has a group while it opens a peer, and the threads of that peer inherit it.
+//! A process may run peers of many Raft groups, and the code of a peer does not know the id of its
+//! group. The id is therefore kept in a thread-local variable, the *log scope*. The thread that
+//! opens a peer sets it, and the threads that the peer starts inherit it.
 
 use std::cell::Cell;
 

@@ -1,13 +1,14 @@
-//! Explores thread interleavings: runs a test body under many schedules, and on failure prints the
-//! schedule that replays it.
+//! Explores thread interleavings. A *schedule* is one order in which the threads take their steps, and an *execution*
+//! is one run of a test under one schedule. This module runs a test body under many schedules. On a failure it prints
+//! the schedule, so that the failure can be replayed.
 //!
-//! Half of the schedules are random. The other half use PCT (probabilistic concurrency testing):
-//! random priorities that change at a few random points, which finds any bug that needs few
-//! preemptions with a known probability.
+//! Half of the schedules are random. The other half use PCT (probabilistic concurrency testing), which gives the
+//! threads random priorities and changes them at a few random points. PCT finds any bug that needs only a few
+//! preemptions, with a known minimum probability.
 //!
-//! In half of each kind, time passes only when no thread can run; in the rest, a deadline may come
-//! at any moment. A lost wake-up therefore shows as a deadlock, or as [`elapsed`] time if a
-//! deadline ended the wait.
+//! Time is simulated. In half of the random schedules and half of the PCT schedules, time passes only when no thread
+//! can run. In the others, a deadline may expire at any moment (it *comes early*). A lost wake-up shows as a deadlock
+//! if the thread waits without a deadline. If it waits with one, the lost wake-up shows as [`elapsed`] time.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -20,7 +21,7 @@ use shuttle::{Config, FailurePersistence, MaxSteps, Runner};
 use crate::clock;
 use crate::scheduler::{TimeLast, take_executions};
 
-/// The environment variable for the number of schedules per body. A hundred thousand are feasible.
+/// The environment variable that sets how many schedules each test runs. A hundred thousand are feasible.
 pub const SCHEDULES_VARIABLE: &str = "OARLOCK_SCHEDULES";
 /// The environment variable for a schedule to replay, as a failure printed it.
 pub const REPLAY_VARIABLE: &str = "OARLOCK_REPLAY";
@@ -62,8 +63,9 @@ pub fn pause() {
     shuttle::thread::yield_now();
 }
 
-/// Runs `body` under `schedules` schedules; the environment can override the number, or name one
-/// schedule. At the first failure it prints how to replay it, and panics as `body` did.
+/// Runs `body` once for each of `schedules` different thread schedules. `OARLOCK_SCHEDULES` overrides that number, and
+/// `OARLOCK_REPLAY` selects a single schedule. At the first failure, this prints how to replay the schedule, and
+/// resumes the panic of `body`.
 pub fn explore(schedules: usize, body: impl Fn() + Send + Sync + 'static) {
     on_new_thread(move || explore_here(schedules, &Arc::new(body)));
 }
@@ -108,8 +110,9 @@ pub struct Found {
     pub message: String,
 }
 
-/// Runs `body` with the mutant `mistake` until a schedule fails. Returns `None` if none of
-/// `schedules` does.
+/// Checks that a test detects a deliberate bug (mutant). Activates the bug with the description `mistake`, and runs
+/// `body` under different schedules until one fails. Returns `None` if there is no failure within `schedules`
+/// schedules.
 pub fn find(
     mistake: &'static str,
     schedules: usize,
@@ -126,7 +129,8 @@ fn find_here<F: Fn() + Send + Sync + 'static>(
     PLANTED.set(Some(mistake));
     let mut tried = 0;
 
-    // Alternate between the kinds of schedule, a few at a time, so that each kind is tried early.
+    // Alternate between the kinds of schedule in `KINDS`, running a few schedules of one kind at a time, so that each
+    // kind is tried early.
     let mut found = None;
     let mut turn = 0;
     while tried < schedules && found.is_none() {

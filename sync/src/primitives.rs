@@ -1,4 +1,5 @@
-//! Mutex and condition variable with the interface of `parking_lot`, under the exploring scheduler.
+//! A mutex and a condition variable with the interface of `parking_lot`, for tests that explore
+//! thread interleavings (see `model`).
 //!
 //! A timed wait ends by a notification, or when the simulated clock passes its deadline. As in
 //! `parking_lot`, there are no spurious wake-ups, so a lost wake-up is never hidden by accident.
@@ -82,10 +83,12 @@ impl Condvar {
 
     /// Wakes all threads that wait.
     pub fn notify_all(&self) {
-        // Allow a switch of threads here: it matters which waiters are asleep by now.
+        // Let the scheduler switch threads here, because the outcome depends on which threads have
+        // started to wait before the notification.
         shuttle::thread::sleep(Duration::ZERO);
-        // Copy the list instead of draining it. A thread that still holds the mutex and is about to
-        // sleep may miss this notification, but must not miss the next.
+        // Copy the list of waiters instead of draining it. A thread may be on the list but not
+        // asleep yet, because it still holds the mutex. It may miss this notification, but must
+        // stay on the list to get the next one.
         let waiting = self.waiters().clone();
         for waiter in waiting {
             waiter.notified.store(true, Ordering::Relaxed);
@@ -112,8 +115,9 @@ impl Condvar {
 
     /// Waits, and returns whether a notification ended the wait rather than the deadline.
     fn sleep<T>(&self, guard: &mut MutexGuard<'_, T>, deadline: Option<Instant>) -> bool {
-        // Allow a switch of threads between the check of the predicate and the wait, so that a
-        // notification sent without the mutex can be missed.
+        // Let the scheduler switch threads after the caller has checked its condition and before it
+        // waits. A notification that is sent without holding the mutex can then be missed, as with
+        // real threads.
         shuttle::thread::sleep(Duration::ZERO);
         let waiter = Arc::new(Waiter::default());
         self.waiters().push(Arc::clone(&waiter));

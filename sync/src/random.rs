@@ -1,4 +1,4 @@
-//! The project's generator of random numbers, for everything that a seed must replay.
+//! The random number generator for everything that must be reproducible from a seed.
 
 /// The `SplitMix64` generator (Steele, Lea and Flood, 2014): a counter and a mixing function.
 ///

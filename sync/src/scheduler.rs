@@ -1,6 +1,7 @@
-//! Picks the next thread. It wraps one of `shuttle`'s schedulers, but runs the clock thread last,
-//! so that time passes only when no other thread can run. Optionally, the clock also runs early a
-//! few times per execution.
+//! The test scheduler, which picks the thread that runs next. It wraps one of `shuttle`'s
+//! schedulers, but runs the *clock thread*, which advances simulated time, only when no other
+//! thread can run. Optionally, it also runs the clock thread early a few times in each run of a
+//! test, so that a deadline expires while other threads are still busy.
 
 use std::cell::Cell;
 
@@ -23,7 +24,8 @@ pub(crate) fn take_executions() -> usize {
     EXECUTIONS.take()
 }
 
-/// While early ticks are left, the clock runs ahead of other threads at one decision in this many.
+/// At each scheduling decision, the clock thread runs ahead of other runnable threads with a
+/// probability of one in this many. That stops once it has done so `early_max` times.
 const EARLY_ONE_IN: u64 = 12;
 
 /// A scheduler that runs the clock thread last.
@@ -67,7 +69,8 @@ impl<S: Scheduler> Scheduler for TimeLast<S> {
         }
 
         let others = runnable.iter().copied().filter(|task| task.id() != clock);
-        // Shuttle also offers parked threads, for spurious wake-ups. Only the clock ever parks.
+        // Shuttle also lists parked threads as candidates, to simulate spurious wake-ups. Only the
+        // clock thread ever parks, and it is excluded above.
         let others: Vec<&Task> = others.filter(|task| task.runnable()).collect();
         if others.is_empty() {
             return Some(clock);

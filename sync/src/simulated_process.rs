@@ -1,8 +1,9 @@
 //! Lets several simulated processes share one real process.
 //!
-//! The simulation of whole nodes runs them all in one address space, on a simulated kernel. That kernel can replace
-//! system calls, but it cannot give each node its own static variables, and it cannot see how much a node computes.
-//! This module covers those two gaps. In a real process, each function only reads a thread-local variable.
+//! The whole-node simulation runs all nodes in one address space, on a simulated kernel. That kernel can replace system
+//! calls, but it cannot give each node its own static variables, and it cannot measure a node's CPU time.
+//! `ProcessLocal` provides the variables, and `pass_time_for` accounts for the CPU time of scripts. Outside the
+//! simulation, each function only reads a thread-local variable.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -38,8 +39,8 @@ impl SimulatedProcess {
     }
 }
 
-/// Sleeps for the simulated duration of `steps` script steps. Does nothing in a real process, where executing them
-/// took real time.
+/// Simulates the CPU time of a Lua script, by sleeping for as long as `steps` units of its work take on the simulated
+/// machine. Does nothing in a real process, where the script has already taken real time.
 #[inline]
 pub fn pass_time_for(steps: u64) {
     if let Some(process) = SimulatedProcess::current() {
@@ -49,8 +50,9 @@ pub fn pass_time_for(steps: u64) {
 
 /// A static variable of which each simulated process has its own copy.
 ///
-/// Use it for state that limits or blocks the other threads of a node. With a plain `static`, simulated nodes would
-/// compete for that state, and a node that is killed while it holds a lock would block the others forever.
+/// Use it for state that limits or blocks the other threads of a node, such as a lock or a permit. With a plain
+/// `static`, simulated nodes would compete for that state, and a node that is killed while it holds a lock would block
+/// the others forever.
 pub struct ProcessLocal<T: 'static> {
     real: LazyLock<T>,
     new: fn() -> T,

@@ -1,8 +1,10 @@
 //! Timestamps for each stage of a write on every peer, to show where the time goes.
 //!
-//! With the feature `stages`, each call is recorded in memory and `write` saves the records to a
-//! file. Without it, the functions do nothing. A write is identified by its log index. Most stages
-//! handle all entries up to an index at once, so a record also applies to earlier indexes.
+//! With the Cargo feature `stages`, each call of these functions records a timestamp in memory, and
+//! the function `write` saves the records to a file. Without the feature, the functions do nothing.
+//!
+//! A client's write is identified by its log index. Most stages handle all entries up to an index
+//! at once, so a record also applies to earlier indexes.
 
 #[cfg(not(feature = "stages"))]
 use std::time::Instant;
@@ -134,8 +136,8 @@ mod noted {
         mark(Stage::Answered, write.0, Instant::now());
     }
 
-    /// Writes all records to a file, one per line: stage, index, and nanoseconds since 1970, which
-    /// are comparable between the processes of one machine.
+    /// Writes all records to a file, one per line: the stage, the log index, and the time in
+    /// nanoseconds since 1970. These times are comparable between the processes of one machine.
     pub fn write(path: &Path) -> io::Result<()> {
         let marks = std::mem::take(&mut *MARKS.lock());
         let (now, today) = (Instant::now(), SystemTime::now());

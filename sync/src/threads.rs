@@ -1,9 +1,9 @@
 //! Starts all threads of the product, and defines what happens when one of them fails.
 //!
-//! A thread is either [needed](Thread::needed) by its node, or [optional](Thread::optional), like a thread that serves
-//! one connection or request. If a needed thread panics, or its body returns an error, it is *lost*: its
-//! [`ThreadSupervisor`] stops the node and records the thread's name. The failure of an optional thread does not stop
-//! the node.
+//! Each thread is either [needed](Thread::needed) or [optional](Thread::optional). A needed thread is one that its node
+//! cannot work without. If it panics, or its body returns an error, it is *lost*: its [`ThreadSupervisor`] stops the
+//! node and records the thread's name. An optional thread serves only one connection or request, for example, and its
+//! failure does not stop the node.
 //!
 //! A new thread inherits the supervisor and the [log scope](crate::log_scope) of the thread that starts it. A Clippy
 //! rule forbids product code to start threads through the standard library directly.
@@ -23,7 +23,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-// The test scheduler runs all its threads on one OS thread, so they need its version of thread-local storage.
+// Interleaving tests run all their threads on one OS thread, so they need the test scheduler's version of thread-local
+// storage.
 #[cfg(feature = "interleavings")]
 use shuttle::thread_local;
 
@@ -50,7 +51,8 @@ pub struct Thread<T = ()> {
     handle: Option<thread::JoinHandle<T>>,
     stop: Option<Box<dyn FnOnce() + Send + Sync>>,
     is_finished: Arc<AtomicBool>,
-    /// Whether the owner of the thread's supervisor reports a panic of the thread.
+    /// Whether a panic of this thread is already reported as an error by the code that created its supervisor (see
+    /// `ThreadSupervisor::reporting`). `finish` then does not return the panic.
     is_reported: bool,
     is_joined_on_drop: bool,
 }
@@ -58,7 +60,8 @@ pub struct Thread<T = ()> {
 impl Thread {
     /// Prepares a thread that its node cannot do without.
     ///
-    /// If `oarlock serve` runs the thread, its body must pass a [`checkpoint`](Self::checkpoint).
+    /// If the thread is used by `oarlock serve`, its body must call [`checkpoint`](Self::checkpoint), so that tests can
+    /// make it panic.
     pub fn needed(name: impl Into<String>) -> Builder {
         Builder { name: name.into(), is_needed: true, stack_bytes: None }
     }
@@ -70,14 +73,14 @@ impl Thread {
 
     /// Like [`std::thread::scope`], for [`Builder::spawn_scoped`].
     ///
-    /// If `work` panics on a needed thread, the node is stopped before the scope joins its threads. The order matters,
-    /// because those threads may keep running until the node stops.
+    /// If `work` panics on a needed thread, the node is stopped before the scope joins its threads. In the other order
+    /// the join could wait forever, because those threads may keep running until the node stops.
     pub fn scope<'env, T>(work: impl for<'scope> FnOnce(&'scope Scope<'scope, 'env>) -> T) -> T {
         thread::scope(|scope| reporting_panic(|| work(scope)))
     }
 
-    /// Reports the calling thread as lost for this `cause`, if it is a needed one. The thread must
-    /// end soon afterwards.
+    /// Reports that the calling thread has failed because of `cause`. If it is a needed thread, its supervisor stops
+    /// the node. The thread must exit soon afterwards.
     pub fn report_failure(cause: impl Display) {
         report_loss(format!("failed: {cause}"));
     }
@@ -125,8 +128,9 @@ impl<T> Thread<T> {
         self.end().expect("a thread does not wait for its own result")
     }
 
-    /// Stops and joins the thread, and returns its panic, if any. Returns `None` if the owner of the thread's
-    /// supervisor already [reports](ThreadSupervisor::reporting) that panic.
+    /// Stops and joins the thread, and returns its panic, if any. The panic is not returned if the thread is needed and
+    /// has a [reporting](ThreadSupervisor::reporting) supervisor, because the node then already reports the panic as an
+    /// error.
     pub fn finish(mut self) -> Option<Panic> {
         self.end()?.err().filter(|_| !self.is_reported)
     }
@@ -276,8 +280,8 @@ fn reporting_panic<T>(work: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Tells the supervisor that the calling thread is lost, if it is a needed one. `end` continues a
-/// sentence that begins with the thread's name.
+/// Tells the supervisor that the calling thread has failed, if it is a needed thread. `end` is the text that follows
+/// the thread's name in the message, such as `panicked: out of range`.
 fn report_loss(end: String) {
     let Some(name) = NEEDED_AS.with(RefCell::take) else { return };
     let lost = LostThread { name, group: log_scope::group(), end };

@@ -33,7 +33,8 @@ fn panic_message(f: impl FnOnce()) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned())).expect("a message")
 }
 
-/// Calls in flight fail, and so do later ones, at once; everything else has no effect.
+/// After a shutdown, the calls in flight fail, and new calls fail at once. Other operations on the network have no
+/// effect.
 #[virtual_time::test]
 fn a_torn_down_network_fails_all_calls_at_once() {
     let (release, released) = bounded::<()>(0);
@@ -75,7 +76,8 @@ fn a_torn_down_network_fails_all_calls_at_once() {
     assert_eq!(network.make_end("later").call(METHOD, Vec::new()).wait(), None);
 }
 
-/// The last handle's drop is a shutdown; ends keep neither the network nor its servers alive.
+/// Dropping the last `Network` handle shuts the network down. Client ends that still exist keep neither the network nor
+/// its servers alive.
 #[virtual_time::test]
 fn the_last_handle_ends_the_network_and_frees_the_servers() {
     let (fixture, junk) = Fixture::with_junk();
@@ -175,7 +177,8 @@ fn a_handlers_panic_is_raised_again_by_the_shutdown() {
     assert!(message.contains("no arguments for the handler"), "{message}");
 }
 
-/// A panic in a completion that runs when a delay ends stops the network, so that no caller waits forever.
+/// A completion panics on the network's delivery thread. The network must then stop and fail all calls, so that no
+/// caller waits forever.
 #[virtual_time::test]
 fn a_completions_panic_stops_the_network_and_is_raised_again_by_the_shutdown() {
     let fixture = Fixture::with_handler(|_, reply| drop(reply));

@@ -32,8 +32,8 @@ fn with_gate() -> (Fixture, Receiver<()>, Sender<()>) {
     (fixture, runs, go)
 }
 
-/// On an unreliable network with a running server, 81 % succeed, 10 % are not executed, 9 % are executed and reported
-/// failed; every outcome arrives within 26 ms.
+/// On an unreliable network with a running server, 81 % of the calls succeed, 10 % are not executed, and 9 % are
+/// executed but reported as failed. Every outcome arrives within 26 ms.
 #[virtual_time::test]
 fn an_unreliable_network_fails_a_fifth_of_the_calls_without_long_delays() {
     const CALLS: u64 = 2000;
@@ -60,8 +60,8 @@ fn an_unreliable_network_fails_a_fifth_of_the_calls_without_long_delays() {
     assert!(slowest < Duration::from_millis(26) + LATE, "slowest outcome {slowest:?}");
 }
 
-/// While a handler blocks its caller waits, and fails within about 100 ms of the cut; the handler
-/// goes on.
+/// A caller waits for as long as the handler blocks. Once the caller is disconnected from the server, its call fails
+/// within about 100 ms, while the handler keeps running.
 #[virtual_time::test]
 fn a_caller_waits_for_a_blocked_handler_until_it_is_cut_off() {
     let cuts: [fn(&Fixture); 4] = [
@@ -83,7 +83,8 @@ fn a_caller_waits_for_a_blocked_handler_until_it_is_cut_off() {
     }
 }
 
-/// An end that is disabled and enabled between two checks of a call does not hurt that call.
+/// The network checks every 100 ms that a waiting caller is still connected. If its end is disabled and enabled again
+/// between two checks, the call does not fail.
 #[virtual_time::test]
 fn a_brief_disconnection_between_two_checks_does_not_fail_a_call() {
     let (fixture, runs, go) = with_gate();
@@ -98,8 +99,8 @@ fn a_brief_disconnection_between_two_checks_does_not_fail_a_call() {
     assert_eq!(call.wait(), Some(b"done".to_vec()));
 }
 
-/// Requests already on their way execute although their sender is disconnected and their server
-/// deleted; only the replies are lost.
+/// Requests that are already in transit are executed even if their sender is disconnected and their server is deleted.
+/// Only the replies are lost.
 #[virtual_time::test]
 fn requests_on_their_way_execute_after_the_cut() {
     // On a stalled machine all requests may arrive before the cut: try again then.
@@ -122,8 +123,8 @@ fn executed_after_the_cut() -> u64 {
     junk.handled.load(Ordering::SeqCst) - at_the_cut
 }
 
-/// A long-reordered reply is delivered though its server was deleted while it was held; held
-/// replies are overtaken by later ones.
+/// With `set_long_reordering`, the network delays replies, so that later replies overtake them. A delayed reply is
+/// delivered even if its server is deleted during the delay.
 #[virtual_time::test]
 fn a_held_reply_is_delivered_after_its_server_is_deleted() {
     let (fixture, junk) = Fixture::with_junk();
@@ -178,8 +179,8 @@ fn a_blocked_handler_delays_neither_other_calls_nor_timers() {
     }
 }
 
-/// A slot may be filled after the handler has returned, by any thread, in any order, and under a
-/// lock that the completion takes: it runs on a thread of the network.
+/// A `ReplySlot` may be filled after the handler has returned, by any thread and in any order. That thread may even
+/// hold a lock that the caller's completion takes, because the completion runs on a thread of the network.
 #[virtual_time::test]
 fn a_reply_slot_may_be_filled_later_by_any_thread() {
     let (fixture, slots) = with_slots();
@@ -215,8 +216,8 @@ fn a_reply_slot_may_be_filled_later_by_any_thread() {
     assert_eq!(outcome_within(unanswered, LATE), None);
 }
 
-/// A restarted server starts at a count of 0; asking for a deleted one is an error. Every call
-/// counts in the total, and so do its arguments.
+/// The request count of a restarted server starts at 0, and asking for the count of a deleted server is an error. The
+/// network's totals include every call and the bytes of its arguments.
 #[virtual_time::test]
 fn counters_follow_the_server_object() {
     let (fixture, _) = Fixture::with_junk();

@@ -1,4 +1,5 @@
-//! The labs' junk server, its methods and their arguments, and a lock that runs one test at a time.
+//! Shared test code: `Junk`, the trivial service from the labs' network tests, with its methods and
+//! argument types, and a lock that lets only one test run at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -88,10 +89,12 @@ pub(crate) fn outcome_within(call: Call, limit: Duration) -> Option<Vec<u8>> {
     call.wait_until(Instant::now() + limit).expect("the call is over in time")
 }
 
-/// A network and this test's turn: tests measure time, so only one runs at once.
+/// A network, and the lock that keeps other tests from running meanwhile. The tests measure time,
+/// so only one may run at once.
 pub(crate) struct Fixture {
     pub(crate) network: Network,
-    // After the network, so that the next test starts when all threads are gone.
+    // This field is dropped after `network`, so that the next test starts only when all threads of
+    // this network have exited.
     _turn: MutexGuard<'static, ()>,
 }
 

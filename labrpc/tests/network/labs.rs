@@ -123,8 +123,8 @@ fn concurrent_one() {
     assert_eq!(fixture.network.count("server"), Ok(20));
 }
 
-/// `TestRegression1`: calls that wait for a disabled end delay no call made once it is enabled, and
-/// never reach the server.
+/// `TestRegression1`: calls that were made while an end was disabled take a while to fail. They must never reach the
+/// server, and must not delay calls that are made after the end is enabled.
 #[virtual_time::test]
 fn waiting_calls_do_not_delay_others() {
     let (fixture, junk) = Fixture::with_junk();
@@ -160,7 +160,8 @@ fn killed() {
     let soon = Instant::now() + Duration::from_millis(100);
     let call = call.wait_until(soon).expect_err("the handler still runs");
     fixture.network.delete_server("server");
-    // The next liveness check is up to 100 ms away, so the original test's limit of 100 ms has no margin.
+    // The network checks only every 100 ms whether a call's server still exists. The original test's limit of 100 ms
+    // therefore has no margin, so add one.
     assert_eq!(outcome_within(call, Duration::from_millis(100) + LATE), None);
     drop(release);
 }
@@ -193,7 +194,8 @@ fn long_delay_race() {
             while !stop.load(Ordering::Relaxed) {
                 on = !on;
                 fixture.network.set_long_delays(on);
-                // The calls come every millisecond. A period that divides it would show all of them the same setting.
+                // A call starts every millisecond. If the period of this loop divided a millisecond evenly, every call
+                // would see the same value of the setting.
                 thread::sleep(Duration::from_micros(110));
             }
         });

@@ -1,12 +1,13 @@
 //! Encodes values as bytes, and decodes them. This is the only file that uses bincode.
 //!
-//! Every encoded value starts with a schema byte; an unknown one is a typed error. Integers are
-//! little-endian and of fixed width, so sizes are predictable and dumps are readable. The decoder
-//! refuses a length that exceeds the remaining input, and input with bytes left over.
+//! Every encoded value starts with a *schema byte*, the version number of its type's encoding. The decoder rejects an
+//! unknown version with `CodecError::UnknownSchema`. It also rejects a length that exceeds the remaining input, and
+//! input with bytes left over. Integers are little-endian and of fixed width, so sizes are predictable and hex dumps
+//! are readable.
 //!
-//! Each type has a size limit, which applies to messages and log entries. It is lifted while a
-//! state machine writes or restores its state ([`of_state`]). Each value encoded then is also
-//! decoded as a check, because a state that cannot be restored is lost.
+//! Each type has a size limit, which applies to messages and log entries. The limit does not apply while a state
+//! machine writes or restores a snapshot (see [`of_state`]). Each value that is encoded for a snapshot is immediately
+//! decoded as a check, because a snapshot that cannot be restored would lose the state.
 //!
 //! Encoded types must not contain recursive types, maps without a fixed order, floats, or
 //! zero-sized elements (bincode accepts a vector of those with any length).
@@ -38,8 +39,9 @@ pub const LONG_BYTES_MAX: usize = 2047 << 20;
 /// The initial buffer size for a value whose type gives no estimate.
 const LEN_HINT_DEFAULT: usize = 256;
 
-/// Setting a limit makes bincode count the bytes that lengths claim. [`decode_as`] then lowers the
-/// remaining budget to the size of the input.
+/// The bincode configuration. Its limit is `usize::MAX`, and is set only because bincode then counts the bytes that
+/// each length prefix claims. [`decode_as`] uses up all of that allowance except the size of the input, so that bincode
+/// rejects a length which exceeds the input.
 const CONFIG: Configuration<LittleEndian, Fixint, Limit<{ usize::MAX }>> =
     bincode::config::standard()
         .with_little_endian()
@@ -56,15 +58,15 @@ thread_local! {
 pub trait Wire: Serialize + DeserializeOwned {
     /// The byte written before the value. Raise it when the encoding changes its meaning.
     ///
-    /// Values with another number are refused, so raise it only for a type that no existing log or
-    /// running node has.
+    /// The decoder rejects values with any other number. So raise it only if no existing log contains the type, and no
+    /// running node sends it.
     const SCHEMA: u8 = 1;
     /// The size limit of an encoded value in a message or log entry, including the schema byte. A
     /// state machine's snapshot has no limit.
     const MAX_BYTES: usize = 1 << 20;
 
-    /// Whether the size limit is [`LONG_BYTES_MAX`] instead, because the code that uses the type enforces its own
-    /// limits. Only replies and calls between peers can be that long.
+    /// Whether the size limit is [`LONG_BYTES_MAX`] instead of `MAX_BYTES`. Set it for a type whose size is limited by
+    /// the code that uses it. The network allows that size only for replies, and for calls from one peer to another.
     #[doc(hidden)]
     const IS_LONG: bool = false;
 
@@ -81,7 +83,8 @@ macro_rules! wire {
 
 wire!((), bool, char, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, String);
 
-/// The schema number of a compound value. It changes when the number of any part is raised.
+/// Combines the schema numbers of a tuple's fields into the schema number of the tuple. The result changes when the
+/// number of any field is raised.
 const fn schema_of_all(schemas: &[u8]) -> u8 {
     let mut all = 1_u8;
     let mut nth = 0;
@@ -92,8 +95,8 @@ const fn schema_of_all(schemas: &[u8]) -> u8 {
     all
 }
 
-/// The whole vector has the size limit of one element. Elements must not be zero-sized: `Vec<()>`
-/// does not compile.
+/// The size limit of the whole vector is the `MAX_BYTES` of its element type, and is not multiplied by the length.
+/// Elements must not be zero-sized: `Vec<()>` does not compile.
 impl<T: Wire> Wire for Vec<T> {
     const SCHEMA: u8 = {
         assert!(size_of::<T>() > 0, "a list of values without a size can claim any length");
@@ -231,8 +234,8 @@ fn append_as<T: Wire>(
     Ok(())
 }
 
-/// Asserts that `value` is still encoded as it `always` was, and decodes again. Use it to test
-/// types that stay in logs or are sent to other builds.
+/// Asserts that `value` has the expected encoding `always`, and that those bytes decode to `value`. Use it to detect
+/// accidental changes to types that stay in logs or are sent to other releases.
 ///
 /// `always` is hexadecimal. A run of three or more zero bytes is written as its length in
 /// parentheses.

@@ -12,10 +12,11 @@ use crate::reception::ReceptionWatcher;
 /// unreachable.
 pub const SILENT_AFTER: Duration = Duration::from_secs(1);
 
-/// A longer message should take the bulk lane, so that it delays no short call.
+/// The size limit for a message on `Lane::Urgent`. A longer message should use `Lane::Bulk`, so that it does not delay
+/// short calls.
 pub const URGENT_BYTES_MAX: usize = 128 << 10;
 
-/// The lane of a connection that a method uses.
+/// The traffic class of a method. Over TCP, each lane has its own connection to the server.
 ///
 /// The lanes are independent, so a bulk message (a snapshot chunk) never delays an urgent one (a
 /// heartbeat, a vote).
@@ -73,7 +74,7 @@ pub trait End: Send + Sync + 'static {
         true
     }
 
-    /// Whether a long call or reply is in transfer, and has made progress recently.
+    /// Whether a long request or reply is being transferred, and has made progress recently.
     ///
     /// The server is then alive, but the link is slow. So a caller should neither count this time against a deadline
     /// nor resend its call.
@@ -84,8 +85,9 @@ pub trait End: Send + Sync + 'static {
         false
     }
 
-    /// Calls `watcher` with the result of this end's connection attempts: at once, and after each change. The same
-    /// rules apply to it as to a [completion](Self::start).
+    /// Calls `watcher` with the result of this end's latest connection attempt: once immediately, and again whenever
+    /// the result changes. Like a [completion](Self::start), the watcher may run on a network thread or on the calling
+    /// thread, and must not block.
     ///
     /// Default: the watcher is never called.
     #[doc(hidden)]
@@ -103,9 +105,9 @@ pub trait End: Send + Sync + 'static {
     /// Like [`start`](Self::start), for an *inquiry*: a call whose failure the caller takes as evidence that the server
     /// is down.
     ///
-    /// So an inquiry must not fail because of an earlier connection attempt or a stale connection. In those cases it
-    /// waits for an attempt that starts after it. The server may receive it late or twice, so it must be idempotent and
-    /// harmless when delayed.
+    /// An inquiry must therefore not fail merely because an earlier connection attempt failed, or because the existing
+    /// connection turns out to be broken. In those cases it waits for a new connection attempt, and is sent again. The
+    /// server may receive it late or twice, so it must be idempotent and harmless when delayed.
     ///
     /// Default: `start`.
     #[doc(hidden)]
@@ -132,11 +134,12 @@ pub struct Completion {
 
 type Callback = Box<dyn FnOnce(Verdict) + Send>;
 
-/// The reply, `None` if nothing came back, or the denial.
+/// The result of a call: `Ok(Some(_))` is the reply, `Ok(None)` means that no reply came, and `Err` means that the
+/// server permanently refused the call.
 type Verdict = Result<Option<Vec<u8>>, Denial>;
 
-/// Takes a service's reply, now or later, from any thread. If the slot is dropped, the caller gets
-/// `None`.
+/// The handle through which a service replies to one call. The service may use it immediately or later, from any
+/// thread. If it is dropped unused, the caller gets `None`.
 pub type ReplySlot = Completion;
 
 impl Completion {
@@ -154,7 +157,8 @@ impl Completion {
     #[doc(hidden)]
     pub const PATIENCE: Duration = Duration::from_secs(600);
 
-    /// Extends the call's timeout, for a caller that enforces its own deadline. Between peers, such a call may also
+    /// Marks the call as *patient*, which extends its timeout by `PATIENCE`. Use it if the caller enforces its own
+    /// deadline. A patient call from one peer to another may also
     /// [exceed the normal size limit](crate::codec::Wire::IS_LONG).
     #[doc(hidden)]
     #[must_use]
@@ -181,8 +185,8 @@ impl Completion {
         }
     }
 
-    /// Tells the caller that the call was not executed, and why it should not try again. A caller of
-    /// an earlier release gets `None`.
+    /// Tells the caller that the call was not executed, and why a retry would fail too. A remote caller whose release
+    /// does not support denials gets `None` instead.
     pub fn deny(mut self, denial: Denial) {
         if let Some(f) = self.callback.take() {
             f(Err(denial));
@@ -275,11 +279,13 @@ pub trait Service: Send + Sync + 'static {
         let _ = peer;
     }
 
-    /// Called about 20 times a second while bytes from `peer` arrive too slowly to complete its urgent calls. That
-    /// peer is alive, and its later calls wait behind those bytes. Must not block.
+    /// Tells the service that `peer` is alive although its calls are delayed. It is called about 20 times per second
+    /// while a request from that peer is still arriving on the urgent lane, as on a slow link. The peer's later calls,
+    /// such as heartbeats, are queued behind that request. Must not block.
     ///
-    /// `sent_at` is when the peer queued those bytes, since it connected, rounded down to [`SILENT_AFTER`]. All its
-    /// earlier urgent calls have arrived.
+    /// `sent_at` is the time at which the peer queued the bytes that are now arriving. It is measured from when the
+    /// peer connected, and rounded down to a multiple of [`SILENT_AFTER`]. All urgent calls that the peer made before
+    /// that time have arrived.
     ///
     /// The default does nothing.
     #[doc(hidden)]
@@ -287,11 +293,11 @@ pub trait Service: Send + Sync + 'static {
         let _ = (peer, sent_at);
     }
 
-    /// Whether an in-process network may run `handle` on the caller's thread, and the completion on
-    /// the thread that fills the slot, instead of on its own threads.
+    /// Whether the service is *prompt*: so quick that an in-process network need not use its own threads for it. Such a
+    /// network may run `handle` on the caller's thread, and may run the caller's completion on the thread that replies.
     ///
-    /// A prompt service takes only short locks, and holds none that another thread waits for while
-    /// it fills or drops a slot.
+    /// A prompt service holds locks only briefly. While it uses or drops a `ReplySlot`, it must not hold a lock that
+    /// another thread waits for.
     ///
     /// Default: false.
     fn is_prompt(&self) -> bool {

@@ -15,7 +15,8 @@ fn in_a_second() -> Instant {
     oarlock_sync::now() + Duration::from_secs(1)
 }
 
-/// A thread waits without a deadline, while another thread keeps or drops the promise.
+/// A thread waits for a value without a deadline, while another thread either delivers the value or
+/// drops the `Promise`.
 fn kept_or_broken(is_kept: bool) {
     let (promise, awaited) = promise();
     let keeper = thread::spawn(move || if is_kept { promise.keep(7) } else { drop(promise) });

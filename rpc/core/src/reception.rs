@@ -20,6 +20,6 @@ pub enum Reception {
     OtherNode,
 }
 
-/// A callback that receives each change of an end's [`Reception`], until it returns false. It must not block, except on
-/// a short lock.
+/// A callback that is called whenever an end's [`Reception`] changes. It returns false to unsubscribe. It must not
+/// block, except on a short lock.
 pub type ReceptionWatcher = Box<dyn Fn(Reception) -> bool + Send>;

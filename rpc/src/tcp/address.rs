@@ -107,8 +107,9 @@ impl FromStr for Address {
     }
 }
 
-/// Reads `0`, or two or three decimal numbers of which the last fills the remaining bytes, as
-/// `inet_aton` does. Any other single number is more likely a port in the wrong place.
+/// Parses the short IPv4 forms of `inet_aton`: `0`, or two or three decimal numbers separated by dots. The last number
+/// fills all remaining bytes, so `127.1` is `127.0.0.1`. A single number other than 0 is rejected, because it is more
+/// likely a port in the wrong place.
 fn expand_ipv4(host: &str) -> Option<Ipv4Addr> {
     let decimal = |part: &str| part.parse().ok().filter(|number: &u32| number.to_string() == part);
     let numbers: Vec<u32> = host.split('.').map(decimal).collect::<Option<_>>()?;
@@ -121,7 +122,8 @@ fn expand_ipv4(host: &str) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::from_bits(bits))
 }
 
-/// Reads the part before the port, or a host that stands alone; an IPv6 address has brackets.
+/// Parses a host, which is either the part of an address before the port, or a whole address without a port. An IPv6
+/// address must be in brackets.
 fn parse_host(host: &str) -> Result<String, String> {
     if let Some(inner) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         // A link-local address has its network interface after a `%`.

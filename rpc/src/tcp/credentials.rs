@@ -17,7 +17,8 @@ impl Credentials {
     /// The longest password that a hello carries, in bytes.
     pub const PASSWORD_BYTES_MAX: usize = 512;
 
-    /// The credentials of `user`. If they exceed the limits above, an end that uses them denies all its calls.
+    /// The credentials of `user`. If the name or the password is longer than `USER_BYTES_MAX` or `PASSWORD_BYTES_MAX`,
+    /// every call of a `TcpEnd` that uses them fails with a `Denial`.
     pub fn new(user: impl Into<String>, password: impl Into<Vec<u8>>) -> Self {
         Self { user: user.into(), password: password.into() }
     }

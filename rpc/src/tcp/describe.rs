@@ -5,8 +5,8 @@ use std::io::Read;
 use crate::tcp::connection::incoming::{Incoming, ReadError};
 use crate::tcp::{Identity, handshake};
 
-/// Reads an unencrypted connection to the listener `me`, up to its end or an error. Returns the hello and
-/// each frame as a text.
+/// Parses the bytes that a client sends to the listener `me` on an unencrypted connection, until they end or are
+/// invalid. Returns a description of the handshake message and of each frame.
 #[doc(hidden)]
 pub fn describe_connection(source: &mut impl Read, me: Identity) -> Vec<Result<String, String>> {
     let magic = handshake::read(source).map_err(Into::into);

@@ -14,8 +14,8 @@ use crate::tcp::encryption::{Keys, Secret};
 use crate::tcp::stream::Stream;
 use crate::{Lane, Reception};
 
-/// The first byte of every connection. No text protocol begins with it, so that a port can be
-/// shared by peeking at one byte.
+/// The first byte of every RPC connection. No text protocol begins with this byte. A server can therefore offer RPC and
+/// the Redis protocol on one port, and tell them apart by peeking at the first byte.
 pub const FIRST_BYTE: u8 = MAGIC[0];
 /// The first bytes of both sides of every handshake.
 pub const MAGIC: [u8; 4] = [0xA7, b'O', b'A', b'R'];
@@ -85,14 +85,16 @@ pub(crate) struct Hello {
 /// The additional fields in a gateway's hello. Gateways of release 0.4.0 send none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayDetails {
-    /// A random number that the two connections of one end share.
+    /// A random id for the gateway. A gateway opens two connections to a node, for urgent and for bulk calls, and sends
+    /// the same id on both.
     pub id: u64,
     /// The longest reply that the gateway's memory allows.
     pub reply_bytes_max: u64,
 }
 
 impl GatewayDetails {
-    /// Reads the details from `bytes`, in which they follow the `credentials`.
+    /// Decodes the gateway's fields from `bytes`. If the hello has `credentials`, `bytes` begins with their encoding,
+    /// which is skipped.
     fn decode(bytes: &[u8], credentials: Option<&Credentials>) -> Option<Self> {
         let mut skipped = Vec::new();
         if let Some(credentials) = credentials {
@@ -120,7 +122,8 @@ pub(crate) enum Refusal {
     Cluster {
         expected: u64,
         found: u64,
-        /// The dialer's node id, if it is a peer that has asked for this node's id.
+        /// The dialer's node id, if the dialer is a peer and asked for a listener with this node's id. Such a dialer
+        /// takes this node for a member of its own cluster.
         foreign_peer: Option<u64>,
     },
     #[error(
@@ -176,7 +179,7 @@ pub(crate) enum HandshakeError {
     /// The other side refuses this one.
     #[error("refused by the remote (code {code}): {reason}")]
     RefusedByRemote { code: u8, reason: String },
-    /// The listener's gate denied this client, or TLS could not be established.
+    /// The listener's authorisation hook (`Gate`) denied this client, or TLS could not be established.
     #[error("{0}")]
     Denied(String),
     #[error("the handshake failed: {0}")]
@@ -337,11 +340,11 @@ pub(crate) fn dial(
     Ok(keys)
 }
 
-/// The listener's side: reads the dialer's hello and answers it. `admit` decides on a hello that is
-/// meant for this listener.
+/// Performs the listener's side of the handshake: reads the dialer's first message (`Hello`) and answers it. If the
+/// hello names this cluster and node, the callback `admit` decides whether to accept it.
 ///
-/// With a `secret`, the dialer must have the same one. `on_secret` is called when its hello has
-/// been decrypted, before it proves that the hello was not a replay.
+/// With a `secret`, the dialer must have the same one. `on_secret` is called once the hello has been decrypted and
+/// accepted. At that point the dialer has not yet proved that the hello was not a replay.
 pub(crate) fn accept(
     stream: &mut Stream,
     me: Identity,
@@ -384,8 +387,9 @@ pub(crate) fn accept(
         }
         None => (None, answer),
     };
-    // Report this before sending the answer. Otherwise a newer connection could evict this one as silent, although the
-    // dialer already has its answer and proceeds.
+    // Call `on_secret` before sending the answer. Until that call, the server counts this connection among those that
+    // have sent no hello, and may close it to make room for a newer one. That must not happen once the dialer has its
+    // answer and proceeds.
     if keys.is_some() && received.is_ok() {
         on_secret();
     }
@@ -401,8 +405,10 @@ pub(crate) fn accept(
     Ok((hello, keys))
 }
 
-/// Handles an unencrypted hello at a listener with a secret. The dialer learns only that it needs a
-/// secret, except that a client is told that this address is not for clients.
+/// Turns the result of reading an unencrypted hello into a refusal, for a listener that has a secret.
+///
+/// The dialer has not authenticated, so it is told only that it needs a secret, whatever else is wrong with its hello.
+/// The exception is a client that has connected to an address for peers only, which is told so.
 fn refuse_without_secret(
     received: Result<(Hello, u16), HandshakeError>,
 ) -> Result<(Hello, u16), HandshakeError> {

@@ -37,8 +37,8 @@
 //! Bytes that do not begin with the magic get no answer. The handshake detects misconfigured nodes;
 //! it authenticates a node only if both sides have a [`Secret`].
 //!
-//! A listener with a [`Gate`] may deny a client, with the code 10. With TLS, all that this page
-//! describes travels inside the TLS connection.
+//! A listener may deny a client through a [`Gate`], a hook that authorises clients. Code 10 in its answer reports that
+//! denial. With TLS, the handshake and all frames travel inside the TLS connection.
 //!
 //! # With a secret
 //!
@@ -67,25 +67,27 @@
 //!
 //! # Pings
 //!
-//! A peer or a gateway that dials sends a ping first, and then one every second: a request of the method
-//! `Link.Ping` with the call id 0 and no arguments. The listener does not answer it.
+//! A peer or a gateway sends a ping as soon as it has connected, and then one every second. A ping is a request for the
+//! method `Link.Ping`, with the call id 0 and no arguments. The listener does not answer it.
 //!
-//! If a listener has received a ping, and later finds that it has read and handled nothing for 3 s, it sends a
-//! *challenge*: a reply with the call id 0, whose eight bytes are the number of such silences so far. It then answers
-//! every call with "no reply" until a ping echoes those bytes as its arguments. So a call that was delayed by a process
-//! pause or a broken link never reaches its service.
+//! Once a listener has received a ping, it watches for *silences*: periods of 3 s or more in which it has read and
+//! handled nothing on the connection. After a silence it sends a *challenge*. That is a reply with the call id 0, whose
+//! eight bytes are the number of silences so far.
+//!
+//! The listener then answers every call with "no reply", until it receives a ping with those eight bytes as its
+//! arguments. So a call that was delayed by a process pause or a broken link never reaches its service.
 //!
 //! # Receipts
 //!
 //! While a listener is receiving a long request from a peer or a gateway, it reports progress with *receipts*: empty
-//! replies with the call id 0. So if a reply is due and the listener sends no byte for a second, it hangs or is
-//! unreachable. A slow link alone cannot cause that.
+//! replies with the call id 0. A healthy listener therefore keeps sending bytes even on a slow link. If a reply is due
+//! and the listener sends no byte for a second, the dialer can conclude that it hangs or is unreachable.
 //!
 //! # Threads
 //!
-//! An accepted connection has a reader thread, which runs the handlers. A [`TcpEnd`] has one timer thread, which also
-//! pings. Each of its lanes has a thread that connects, reads replies and runs the completions. The bulk lane's thread
-//! starts at the first call on that lane.
+//! An accepted connection has a reader thread, which runs the request handlers. A [`TcpEnd`] has one timer thread,
+//! which expires calls and sends the pings. It also has two connections, one for each `Lane`. Each of them has a thread
+//! that connects, reads replies and runs the completions. The bulk lane's thread starts at the first call on that lane.
 //!
 //! On both sides, the thread that sends a frame normally writes it to the socket itself, without blocking. A connection
 //! starts a writer thread only when that is not enough, for example for a long frame or when the socket's buffer is

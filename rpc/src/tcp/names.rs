@@ -1,8 +1,8 @@
 //! Resolves host names on background threads, and caches the results.
 //!
-//! The system's resolver cannot be interrupted, and takes many seconds if the name server is down.
-//! So a dialling thread waits for the result on a channel, and closing its end interrupts that
-//! wait. While a known name is being resolved again, its previous addresses are used.
+//! The system's resolver cannot be interrupted, and takes many seconds if the name server is down. So a connecting
+//! thread does not call the resolver itself. It waits for the result on a channel, and closing the `TcpEnd` can
+//! interrupt that wait. While a known name is being resolved again, its previous addresses are used.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -49,8 +49,9 @@ impl Names {
         Self { look_up, known: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Sends the addresses of `address` (`host:port`) to `sender`: the cached result at once, or
-    /// the first result when it arrives. Starts a look-up if the cache is stale.
+    /// Sends the IP addresses for `address` (`host:port`) to `sender`. A cached result is sent at once, even if it has
+    /// expired. Otherwise the result is sent when the first look-up finishes. Starts a look-up unless the cached result
+    /// is fresh or one is already running.
     pub(crate) fn ask(&'static self, address: &str, sender: Sender<Answer>) {
         let mut known = self.known.lock();
         let name = known.entry(address.to_owned()).or_default();
@@ -71,8 +72,8 @@ impl Names {
             Thread::checkpoint();
             self.answered(&asked, (self.look_up)(&asked));
         };
-        // Record the failure as the result. Otherwise `is_asked` would stay set, and the name would never be resolved
-        // again.
+        // If the thread cannot be started, record that as the result of the look-up. Otherwise `is_asked` would stay
+        // set, and the name would never be resolved again.
         if let Err(error) = Thread::needed("rpc-look-up").spawn_detached(look_up) {
             self.answered(address, Err(format!("no thread for it can be started: {error}")));
         }

@@ -8,8 +8,8 @@
 //! *challenge*, and answers every call with "no reply" until a ping echoes that challenge. Calls that follow the echo
 //! must have been queued after the silence.
 //!
-//! The connection stays open, so the replies to earlier calls still arrive. The dialer resends its rejected inquiries,
-//! since those are harmless when late.
+//! The connection stays open, so the replies to earlier calls still arrive. The dialer resends a rejected call only if
+//! it is an *inquiry* (see `End::start_inquiry`), because such a call is idempotent and harmless when late.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -23,7 +23,8 @@ pub(crate) const PINGS_PER_SILENCE: u32 = 3;
 
 /// The call id of pings and challenges. The ids of calls begin at 1.
 pub(crate) const PING_ID: u64 = 0;
-/// A listener of an earlier release lacks this method. It logs that once for each connection.
+/// The method name of a ping. A listener of an earlier release does not know it, and logs that once for each
+/// connection.
 const PING_METHOD: &str = "Link.Ping";
 
 /// The frame of a ping, which echoes `challenge` unless that is empty.
@@ -44,13 +45,15 @@ pub(crate) fn is_ping(call_id: u64, method: &str) -> bool {
 
 /// Counts the silences of one accepted connection, on its reader thread.
 ///
-/// It cannot distinguish a pause of this process from a blocked handler, or from waiting for unsent replies to drain.
-/// All three delay the following calls, so all three count as silences.
+/// The reader thread may make no progress for three local reasons: this process is paused, a handler blocks, or the
+/// thread waits for unsent replies to drain. The watch cannot tell these apart. All three delay the following calls, so
+/// all three count as silences.
 pub(crate) struct SilenceWatch {
     silence_max: Duration,
     /// When the reader last received bytes or took a frame.
     progress_at: Cell<Instant>,
-    /// Whether the dialer sends pings. One of an earlier release does not, so its idle periods are ignored.
+    /// Whether the dialer has sent a ping. A dialer of an earlier release sends none, so its connection may be idle
+    /// without being stalled. Calls are therefore rejected only once this is set.
     has_pinged: Cell<bool>,
     /// The number of pings received, not counting echoes of challenges.
     regular_pings: Cell<u32>,
@@ -62,8 +65,8 @@ pub(crate) struct SilenceWatch {
 }
 
 impl SilenceWatch {
-    /// Creates a watch. `now` must be earlier than the handshake's answer, because the dialer may send calls from then
-    /// on.
+    /// Creates a watch that measures the first gap from `now`. That time must be earlier than the listener's answer to
+    /// the handshake, because the dialer may send calls as soon as it has the answer.
     pub(crate) fn new(silence_max: Duration, now: Instant) -> Self {
         Self {
             silence_max,
@@ -93,8 +96,10 @@ impl SilenceWatch {
         }
     }
 
-    /// The dialer's time since connecting at which it queued the last ping that has arrived. Pings are queued in order
-    /// with calls, so this time stops while a long call is arriving.
+    /// Estimates when the dialer queued the bytes that are now arriving, as the time since it connected. The dialer
+    /// queues pings at a fixed interval, so the estimate is computed from the number of pings received.
+    ///
+    /// Pings are queued in order with calls. The estimate therefore does not advance while a long call is arriving.
     pub(crate) fn dialer_time(&self) -> Duration {
         self.silence_max / PINGS_PER_SILENCE * self.regular_pings.get().saturating_sub(1)
     }

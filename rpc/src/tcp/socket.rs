@@ -14,9 +14,10 @@ const IDLE_BEFORE_PROBE: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// A connection is broken when the remote has acknowledged or accepted nothing for this long.
 ///
-/// TCP retransmits ever more rarely: after 3, 6, 13 and 26 s. A network that recovers in between
-/// stays unused until the next attempt. Breaking the connection lets the end redial instead, at
-/// least every two seconds.
+/// TCP backs off exponentially, and retransmits after 3, 6, 13 and 26 s. If the network recovers
+/// between two retransmissions, the connection stays stalled until the next one. Breaking the
+/// connection avoids that wait, because the client then tries to reconnect at least every two
+/// seconds.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
@@ -44,7 +45,8 @@ pub(crate) fn send_now(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     SockRef::from(stream).send_with_flags(bytes, MSG_DONTWAIT | MSG_NOSIGNAL)
 }
 
-/// Sends nothing. Without a per-call non-blocking flag, the writer thread does all writing.
+/// Sends nothing, and always fails with `WouldBlock`. On this system a single send cannot be made
+/// non-blocking, so the connection's writer thread does all writing.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn send_now(_: &TcpStream, _: &[u8]) -> io::Result<usize> {
     Err(ErrorKind::WouldBlock.into())

@@ -16,8 +16,8 @@ const FULL: &str = "-ERR max number of clients";
 
 /// A TCP connection, with or without TLS.
 ///
-/// It blocks if its socket does. Otherwise, or if the socket has a time-out for writes, a write may
-/// leave bytes for [`flush`](Write::flush).
+/// Reads and writes block if the socket is in blocking mode. If the socket is non-blocking or has a write timeout, a
+/// TLS write may succeed although some encrypted bytes are still unsent. Call [`flush`](Write::flush) to send them.
 pub struct Stream {
     socket: TcpStream,
     tls: Option<SessionReader>,
@@ -45,7 +45,8 @@ impl Stream {
             && tls.session.lock().is_handshaking()
         {
             let received = tls.receive(&mut DeadlineReader(&stream.socket, deadline));
-            // After an error this sends the alert, which tells the server's log the reason.
+            // Flush even if `receive` has failed. That sends the TLS alert, so that the server can log why the
+            // handshake failed.
             let flushed = stream.flush();
             if received? == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
@@ -56,7 +57,8 @@ impl Stream {
         Ok(stream)
     }
 
-    /// Continues a `session` whose handshake is complete. `unread` is the plaintext that it has produced.
+    /// Wraps a TLS `session` whose handshake is complete. `unread` is plaintext that the session has already decrypted,
+    /// and is returned by the first reads.
     pub fn resume_tls(socket: TcpStream, session: Box<dyn TlsSession>, unread: Vec<u8>) -> Self {
         Self { socket, tls: Some(SessionReader::new(session, unread)) }
     }
@@ -84,7 +86,9 @@ impl Stream {
         Until { stream: self, deadline }
     }
 
-    /// The socket, and the halves that encrypt it: those of TLS, or else those of the Noise `keys`.
+    /// Splits the stream into its socket, an encryptor for the sending thread, and a decryptor for the receiving
+    /// thread. They use the TLS session if there is one, and otherwise `keys`, which come from a handshake with the
+    /// cluster's secret. With neither, the connection is unencrypted.
     pub(crate) fn split(self, keys: Option<Keys>) -> Parts {
         let halves = self.tls.map(halves::from_session).or(keys.map(Keys::split));
         let (sealer, opener) = halves.unzip();
@@ -169,8 +173,9 @@ impl DeadlineReader<'_> {
         })
     }
 
-    /// Waits for the server's first bytes, and fails if they say that it has too many clients. Otherwise that plaintext
-    /// error would be misreported as a server without TLS.
+    /// Waits for the server's first bytes, and fails if they are the error that it has too many clients. The server
+    /// sends that error in plaintext. Without this check, the TLS handshake would fail with the misleading message that
+    /// the server does not support TLS.
     fn check_not_full(&self) -> io::Result<()> {
         let mut first = [0; FULL.len()];
         self.wait(|socket| socket.peek(&mut first))?;

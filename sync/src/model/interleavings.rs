@@ -1,4 +1,5 @@
-//! Tests of the explorer itself, on scenes so small that all their outcomes are known.
+//! Tests of the interleaving explorer itself, on scenarios so small that all their outcomes are
+//! known.
 
 use std::sync::Arc;
 use std::time::Duration;

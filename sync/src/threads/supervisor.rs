@@ -1,8 +1,8 @@
-//! Stops a node when one of its needed threads panics or fails.
+//! Stops a node when a thread that it cannot work without (see `Thread::needed`) panics or fails.
 //!
 //! Each node has one supervisor, and a process may run several nodes. The outermost component of a node creates the
-//! supervisor, and enters it while it starts the other components, so that their threads inherit it. A component that
-//! is used on its own therefore has its own supervisor.
+//! supervisor. It calls `ThreadSupervisor::enter` before it starts the other components, so that their threads inherit
+//! the supervisor. A component that is used on its own is the outermost one, and so creates its own supervisor.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -10,7 +10,8 @@ use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
-// A real mutex is safe under the test scheduler too, because this one is never held across a thread switch.
+// This is the real mutex even in interleaving tests, which otherwise use the test scheduler's version. That is safe
+// because the scheduler never switches threads while this mutex is held.
 use parking_lot::Mutex;
 #[cfg(feature = "interleavings")]
 use shuttle::thread_local;
@@ -38,7 +39,7 @@ impl LostThread {
 impl fmt::Display for LostThread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, group, end } = self;
-        // Most nodes have only group 1, so messages do not mention it.
+        // Most nodes run a single Raft group, which has the id 1, so the message names only other groups.
         match group {
             Some(group @ 2..) => write!(f, "thread {name} of group {group} {end}"),
             _ => write!(f, "thread {name} {end}"),
@@ -73,8 +74,8 @@ struct State {
 }
 
 impl ThreadSupervisor {
-    /// A supervisor whose owner reports the [lost](Self::lost) thread as an error. Stopping the node
-    /// then does not raise that thread's panic again.
+    /// Creates a supervisor for a caller that itself reports the [lost](Self::lost) thread as an error. Joining that
+    /// thread when the node stops then does not raise its panic again.
     pub fn reporting() -> Self {
         Self(Arc::new(Shared { is_reporting: true, state: Mutex::default() }))
     }
@@ -90,8 +91,9 @@ impl ThreadSupervisor {
         Entered { outer, stays_on_its_thread: PhantomData }
     }
 
-    /// Registers `handler` to be called when the first thread is lost, unless the handler has been dropped by then. If
-    /// a thread has already been lost, it is called immediately.
+    /// Registers `handler` to be called when the first needed thread fails. If one has already failed, the handler is
+    /// called immediately. The supervisor holds only a weak reference, so a handler that has been dropped is not
+    /// called.
     pub fn stop_on_loss(&self, handler: &Arc<impl LossHandler + 'static>) {
         let mut state = self.0.state.lock();
         if let Some(lost) = state.lost.clone() {
@@ -111,7 +113,8 @@ impl ThreadSupervisor {
         self.0.is_reporting
     }
 
-    /// Calls the handlers in the order in which they were added, unless a thread is lost already.
+    /// Records the failure of a needed thread, and calls the handlers in the order in which they were registered. Only
+    /// the first failure has this effect.
     pub(super) fn report(&self, lost: LostThread) {
         let mut state = self.0.state.lock();
         let lost = state.lost.get_or_insert(lost).clone();

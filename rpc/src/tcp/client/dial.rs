@@ -67,13 +67,14 @@ pub(crate) enum Interrupt {
 }
 
 impl Interrupt {
-    /// Ends the wait. The dial sees that its end is closed at its next call of `register`.
+    /// Wakes the thread that is blocked in the connection attempt. That thread learns that the `TcpEnd` is closed when
+    /// it next calls its `register` callback (see `dial`).
     pub(crate) fn interrupt(self) {
         match self {
             // Fails harmlessly if the dial already has its answer.
             Self::LookUp(sender) => _ = sender.send(Err("interrupted".to_owned())),
-            // Fails harmlessly if the socket is not connecting yet; the dial then finds its end
-            // closed.
+            // This fails if the socket has not started to connect yet. That is harmless, because the connection attempt
+            // later notices that the `TcpEnd` is closed.
             Self::Connect(socket) => _ = socket.shutdown(std::net::Shutdown::Both),
         }
     }
@@ -82,14 +83,16 @@ impl Interrupt {
 /// Checks that the listener described by `options` is reachable: connects, performs the handshake
 /// and closes the connection. Takes a few seconds at most.
 pub fn try_connect(options: &EndOptions) -> Result<(), DialError> {
-    // Use the bulk lane: a peer that closes its urgent lane is assumed to have died.
+    // Connect as `Lane::Bulk`. When a peer closes its `Lane::Urgent` connection, the listener assumes that the peer has
+    // died.
     dial(options, Lane::Bulk, &|_| true, &|_| ()).map(drop)
 }
 
 /// Connects to the first address that answers, and performs the handshake.
 ///
-/// Before each wait, `register` gets the handle that interrupts it. `register` returns false once
-/// the end is closed. `report` is told what the dial finds at each address.
+/// Before each blocking step, the callback `register` is given a handle with which another thread can interrupt that
+/// step. `register` returns false once the `TcpEnd` is closed, which aborts the attempt. The callback `report` is given
+/// the result for each address that is tried.
 pub(crate) fn dial(
     options: &EndOptions,
     lane: Lane,
@@ -99,7 +102,8 @@ pub(crate) fn dial(
     let denied = |why: String| DialError::Denied(Denial::for_connection(&options.address, &why));
     options.check().map_err(denied)?;
 
-    // Once a node has answered at one address, an unreachable later address must not report it as absent.
+    // Once a node has answered at one address, do not report `Reception::Absent` merely because another address is
+    // unreachable.
     let has_found = Cell::new(false);
     let report = |reception| {
         if !(reception == Reception::Absent && has_found.get()) {
@@ -107,7 +111,7 @@ pub(crate) fn dial(
         }
     };
 
-    // Report the error of the first address, which is the one that log lines name.
+    // If all addresses fail, return the error for the first one, because that is the address which log lines name.
     let mut failure = None;
     for name in iter::once(&options.address).chain(&options.other_addresses) {
         let addresses = match look_up(name, register) {

@@ -1,11 +1,15 @@
-//! A link is one lane of an end, with its calls in flight. Its phase decides whether a new call is
-//! sent, held or failed.
+//! A *link* manages one of the two connections of a `TcpEnd`, either the urgent or the bulk lane, and the calls in
+//! flight on it. The link's `Phase` decides whether a new call is sent, is held until the connection is established, or
+//! fails.
 //!
-//! A call stays in the table until it ends by a reply, a timeout, a broken connection or the end being dropped. The
-//! thread that removes the call completes it, so each completion runs exactly once, and never under the lock.
+//! A call stays in `State::calls` until it ends by a reply, a timeout, a broken connection or the drop of the `TcpEnd`.
+//! The thread that removes the call from that map runs its completion, after releasing the link's lock. So each
+//! completion runs exactly once.
 //!
-//! An [inquiry](crate::End::start_inquiry) survives one failed connection attempt or broken connection, and the
-//! back-off after it. It is also resent if the listener rejects it as possibly stale after a [silence].
+//! An [inquiry](crate::End::start_inquiry) is an idempotent call whose failure is taken as evidence that the server is
+//! down. Unlike other calls, it does not fail at the first failed connection attempt or broken connection. It waits out
+//! the back-off, and is sent on the next connection. It is also resent if the listener rejects it as possibly stale,
+//! which the listener does after it has read nothing for 3 s (a [silence]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +33,9 @@ pub(crate) struct Link {
     pub(crate) reception: ReceptionWatch,
     pub(crate) liveness: Arc<Liveness>,
     timer: Arc<Timer>,
-    /// How long a connection must be idle to count as a [silence]. It is set only for peers and gateways, and only
-    /// their links send pings.
+    /// The idle time after which the listener treats the calls on a connection as possibly stale (a [silence]). The
+    /// link sends pings to keep a healthy connection from being idle that long. It is `None` for an ordinary client:
+    /// only peers and gateways send pings.
     silence_max: Option<Duration>,
     state: Mutex<State>,
     /// Notified when the phase changes so that the link's thread must dial or exit.
@@ -39,11 +44,11 @@ pub(crate) struct Link {
 
 struct State {
     phase: Phase,
-    /// The calls in flight, by id. All have the same time-out, so they expire in the order of their
-    /// ids, give or take the time it takes to start a call.
+    /// The calls in flight, by id. All calls have the same timeout, so they expire in the order of their ids. The order
+    /// can be off only by the time that it takes to start a call.
     calls: BTreeMap<u64, InFlight>,
-    /// The calls up to this id have passed their normal timeout. Only [patient](Completion::patient) ones remain, with
-    /// extended deadlines.
+    /// All calls up to this id have passed their normal timeout. Those that are still in `calls` are
+    /// [patient](Completion::patient), which means that their deadlines have been extended.
     overdue_through: Option<u64>,
     /// When the last ping was queued.
     pinged_at: Instant,
@@ -78,11 +83,12 @@ pub(crate) enum CallKind {
 struct InFlight {
     deadline: Instant,
     done: Completion,
-    /// For an inquiry, a copy of its frame for resending. The first connection attempt that starts after the inquiry
-    /// takes it.
+    /// For an inquiry, a copy of its request frame, so that it can be resent. The first connection attempt that starts
+    /// after the inquiry takes the copy, so the inquiry fails if that attempt fails too.
     frame_for_next_dial: Option<Vec<u8>>,
-    /// Whether the call may have been sent before a challenge was echoed, in which case the listener rejects it as
-    /// possibly stale.
+    /// Whether the listener may reject this call as possibly stale. After a long idle period, the listener sends a
+    /// challenge, and rejects all calls that arrive before this side's echo of it. This flag is set for the calls that
+    /// were in flight when the echo was queued.
     is_suspected: bool,
 }
 
@@ -132,7 +138,8 @@ impl State {
 }
 
 impl Link {
-    /// A link that dials at once if it is urgent, otherwise once it is used.
+    /// Creates a link. The link for the urgent lane connects at once. The link for the bulk lane connects when it gets
+    /// its first call.
     pub(crate) fn new(
         lane: Lane,
         options: Arc<EndOptions>,
@@ -240,16 +247,17 @@ impl Link {
         }
     }
 
-    /// Echoes the `challenge` that the listener has sent on `out` after a silence.
+    /// Sends the listener's `challenge` back to it on `out`. The listener sends a challenge after it has read nothing
+    /// for a long time, and rejects all calls as possibly stale until it receives this echo.
     pub(crate) fn echo(&self, out: &Outgoing, challenge: &[u8]) {
-        // Mark the calls after queueing the echo. A call enters the table before its frame is queued, so every call
-        // that precedes the echo gets marked.
+        // Set `is_suspected` only after the echo is queued. A call is added to `calls` before its frame is queued, so
+        // this marks every call whose frame precedes the echo.
         out.send_always(silence::ping(challenge));
         self.state.lock().calls.values_mut().for_each(|call| call.is_suspected = true);
     }
 
-    /// Handles a "no reply" frame by failing the call. An inquiry that may have been rejected because of a silence is
-    /// resent instead.
+    /// Handles a "no reply" frame by failing the call. An inquiry is resent instead if the listener may have rejected
+    /// it as stale (see `is_suspected`).
     pub(crate) fn on_no_reply(&self, out: &Outgoing, call_id: u64) {
         let frame = self.state.lock().calls.get_mut(&call_id).and_then(|call| {
             std::mem::take(&mut call.is_suspected).then(|| call.frame_for_next_dial.clone())?
@@ -269,8 +277,9 @@ impl Link {
 
     /// Fails the calls that have timed out, and returns the next deadline.
     ///
-    /// The calls of a peer or a gateway do not time out during a transfer, for up to [`Completion::PATIENCE`].
-    /// Otherwise their callers would resend them, and a message that takes longer than the timeout would never arrive.
+    /// While a long request or reply is making progress, the calls of a peer or a gateway do not time out. This extends
+    /// their deadlines by at most [`Completion::PATIENCE`]. Without the extension, callers would resend their calls,
+    /// and a message whose transfer takes longer than the timeout would never arrive.
     pub(crate) fn expire(&self, now: Instant) -> Option<Instant> {
         if let Some(transfer_deadline) = self.silence_max.and(self.liveness.transfer_deadline()) {
             let oldest = self.state.lock().calls.first_key_value()?.1.deadline;
@@ -290,8 +299,8 @@ impl Link {
         }
     }
 
-    /// Sends a ping if one is due, and returns the time of the next one. A busy link pings too, so that calls need not
-    /// record when the link was last used.
+    /// Sends a ping if one is due, and returns the time of the next one. Pings are sent even while the link is busy
+    /// with calls. Skipping them would require every call to record when the link was last used.
     pub(crate) fn ping(&self, now: Instant) -> Option<Instant> {
         let interval = self.silence_max? / PINGS_PER_SILENCE;
         let mut state = self.state.lock();
@@ -340,10 +349,12 @@ impl Link {
 
     /// Enters the connected phase and sends the held calls. Returns false if the link is closed.
     pub(crate) fn connected(&self, out: &Arc<Outgoing>) -> bool {
-        // The cork keeps `send` from writing to the socket under this lock.
+        // While `cork` exists, `send` only queues frames. So nothing is written to the socket while the link's lock is
+        // held.
         let cork = out.cork();
         if self.silence_max.is_some() {
-            // Start with a ping, because the listener rejects stale calls only on a connection that has pinged.
+            // Send a ping first. The listener checks for stale calls only on a connection on which it has received a
+            // ping.
             out.send_always(silence::ping(&[]));
         }
 
@@ -354,7 +365,8 @@ impl Link {
         let waited_for = waits_for.take();
         let mut refused = Vec::new();
         for Held { call_id, frame, since } in std::mem::take(held) {
-            // The listener cannot detect a delay from before the connection existed, so stale calls are failed here.
+            // Fail a call that has waited for this connection for `silence_max` or longer. The listener rejects calls
+            // that are delayed that long, but cannot see a delay from before the connection existed.
             let is_late =
                 since.zip(self.silence_max).is_some_and(|(since, max)| since + max <= now);
             // A held call may have timed out already.

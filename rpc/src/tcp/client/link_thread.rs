@@ -1,4 +1,5 @@
-//! The thread of a link. It connects, reads replies until the connection breaks, backs off, and connects again.
+//! The thread that maintains one connection of a `TcpEnd` (a `Link`). It connects, reads replies until the connection
+//! breaks, backs off, and connects again.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -25,8 +26,8 @@ pub(crate) fn run(link: &Link) {
     let mut pause = Duration::ZERO;
     let mut backoff = options.backoff_min;
 
-    // A broken connection is also followed by a pause, or a remote that accepts and closes would be
-    // dialled in a tight loop.
+    // The back-off also applies after an established connection breaks. Otherwise this thread would reconnect in a
+    // tight loop to a remote that accepts connections and closes them at once.
     while link.wait_to_dial(pause) {
         let mut denied = None;
         let register = |waits_for| link.register_interrupt(waits_for);
@@ -87,14 +88,15 @@ fn receive(link: &Link, Parts { socket, sealer, opener }: Parts) -> ReadError {
     end
 }
 
-/// The log level for a link's events. An end has two links to the same listener, so only the urgent one logs above
-/// debug level.
+/// The log level for a link's events. A `TcpEnd` has two links to the same listener, one for urgent and one for bulk
+/// calls. To avoid duplicate lines, the bulk link logs only at debug level.
 fn level_for(link: &Link, level: Level) -> Level {
     if link.lane == Lane::Urgent { level } else { Level::Debug }
 }
 
 fn note_connection(link: &Link, stream: &TcpStream) {
-    // The listener may have a name, or may have answered at one of the alternative addresses.
+    // Also log the actual address if it differs from the configured one. That happens if the configured address is a
+    // host name, or if one of `other_addresses` answered.
     let found = stream.peer_addr().ok().map(|at| at.to_string());
     let found = found.filter(|at| *at != link.options.address);
     let found = found.map_or_else(String::new, |at| format!(", found at {at}"));

@@ -1,13 +1,15 @@
 //! The failure detector, which distinguishes a server behind a slow link from one that hangs or is unreachable.
 //!
-//! Only bytes that arrive from the server, on either lane, count as evidence that it is alive. Sent bytes prove
-//! nothing: they may sit in a send buffer or a proxy, and the kernel of a paused process still acknowledges them.
+//! Only bytes that arrive from the server, on either of the two connections to it, count as evidence that it is alive.
+//! Sent bytes prove nothing: they may sit in a send buffer or a proxy, and the kernel of a paused process still
+//! acknowledges them.
 //!
-//! While a server receives a long call, which delays the calls behind it, it sends empty progress frames (*receipts*).
-//! So a healthy server with an outstanding call that it answers immediately always sends some bytes, however slow the
-//! link is.
+//! A long request delays the calls behind it, so the server may have nothing to reply to for a while. While it receives
+//! such a request, it therefore sends empty frames that report progress (*receipts*). So as long as a call is
+//! outstanding that needs no time to execute, a healthy server keeps sending bytes, however slow the link is.
 //!
-//! The detector has no timer and sends nothing. Its caller has a heartbeat, and checks the detector in each round.
+//! The detector has no timer and sends nothing. The code that uses it sends its own periodic heartbeat calls, and calls
+//! `check_silence` at each heartbeat interval.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -16,8 +18,8 @@ use parking_lot::Mutex;
 
 use crate::SILENT_AFTER;
 
-/// A server counts as silent only after at least this many checks, so that a process does not mistake its own pause for
-/// the server's failure.
+/// The minimum number of checks without a received byte before the server counts as unresponsive. Elapsed time alone is
+/// not enough: after this process has been paused, it would mistake its own pause for a failure of the server.
 const CHECKS_MIN: u32 = 8;
 
 /// The failure detector's state, which both lanes of an end share.
@@ -40,7 +42,8 @@ impl Liveness {
         *self.transferred_at.lock() = Some(Instant::now());
     }
 
-    /// When the current transfer will count as finished unless it makes more progress. `None` if there is no transfer.
+    /// The time until which a long request or reply counts as being in progress. Further progress extends it. `None` if
+    /// no such transfer is in progress.
     pub(crate) fn transfer_deadline(&self) -> Option<Instant> {
         let deadline = (*self.transferred_at.lock())? + SILENT_AFTER;
         (Instant::now() < deadline).then_some(deadline)

@@ -30,15 +30,16 @@ use timer::Timer;
 
 /// The client side of a TCP connection to one address.
 ///
-/// It connects in the background, and reconnects whenever the connection breaks. Each lane has its own connection; that
-/// of the bulk lane is opened on first use. A call that starts during a connection attempt waits for that attempt. A
-/// call that starts during the back-off between attempts fails at once.
+/// It connects in the background, and reconnects whenever the connection breaks. Urgent and bulk calls (see `Lane`) use
+/// separate connections, and the bulk connection is opened on first use. A call that starts during a connection attempt
+/// waits for that attempt. A call that starts during the back-off between attempts fails at once.
 ///
-/// A peer's call is not delivered if it may be stale. It fails if it has waited 3 s for a connection, or if it was in
-/// transit while the listener read nothing from the connection for 3 s.
+/// A call from one peer to another is not delivered if it may be stale. It fails if it has waited 3 s for a connection.
+/// It also fails if it was in transit during a period of 3 s in which the listener read nothing from the connection.
 ///
-/// Dropping the end fails all calls in flight and joins its threads. The last owner may drop it
-/// inside one of its completions, but must then hold no lock that its other completions take.
+/// Dropping the end fails all calls in flight and joins its threads. The last reference to the end may be dropped
+/// inside one of its completions. The drop runs or waits for the completions of the other calls, so the dropping thread
+/// must not hold a lock that they take.
 pub struct TcpEnd {
     next_call_id: AtomicU64,
     /// The urgent lane and the bulk lane.
@@ -124,7 +125,8 @@ impl TcpEnd {
 }
 
 fn spawn(name: String, body: impl FnOnce() + Send + 'static) -> io::Result<Thread> {
-    // All groups of a node share the end, so its threads must not inherit the log scope of the group that created it.
+    // All Raft groups of a node share this connection. Clear the log scope, so that the log lines of its threads are
+    // not attributed to the group that happened to create it.
     log_scope::within(None, || Thread::needed(name).spawn(body))
 }
 

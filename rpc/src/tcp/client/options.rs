@@ -15,8 +15,8 @@ use crate::tcp::handshake::{GatewayDetails, Hello, Role};
 /// clients until the leader has connected to it.
 const PEER_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// The maximum back-off for a gateway. It is longer because a gateway can use the other nodes meanwhile, and there may
-/// be hundreds of gateways.
+/// The maximum back-off between a gateway's connection attempts to a node. It is longer than between peers, because a
+/// gateway can use the other nodes meanwhile, and there may be hundreds of gateways.
 const GATEWAY_BACKOFF_MAX: Duration = Duration::from_millis(400);
 
 /// The listener that an end dials, the identity that it presents, and its limits.
@@ -56,8 +56,9 @@ pub struct EndOptions {
     pub unsent_bytes_max: usize,
 }
 
-// Only the `tls` field prevents these traits from being implemented automatically. The options never modify the
-// connector, and it is shared between threads, so it must tolerate a panic in one of them anyway.
+// Only the `tls` field prevents these traits from being implemented automatically. Asserting them is safe: the options
+// never modify the TLS connector, and the connector is shared between threads, so it must already tolerate a panic in
+// one of them.
 impl UnwindSafe for EndOptions {}
 impl RefUnwindSafe for EndOptions {}
 
@@ -74,7 +75,9 @@ impl EndOptions {
         Self::new(address.into(), no_node, 0, Role::Client)
     }
 
-    /// The options for a gateway: a client that pings like a peer, so that the listener can reject its stale calls.
+    /// The options for a gateway, a process that forwards the commands of Redis clients to the nodes. It connects as a
+    /// client, but sends regular pings as a peer does. The pings let the listener detect a stalled connection, and
+    /// reject the calls that were delayed in it.
     ///
     /// It tells the listener to send no reply longer than `reply_bytes_max`.
     #[doc(hidden)]

@@ -4,7 +4,8 @@ use parking_lot::Mutex;
 
 use crate::{Reception, ReceptionWatcher};
 
-/// The latest result and its watchers. They are called under the lock, so they see the changes in order.
+/// The result of the latest connection attempt, and the callbacks that watch it. The callbacks are called under the
+/// lock, so they see the changes in order.
 pub(crate) struct ReceptionWatch(Mutex<State>);
 
 struct State {

@@ -21,14 +21,15 @@ use crate::tcp::socket;
 const BUFFER_LEN: usize = 128 << 10;
 /// A buffer that has grown beyond this size is freed once it is empty.
 const BUFFER_LEN_KEPT: usize = 1 << 20;
-/// The maximum number of frames that are handled before their buffered (corked) replies are sent.
+/// Replies to requests that arrive together are held back, and sent in one write. This is the maximum number of frames
+/// that are handled before those replies are sent.
 const CORKED_MAX: usize = 32;
-/// The longest frame of a guest, in bytes.
+/// The longest frame, in bytes, that a *guest* may send: a client that must authenticate but has not.
 const GUEST_FRAME_LEN_MAX: usize = 64 << 10;
-/// A guest that sends nothing for this long loses its connection.
+/// An unauthenticated client that sends nothing for this long loses its connection.
 const GUEST_SILENCE_MAX: Duration = Duration::from_secs(60);
-/// How often a transfer in progress is reported. It equals Raft's default heartbeat interval, because the reports
-/// replace the heartbeats that are queued behind the transfer.
+/// How often progress is reported while a long frame is arriving. It equals Raft's default heartbeat interval, because
+/// the reports stand in for the heartbeats that are queued behind that frame.
 const TRANSFER_REPORT_INTERVAL: Duration = SILENT_AFTER.checked_div(20).unwrap();
 
 /// The other side of a connection.
@@ -86,7 +87,8 @@ impl Read for Source<'_> {
 pub(crate) struct Observers<'a> {
     /// Called after each read from the socket.
     pub(crate) on_bytes: &'a dyn Fn(),
-    /// Called once per [`TRANSFER_REPORT_INTERVAL`] while bytes keep arriving and no read ends at a frame boundary.
+    /// Reports that a long frame is still arriving. It is called once per [`TRANSFER_REPORT_INTERVAL`], for as long as
+    /// bytes keep arriving and every read ends in the middle of a frame.
     pub(crate) on_transfer: &'a dyn Fn(),
     /// Receives the size changes of the read buffer.
     pub(crate) meter: Option<MemoryMeter>,
@@ -97,8 +99,9 @@ pub(crate) struct Observers<'a> {
 struct WatchedStream<'a> {
     socket: &'a TcpStream,
     observers: &'a Observers<'a>,
-    /// The time of the current transfer's last report, or else of its first read. `None` after a read that ended at a
-    /// frame boundary.
+    /// The time from which the next progress report is scheduled: the time of the last report or, before the first
+    /// report, of the transfer's first read. `None` after a read that ended at a frame boundary, because no transfer is
+    /// in progress then.
     transfer_since: Option<Instant>,
 }
 
@@ -123,8 +126,9 @@ impl Read for WatchedStream<'_> {
 /// Reads frames from `out`'s connection until it ends, and calls `on_frame` for each. `opener`
 /// decrypts an encrypted connection.
 ///
-/// Replies to the frames of one read are sent together. A server stops reading while the remote side does not read its
-/// replies, so that they cannot accumulate. Only one side of a connection may do that, or the two could deadlock.
+/// The replies to the frames from one read are sent together. On the server side, reading pauses while too many replies
+/// are unsent, so that they cannot accumulate for a client that does not read them. The client side never pauses,
+/// because the two sides could deadlock if both did.
 pub(crate) fn read_frames(
     out: &Outgoing,
     opener: Option<Opener>,
@@ -143,8 +147,9 @@ pub(crate) fn read_frames(
 
     let mut transfer = None;
     loop {
-        // Only a server's frames count as a large transfer. An arbitrary caller could announce a long frame and then
-        // send nothing.
+        // Register a large incoming reply as a `Transfer`, which makes memory-intensive commands wait until it has
+        // arrived. Requests are not registered, because any client could then delay those commands by announcing a long
+        // frame and sending nothing.
         let reply_len = incoming
             .next_len()
             .filter(|len| remote == Remote::Server && *len >= TRANSFER_BYTES_MIN);
@@ -193,7 +198,8 @@ fn handle_batch(
     out: &Outgoing,
     on_frame: &mut impl FnMut(Frame<'_>) -> Result<(), ReadError>,
 ) -> Result<bool, ReadError> {
-    // The reply to the first frame is sent at once; the later ones are corked and sent together.
+    // The reply to the first frame is sent at once. The replies to later frames are held back by `cork`, and sent
+    // together when it is dropped.
     let mut cork = None;
     for handled in 0..CORKED_MAX {
         let Some(frame) = incoming.next()? else { return Ok(handled > 0) };
@@ -213,8 +219,8 @@ pub(crate) struct Incoming {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
-    /// The buffer's share of the memory budget. Only a buffer above [`BUFFER_LEN_KEPT`] is charged, since a smaller one
-    /// is never freed.
+    /// The amount that this buffer is charged to the server's memory budget. Only a buffer above [`BUFFER_LEN_KEPT`] is
+    /// charged, because a smaller one is kept for as long as the connection exists.
     charge: Charge,
 }
 
@@ -253,8 +259,8 @@ impl Incoming {
         }
     }
 
-    /// Returns the next frame, a reply of `len` bytes, by moving the read buffer into it. A copy would double the
-    /// reply's memory use.
+    /// Returns the next frame, which is a reply of `len` bytes. The frame takes over the read buffer, and a new read
+    /// buffer is allocated. Copying the reply out of the buffer would double its memory use.
     fn take_long_reply(&mut self, len: usize) -> Result<Frame<'static>, FrameError> {
         let frame_end = self.start + len;
         let frame = frame::parse(&self.buffer[self.start..frame_end])?;
@@ -272,7 +278,8 @@ impl Incoming {
         Ok(Frame::LongReply { call_id, payload })
     }
 
-    /// Ensures that one more record fits after the incomplete frame.
+    /// Ensures that the buffer has space for the plaintext of one more encrypted record (`CLEAR_LEN_MAX` bytes) after
+    /// the bytes that it already holds.
     fn make_room(&mut self) {
         if self.start == self.end && self.buffer.len() > BUFFER_LEN_KEPT {
             self.buffer = vec![0; BUFFER_LEN];

@@ -4,8 +4,9 @@
 //! write buffer out of the shared state, refills it from the queue when it is empty, and writes
 //! without the lock. Bytes therefore leave in the order in which they were queued.
 //!
-//! A sender that finds buffer and queue empty writes at once, without blocking. Anything that the
-//! socket does not accept is left to a writer thread, which does block. It exists only while there is such work.
+//! A sender that finds both the buffer and the queue empty writes to the socket itself, without blocking. Any bytes
+//! that the socket does not accept are left to a dedicated *writer thread*, which does block. That thread is started on
+//! demand, and exits when it has been idle for a second.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
@@ -23,8 +24,8 @@ use crate::codec::MAX_BYTES;
 use crate::tcp::encryption::halves::Sealer;
 use crate::tcp::socket;
 
-/// With more unsent bytes than this, a sender leaves the writing to the writer thread, because copying them takes
-/// longer than waking that thread.
+/// If more bytes than this are unsent, a sender leaves the writing to the writer thread. Copying that many bytes into
+/// the socket would take the sender longer than waking the thread.
 const INLINE_LEN_MAX: usize = 128 << 10;
 /// The maximum number of writes that a sender makes itself, including those for frames that other threads queue
 /// meanwhile.
@@ -38,7 +39,8 @@ const SPARE_LEN_MAX: usize = 1 << 20;
 /// The writer thread ends after this long without work.
 const WRITER_LINGER: Duration = Duration::from_secs(1);
 
-/// The writer thread runs no handler, so a small stack suffices. A memory `ulimit` also counts its unused part.
+/// The stack size of the writer thread. The thread runs no request handler, so a small stack suffices. The size matters
+/// because a memory `ulimit` also counts the unused part of a stack.
 const WRITER_STACK_BYTES: usize = 256 << 10;
 
 /// The sending half of one connection.
@@ -61,15 +63,17 @@ struct State {
     buffer: Option<WriteBuffer>,
     /// How many bytes of frames are in the queue and in the buffer.
     unsent: usize,
-    /// The memory charged for the frames. It includes the part of the buffer that is already sent, because the buffer
-    /// is freed only as a whole.
+    /// The memory of the unsent frames, as charged to the server's memory budget. It includes the part of the buffer
+    /// that is already sent, because the buffer is freed only as a whole.
     charge: Charge,
-    /// The length of a frame above `MAX_BYTES`, which is exempt from the limit on unsent bytes. Otherwise that one
-    /// frame could make all later sends fail.
+    /// The number of unsent bytes that do not count toward `unsent_max`. It is the length of a queued frame that
+    /// exceeds `MAX_BYTES`, or else 0. Without this exemption, that one frame could make all later sends fail.
     exempt: usize,
-    /// Present while a long frame is unsent.
+    /// Set while a very large frame is unsent. It makes memory-intensive commands wait until the frame's memory is
+    /// freed (see `oarlock_sync::large_work`).
     transfer: Option<Transfer>,
-    /// The last writer thread. It never runs a handler or a completion, so any thread may join it.
+    /// The most recently started writer thread, which may have exited. It never runs a request handler or a completion,
+    /// so any thread may join it without risking a deadlock.
     writer: Option<Thread>,
     /// Whether that thread is still running and will check for work again.
     has_writer: bool,
@@ -156,9 +160,9 @@ impl Outgoing {
         true
     }
 
-    /// Holds back all frames until the cork is dropped, and then sends them together. Returns
-    /// `None` if a write is already under way. The holder of a cork must not wait for this
-    /// connection.
+    /// Holds back all frames until the returned `Cork` is dropped, and then sends them together. Returns `None` if a
+    /// write is already under way. The holder of the `Cork` must not wait for this connection to send anything, because
+    /// nothing is sent until the drop.
     pub(crate) fn cork(&self) -> Option<Cork<'_>> {
         let buffer = self.state.lock().buffer.take_if(|buffer| buffer.is_empty())?;
         Some(Cork { out: self, buffer: Some(buffer) })

@@ -1,9 +1,10 @@
 //! The secret that a cluster's nodes share, with which they authenticate each other and encrypt
 //! their traffic.
 //!
-//! This is the [Noise protocol](https://noiseprotocol.org/noise.html) with the pattern `NNpsk0`.
-//! Both sides prove that they have the secret, and agree on fresh keys for the connection. If the
-//! secret leaks later, only the dialer's hello of a recorded connection can be read.
+//! This is the [Noise protocol](https://noiseprotocol.org/noise.html) with the pattern `NNpsk0`. Both sides prove that
+//! they have the secret, and agree on fresh keys for the connection. An attacker who has recorded a connection and
+//! later obtains the secret can decrypt only the *hello*: the first handshake message, sent by the connecting side
+//! (*dialer*).
 //!
 //! In this module, to *seal* is to encrypt and authenticate, and to *open* is the reverse.
 
@@ -22,8 +23,8 @@ use crate::tcp::encryption::records::{Opener, Sealer};
 /// X25519, AES-256-GCM and BLAKE2s. With the processor's AES instructions, a short message takes a
 /// fifth of the time that other ciphers need.
 const PATTERN: &str = "Noise_NNpsk0_25519_AESGCM_BLAKE2s";
-/// Both sides hash this first, so that no other use of the same secret can be confused with this
-/// one.
+/// The Noise prologue, which both sides mix into the handshake's hash first. A handshake of another protocol that uses
+/// the same secret can therefore not be mistaken for one of this protocol.
 const PROLOGUE: &[u8] = b"oarlock peers 1";
 const SECRET_LEN: usize = 32;
 /// The bytes that a handshake message has besides its payload: a public key and a tag.
@@ -88,8 +89,8 @@ impl Secret {
         (state, message)
     }
 
-    /// Starts the handshake as the listener, and returns the hello in the dialer's first `message`.
-    /// Returns `None` if the dialer has another secret.
+    /// Starts the handshake as the listener. Decrypts the dialer's first `message`, and returns the handshake's state
+    /// and the hello in that message. Returns `None` if the dialer has a different secret.
     pub(crate) fn respond(&self, message: &[u8]) -> Option<(HandshakeState, Vec<u8>)> {
         let mut state = self.builder().build_responder().expect("the pattern needs no more");
         match read_message(&mut state, message) {
@@ -121,8 +122,8 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Finishes the handshake as the dialer. Returns the keys and the answer in the listener's
-    /// `message`, or `None` if the listener has another secret.
+    /// Finishes the handshake as the dialer. Decrypts the listener's `message`, and returns the connection's keys and
+    /// the answer in that message. Returns `None` if the listener has a different secret.
     pub(crate) fn for_dialer(
         mut dialer: HandshakeState,
         message: &[u8],

@@ -55,7 +55,8 @@ impl Opener {
         Self { keys, next: 0, sealed: vec![0; BUFFER_LEN], start: 0, end: 0 }
     }
 
-    /// Reads the empty record with which a dialer proves that it has the keys.
+    /// Reads and verifies the first record from the connecting side, which is empty. It proves that
+    /// this side has the connection's keys, and is not replaying a recorded handshake.
     pub(crate) fn read_proof(&mut self, source: &mut impl Read) -> io::Result<()> {
         let mut record = [0; LENGTH_LEN + TAG_LEN];
         source.read_exact(&mut record)?;

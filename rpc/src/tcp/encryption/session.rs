@@ -75,8 +75,8 @@ impl From<TlsError> for io::Error {
 /// A session that a reading and a writing thread share. Neither holds the lock while it waits.
 pub(crate) type SharedSession = Arc<Mutex<Box<dyn TlsSession>>>;
 
-/// Encrypts `clear`, and appends all queued records to `records`. A failed session appends none, which the writer
-/// treats as a broken connection.
+/// Encrypts `clear`, and appends all records that the session has queued to `records`. If encryption fails, nothing is
+/// appended. The code that writes to the socket then has no bytes to write, and treats the connection as broken.
 pub(crate) fn seal(session: &SharedSession, clear: &[u8], records: &mut Vec<u8>) {
     let mut session = session.lock();
     let is_sealed = session.seal(clear).is_ok();

@@ -19,7 +19,8 @@ use crate::tcp::socket;
 use crate::tcp::stream::{Parts, Stream};
 use crate::{Completion, Denial, Lane};
 
-/// The cause code for logging aborted handshakes. Refusals have their own codes.
+/// The code under which `RefusalLog` rate-limits log lines about aborted handshakes. Refused handshakes use the codes
+/// from `Refusal::code`.
 const ABORTED: u8 = 0;
 
 /// The state that the threads of a server share.
@@ -150,8 +151,8 @@ fn serve_requests(
     let on_bytes = || watch.iter().for_each(|watch| watch.on_progress(Instant::now()));
     let on_transfer = || {
         if watch.is_some() {
-            // If the send queue is full, the receipt can be dropped: the queued bytes also show that this side is
-            // alive.
+            // Tell the caller that its long request is still arriving, so that it knows that this side is alive. If the
+            // send queue is full, this frame can be dropped, because the queued bytes show the same.
             out.send(silence::receipt());
         }
         if let Some(watch) = watch
@@ -170,7 +171,8 @@ fn serve_requests(
         };
 
         if let Some(watch) = watch {
-            // The process may have been paused since this frame was read into the buffer.
+            // Check for a gap in activity before each frame, and not only at each read. The process may have been
+            // paused since this frame was read into the buffer, which would make the call stale.
             watch.on_progress(Instant::now());
             let is_ping = silence::is_ping(call_id, method);
             if is_ping {
@@ -231,8 +233,8 @@ fn reply(out: &Weak<Outgoing>, call_id: u64, outcome: Option<Vec<u8>>) {
     if let Some(Err(e)) = &frame {
         log::error!(target: "NETW", "a reply could not be sent: {e}");
     }
-    // If the reply cannot be queued, because the remote is not reading, send "no reply" instead.
-    // That frame ignores the limit, but is smaller than the request was.
+    // If the reply cannot be queued, because the remote is not reading, send a "no reply" frame instead. That frame is
+    // exempt from the limit on unsent bytes, which is safe because it is smaller than the request that caused it.
     if !frame.and_then(Result::ok).is_some_and(|frame| out.send(frame)) {
         out.send_always(frame::no_reply(call_id));
     }

@@ -11,7 +11,8 @@ use crate::tcp::silence::SILENCE_MAX;
 /// At most this many peers are remembered.
 const REMEMBERED_MAX: usize = 64;
 
-/// The peers that a server refuses because they belong to another cluster, although they ask for its node id.
+/// The nodes that were refused because they belong to another cluster, but that asked for this server's node id. Such a
+/// node takes this server for a member of its own cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ForeignPeers {
     dialled_at: Arc<Mutex<BTreeMap<u64, Instant>>>,

@@ -10,10 +10,10 @@ use crate::tcp::handshake::GatewayDetails;
 use crate::tcp::stream::Stream;
 use crate::{Denial, Service};
 
-/// Chooses the service for a client's connection, or denies the connection. A dialer gets the first
-/// 255 bytes of the denial.
+/// A callback that chooses the service for a client's connection, or denies the connection. The client receives the
+/// first 255 bytes of a denial's message.
 ///
-/// It runs on the connection's own thread, while the dialer waits for the answer to its hello.
+/// It runs on the connection's own thread, while the client waits for the answer to its first handshake message.
 pub type Gate = Arc<dyn Fn(&Caller) -> Result<Admission, Denial> + Send + Sync>;
 
 /// What a server knows of a client that has dialled it.
@@ -94,8 +94,9 @@ impl Admission {
         Self { meter: Some(meter), ..self }
     }
 
-    /// Raises the server's limit of connections by one for as long as the gateway `gateway_id` is connected, so that
-    /// it can open its second connection. The gate must therefore limit the number of gateways.
+    /// Raises the server's connection limit by one for as long as the gateway `gateway_id` is connected. A gateway
+    /// needs two connections, for urgent and for bulk calls, and this lets it open the second one. Each gateway adds to
+    /// the limit, so the gate must limit the number of gateways itself.
     #[doc(hidden)]
     #[must_use]
     pub fn with_second_connection_for(self, gateway_id: Option<u64>) -> Self {

@@ -16,8 +16,8 @@ use socket2::SockRef;
 
 use crate::tcp::socket;
 
-/// The length of the accept queue. With the usual 128, up to 1,863 of 3,000 simultaneous
-/// connections waited a second or more; with this length none did. The kernel's own limit
+/// The length of the kernel's accept queue. In a measurement with 3,000 simultaneous connections and the usual length
+/// of 128, up to 1,863 of them waited a second or more. With this length none did. The kernel's own limit
 /// (`net.core.somaxconn`) is normally 4,096.
 const BACKLOG: i32 = 4096;
 /// After this many consecutive failures of `accept`, the thread pauses after each further one,
@@ -107,8 +107,9 @@ impl From<TcpListener> for Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        // A child process that is being started shares the sockets until it calls `exec`, and would keep
-        // the address that long. Some systems cannot shut a listening socket down, and only close it.
+        // Shut the sockets down explicitly. A child process that is being started shares them until it calls `exec`, so
+        // merely closing them would leave the address in use until then. Errors are ignored, because some systems
+        // cannot shut down a listening socket.
         for socket in &self.sockets {
             _ = SockRef::from(socket).shutdown(Shutdown::Both);
         }

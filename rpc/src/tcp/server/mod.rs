@@ -26,7 +26,8 @@ use connection::Shared;
 use refusals::RefusalLog;
 use registry::{NotAdmitted, Registry};
 
-/// The cause code for logging connections that exceed the server's limits.
+/// The code under which `RefusalLog` rate-limits log lines about connections that exceed the
+/// server's limits.
 const NO_ROOM: u8 = u8::MAX;
 
 /// A TCP server. Dropping it calls [`TcpServer::shutdown`].
@@ -42,8 +43,8 @@ impl TcpServer {
         Self::listen(Listener::bind(address)?, options)
     }
 
-    /// Serves a listener that is bound already, for programs that must know its port before its
-    /// services exist.
+    /// Starts a server on a `listener` that is already bound. This is for programs that must know
+    /// the port before they can create their services.
     pub fn listen(listener: impl Into<Listener>, options: ServerOptions) -> io::Result<Self> {
         let listener = listener.into();
         let mut server = Self::unbound(options);
@@ -93,8 +94,9 @@ impl TcpServer {
         self.local_addr
     }
 
-    /// Serves a connection that the caller has accepted, and from which nothing has been read. A
-    /// caller that shares the port can peek: the first byte is [`FIRST_BYTE`](super::FIRST_BYTE).
+    /// Serves a connection that the caller has accepted, and from which nothing has been read. If
+    /// the port also serves another protocol, the caller can peek at the first byte: an RPC
+    /// connection begins with [`FIRST_BYTE`](super::FIRST_BYTE).
     ///
     /// Returns at once. The connection is closed if the server has too many.
     pub fn serve_stream(&self, stream: TcpStream) {

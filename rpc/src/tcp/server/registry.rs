@@ -36,7 +36,8 @@ struct Entry {
     /// A second handle to the socket, for shutting it down.
     stream: TcpStream,
     stage: Stage,
-    /// Each distinct id raises the limit of connections by one.
+    /// The id of the gateway that opened this connection, if any. Each distinct id raises the
+    /// server's connection limit by one, because a gateway needs two connections.
     gateway_id: Option<u64>,
     reader: Thread,
 }
@@ -54,8 +55,8 @@ impl Entry {
 enum Stage {
     /// The dialer has not sent a hello yet.
     Silent,
-    /// The dialer's hello was encrypted with the right secret. It still has to prove that the hello
-    /// was not a replay.
+    /// The dialer's first handshake message (hello) was encrypted with the right secret. The dialer
+    /// still has to prove that it did not replay a recorded message.
     Proving,
     /// The handshake is complete, but the dialer has not authenticated.
     Guest,
@@ -75,8 +76,8 @@ impl Registry {
     /// Admits a connection and starts its reader thread. `read` gets the connection's id, and must
     /// call [`Registry::leave`] when it ends.
     ///
-    /// If too many connections are silent, the oldest is closed, so that silent connections cannot
-    /// keep others out.
+    /// If too many connections have not sent their first handshake message yet, the oldest of them
+    /// is closed. Connections that send nothing therefore cannot keep others out.
     pub(crate) fn admit(
         &self,
         stream: TcpStream,
@@ -91,8 +92,9 @@ impl Registry {
         outcome
     }
 
-    /// Notes that a connection's hello used the right secret. Silent connections can no longer
-    /// evict it.
+    /// Records that the first handshake message of connection `id` was encrypted with the right
+    /// secret. From now on, the connection is not closed to make room for new connections that have
+    /// sent nothing.
     pub(crate) fn note_secret(&self, id: u64) {
         let mut state = self.0.lock();
         state.make_room(Stage::Proving);

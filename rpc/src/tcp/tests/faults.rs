@@ -110,8 +110,8 @@ fn an_inquiry_fails_with_the_first_dial_that_began_after_it() {
     assert_eq!(inquiry.wait_until(Instant::now() + PATIENCE / 2).ok(), Some(None));
 }
 
-/// A peer that returns after a long time must be dialled at once, because it learns of no leader
-/// until then.
+/// A peer that restarts after a long downtime must be connected to at once, because it does not
+/// learn who the leader is until then.
 #[virtual_time::test]
 fn the_reconnect_backoff_stays_short_while_a_peer_is_down() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -123,8 +123,8 @@ fn the_reconnect_backoff_stays_short_while_a_peer_is_down() {
     for _ in 0..25 {
         listener.accept().unwrap();
     }
-    // The 25 dials are due within 2.3 s. With pauses of up to a second they would take at least 12
-    // s.
+    // With the short back-off, the 25 connection attempts take at most 2.3 s. With a back-off of up
+    // to a second, they would take at least 12 s.
     assert!(started.elapsed() < Duration::from_secs(8), "{:?}", started.elapsed());
 }
 

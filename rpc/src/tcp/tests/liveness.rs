@@ -1,4 +1,5 @@
-//! A server on a slow link is alive, and one that sends no byte is silent.
+//! Tests of the failure detector. A server behind a slow link must count as alive, and a server
+//! that sends no byte as unresponsive.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener};
@@ -11,7 +12,8 @@ use crate::tcp::Admission;
 
 const KEEP: Method = Method::urgent("Test.Keep");
 
-/// The link needs 6.4 s for this, which is more than the time-out of a call.
+/// The size of a long message. The slow link needs 6.4 s to transfer it, which is more than the
+/// timeout of a call.
 const LONG_BYTES: usize = 64 * PIECE_BYTES;
 const PIECE_BYTES: usize = 32 << 10;
 const PIECE_TIME: Duration = Duration::from_millis(100);
@@ -107,7 +109,8 @@ fn a_message_that_outlasts_the_call_timeout_arrives_and_its_server_is_never_sile
     });
 }
 
-/// Checks `end` as a heartbeat does, for a little longer than a silence takes.
+/// Calls `check_silence` repeatedly, as a heartbeat loop does, for a little longer than
+/// `SILENT_AFTER`. Returns whether the server was reported as unresponsive.
 fn becomes_silent(end: &TcpEnd, owes_answer: bool) -> bool {
     (0..12).any(|_| {
         sleep(SILENT_AFTER / 10);

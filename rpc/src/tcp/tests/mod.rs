@@ -149,8 +149,8 @@ impl Outcomes {
 
 /// How many threads of this process have a name that begins with `prefix`.
 ///
-/// A thread has its parent's name until it runs, and is listed for a moment after it was joined:
-/// ask [`eventually`].
+/// The count can be briefly wrong. A new thread has its parent's name until it runs, and a thread
+/// is still listed for a moment after it was joined. So poll the count with [`eventually`].
 #[cfg(target_os = "linux")]
 fn threads_named(prefix: &str) -> usize {
     let names = std::fs::read_dir("/proc/self/task").unwrap().filter_map(|task| {

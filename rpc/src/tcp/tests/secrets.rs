@@ -181,8 +181,9 @@ fn a_message_that_is_changed_on_its_way_reaches_no_service() {
     assert!(fixture.service.hung_up.lock().is_empty(), "it was us who closed it");
 }
 
-/// A dialer that is about to prove its secret, over a slow network, is not pushed out by
-/// connections that send nothing.
+/// A node that has the secret connects over a slow network, and has not yet sent the last message
+/// of its handshake. Connections that send nothing must not cause the server to close its
+/// connection.
 #[virtual_time::test]
 fn connections_without_a_hello_do_not_push_out_one_with_the_secret() {
     const SILENT: usize = 20;

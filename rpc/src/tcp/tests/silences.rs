@@ -1,4 +1,5 @@
-//! Calls that were delayed by a silence of their connection are rejected, and the connection stays usable.
+//! Tests of *silences*: long periods in which the listener reads and handles nothing on a connection. Calls that were
+//! delayed by a silence must be rejected, and the connection must stay usable.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener};
@@ -14,7 +15,8 @@ use crate::tcp::stream::Stream;
 
 const SHORT_SILENCE: Duration = Duration::from_millis(600);
 
-/// Echoes every call but `Test.Drop`. It blocks for a whole silence in `Test.Stall`, as a paused process would.
+/// A service that echoes every call except `Test.Drop`. In `Test.Stall` it blocks for long enough to cause a silence,
+/// as a paused process would.
 #[derive(Default)]
 struct Recorder(Mutex<Vec<String>>);
 

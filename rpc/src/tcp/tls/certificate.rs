@@ -38,8 +38,8 @@ pub(super) struct Certificate<'a> {
     pub(super) issuer: &'a [u8],
     pub(super) not_before: Date,
     pub(super) not_after: Date,
-    /// The subject's common name. It is `None` if there are several, because the name determines permissions and must
-    /// be unambiguous.
+    /// The subject's common name. It is `None` if the subject has several, because the name determines the client's
+    /// permissions and must be unambiguous.
     pub(super) common_name: Option<&'a str>,
     pub(super) is_for_servers: bool,
     pub(super) is_for_clients: bool,

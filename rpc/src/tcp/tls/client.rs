@@ -29,8 +29,9 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// It accepts a server whose certificate matches the host name and is signed by a trusted certificate authority (CA).
 ///
-/// It also accepts a server under any name if its certificate is itself in the CA file, or is the client's own
-/// certificate. So a tool can connect to the node whose files it shares.
+/// It also accepts a server under any host name if the server's certificate is itself in the CA file, or is the same as
+/// the client's own certificate. A command-line tool can therefore connect to a node by using that node's certificate
+/// files.
 pub struct TlsClient {
     config: Renewable<ClientConfig>,
     looked_at: Mutex<Instant>,
@@ -185,8 +186,9 @@ fn check_known(certificate: &CertificateDer<'_>) -> Result<(), CertificateError>
 
 /// Presents the client's certificate only if the server could accept it.
 ///
-/// Otherwise a tool that has picked up a node's certificate from its environment would be refused by a server at which
-/// client certificates are optional.
+/// A tool may pick up a node's certificate from its environment, and the server may not accept that as a client
+/// certificate. If the tool presented it, even a server at which client certificates are optional would refuse the
+/// connection.
 #[derive(Debug)]
 struct OwnCertificate(Option<Arc<CertifiedKey>>);
 

@@ -20,8 +20,8 @@ use rustls::{InconsistentKeys, RootCertStore};
 use super::certificate::Certificate;
 use crate::tcp::encryption::session::TlsError;
 
-/// The size limit of a file. A system's bundle of all public certificate authorities (CAs) is about a twentieth of
-/// that.
+/// The size limit of a certificate or key file. For comparison, a system's bundle of all public certificate authorities
+/// (CAs) is about a twentieth of this size.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The files of one side, in PEM format.
@@ -81,7 +81,8 @@ impl PemFile {
             File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
         read.map_err(|error| TlsError(format!("cannot read {}: {error}", path.display())))?;
 
-        // PEM is ASCII. Dropping all other bytes undoes byte-order marks and UTF-16.
+        // PEM is ASCII. Dropping NUL and non-ASCII bytes removes a byte-order mark, and converts a file that was saved
+        // as UTF-16.
         let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
         let ascii: String = ascii.map(|byte| char::from(*byte)).collect();
         let lines: Vec<&str> = ascii.lines().map(str::trim).collect();

@@ -102,7 +102,8 @@ fn build(contents: &Contents, clients: ClientCertificates) -> Result<Settings, T
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
 
-    // A resumed session skips the check of the client's certificate, which may have expired since.
+    // Disable session resumption. A resumed session would skip the check of the client's certificate, which may have
+    // expired since the first connection.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Settings { config: Arc::new(config), expires_at, is_for_clients })

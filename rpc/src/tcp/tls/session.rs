@@ -15,7 +15,8 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn boxed(connection: impl Into<Connection>) -> Box<dyn TlsSession> {
         let mut connection = connection.into();
-        // The callers seal a bounded piece, and send it before they seal the next.
+        // rustls need not limit its send buffer. Callers encrypt a bounded amount of data, and send it before they
+        // encrypt more.
         connection.set_buffer_limit(None);
         Box::new(Self { connection, has_ended: false })
     }
