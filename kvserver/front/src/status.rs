@@ -244,11 +244,12 @@ impl NodeStatus {
         self.voters() / 2 + 1
     }
 
-    /// After a request has timed out: whether a working leader exists, so that the cause must be a
-    /// busy leader.
+    /// Explains a timed-out request: returns true if a working leader exists, so that the cause
+    /// must be a busy leader.
     ///
-    /// `in_touch` is a leader that still has the request, or that this node both hears and reaches.
-    /// A voter counts as unreachable if it has not replied for `silent_after`.
+    /// `in_touch` is a leader that this node is known to be in contact with: it still holds the
+    /// request, or messages pass in both directions. A voter counts as unreachable if it has not
+    /// replied for `silent_after`.
     #[doc(hidden)]
     pub fn is_leader_busy(&self, in_touch: Option<PeerId>, silent_after: Duration) -> bool {
         if self.trouble.is_some() || self.leader.is_none() {

@@ -2,8 +2,8 @@
 //! client.
 //!
 //! The caller's thread sends every attempt of a blocking command itself, as an ordinary request. A
-//! node only tells it when to retry. So each attempt takes effect at most once, and nothing is
-//! popped for a caller that has gone away.
+//! node only tells the caller when to retry. So each attempt takes effect at most once, and nothing
+//! is popped for a caller that has gone away.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ pub trait Link {
         deadline: Option<Instant>,
     ) -> Result<Option<Attempt>, Error>;
 
-    /// Notes that the call has got its data.
+    /// Records that the call has got its data.
     fn set_taken(&mut self);
 }
 
@@ -135,8 +135,8 @@ fn wait(link: &mut dyn Link, mut call: WaitingCall) -> Result<Answer, Error> {
     }
 }
 
-/// Executes `op` so that the store keeps the popped elements under a lease until they are
-/// confirmed.
+/// Executes the pop `op` under a lease: the store keeps the popped elements until the caller
+/// acknowledges them.
 fn take(link: &mut dyn Link, op: &Op) -> Result<Answer, Error> {
     let mut batch = batch_of_one();
     batch.notes_deliveries = true;
@@ -168,7 +168,9 @@ pub(super) fn batch_of_one() -> Batch {
     batch
 }
 
-/// Passes `op` to `send`, and does so again for as long as the store postpones it.
+/// Sends `op` by calling `send`, and resends it for as long as the store *postpones* it, that is,
+/// returns it unexecuted. If the store says that the command is slow, the next attempt asks for
+/// permission to run a long command.
 pub(super) fn execute_in_batch(
     op: &Op,
     mut batch: Batch,

@@ -33,7 +33,8 @@ pub struct Audience {
     pub is_additional_group: bool,
     /// The events of the current entry so far, for the change feed.
     events: EntryEvents,
-    /// Whether an entry since the last `take_news` has an event for which listeners at other nodes may be waiting.
+    /// Whether an entry that was applied since the last `take_news` has an event, such as a pub/sub
+    /// message, for which clients at other nodes may be waiting.
     has_news: bool,
     watched_entries_left: u32,
     /// The version (change count) of the settings that were last reported.
@@ -99,8 +100,8 @@ impl Audience {
         self.markers.extend(affected.map(|user| permissions_marker(user.name())));
 
         if !self.is_additional_group {
-            // Announce this commit at once. Every node must soon learn of a revoked permission, and may hold back
-            // pub/sub messages until it does.
+            // Have Raft tell the followers about this commit at once. Every node must soon learn of
+            // a revoked permission, and may hold back pub/sub messages until it does.
             self.has_news = true;
             self.listeners.on_settings(settings);
         }

@@ -41,8 +41,8 @@ pub struct Caches {
 #[derive(Default)]
 struct State {
     members: BTreeMap<TrackerId, Member>,
-    /// The tracked keys. Entries of a tracker that has left are removed lazily, when their keys change or are evicted
-    /// from the table.
+    /// The tracked keys, each with the clients that cache it. The entries of a client that has
+    /// stopped tracking are removed lazily, when their keys change or are evicted from the table.
     keys: TrackingTable,
     prefixes: TrackingTable,
     limits: TableLimits,

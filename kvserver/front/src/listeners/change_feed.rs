@@ -309,9 +309,9 @@ impl ChangeFeed {
     /// Records that the replica has applied an entry without a command, and replies to all polls so that their cursors
     /// move past it.
     ///
-    /// Such an entry marks an election or a membership change. After those, a replica's feed may restart from a
-    /// snapshot that ends at exactly this entry. A reader with a lower cursor would then see a gap, although it has
-    /// missed no event.
+    /// Such an entry marks an election or a membership change. Afterwards, a replica may restart
+    /// its feed from a snapshot that ends at exactly this entry. A reader whose cursor was still
+    /// below the entry would then see a gap, although it has missed no event.
     pub fn pass(&self, index: Index) {
         let mut state = self.state.lock();
         state.applied = state.applied.max(index);

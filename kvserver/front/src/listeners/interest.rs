@@ -115,7 +115,7 @@ impl InterestRegistry {
         self.on_growth.get_or_init(|| Box::new(on_growth));
     }
 
-    /// The present interest and its version.
+    /// The current interest and its version.
     pub fn get(&self) -> (Interest, u64) {
         let state = self.state.lock();
         (state.interest.clone(), state.version)

@@ -175,10 +175,10 @@ impl Listeners {
         self.on_gap(why);
     }
 
-    /// Wakes the waiters of the keys that an entry has written.
+    /// Wakes the clients that are blocked on the keys that an entry has written.
     ///
-    /// A waiter that joins too late for this call misses nothing: the entry is committed, so the
-    /// waiter's first attempt sees it.
+    /// A client that starts waiting too late for this call misses nothing: the entry is committed,
+    /// so the client's first attempt sees the write.
     pub(crate) fn on_entry(&self, keyspace: &mut Keyspace) {
         if !self.has_waiters.load(Ordering::SeqCst) {
             return;

@@ -44,8 +44,8 @@ struct Line {
     key: AwaitedKey,
     /// The waiters, oldest first. A stream reader also has the entry id after which it reads, if it has given one.
     waiters: BTreeMap<WaiterId, Option<u128>>,
-    /// The number of elements that the key had after its last write. It is only a hint for choosing a new waiter's
-    /// first attempt.
+    /// The number of elements that the key had after its last write. It is only a hint, by which a
+    /// new waiter decides whether to pop at once or to check for data with a read first.
     supply: usize,
 }
 
@@ -213,8 +213,9 @@ impl<B> Waiters<B> {
         self.lines.contains_key(&position)
     }
 
-    /// Gives `hold` to each waiter for the key at `position` that is awake or called. Returns the number of sleeping
-    /// waiters that would pop an additional element.
+    /// Gives a clone of the guard `hold` to each waiter for the key at `position` that is awake or
+    /// about to be woken. Returns the number of sleeping waiters that would pop if the key got
+    /// another element.
     pub(super) fn hold(&mut self, position: u64, hold: &Hold) -> usize {
         /// A waiter that has accumulated this many holds is considered stuck. It gets no more, so
         /// that the creators of later holds do not wait for it.

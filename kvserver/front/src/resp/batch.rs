@@ -6,9 +6,11 @@
 //! that have come back unexecuted and must be sent again. That happens, for example, if a command
 //! is too slow to run without the slow-command slot (the permission to run a long command), or if
 //! it was delayed for too long. `Repeats` also holds first attempts that would hold up other
-//! commands: those above 16 MiB, and those for a group without a leader.  Within a queue, each
-//! destination has a *lane*, and only commands in the same lane may share a request. There is a
-//! lane for each Raft group, and one more for pipelines that need several groups.
+//! commands: those above 16 MiB, and those for a group without a leader.
+//!
+//! Within a queue, each destination has a *lane*, and only commands in the same lane may share a
+//! request. There is a lane for each Raft group, and one more for pipelines that need several
+//! groups.
 //!
 //! # Waits
 //!
@@ -175,8 +177,9 @@ impl Batches {
         Ok(())
     }
 
-    /// Records that a request is no longer in flight, and begins to expect the next commands of its
-    /// clients.
+    /// Records that a request has its result. Those of its clients that usually send their next
+    /// command at once are now counted as expected, so that the next request waits briefly for
+    /// them.
     pub(super) fn on_answered(&mut self, batch: &AnsweredBatch, now: Instant) {
         let queue = &mut self.queues[batch.kind as usize];
         queue.in_flight -= 1;
@@ -223,7 +226,8 @@ impl Batches {
         }
     }
 
-    /// Like [`submit`](Self::submit), for the middle of a round: only if enough commands are waiting.
+    /// Like [`submit`](Self::submit), but only if enough commands are waiting to fill a request.
+    /// The event loop calls this while it is still reading sockets.
     pub(super) fn submit_if_enough(&mut self, now: Instant) {
         if self.queues.iter().flat_map(|queue| queue.lanes.values()).any(Lane::has_enough) {
             self.submit(now);
@@ -301,7 +305,7 @@ struct DueRequest {
 }
 
 impl Lane {
-    /// Whether the waiting commands are worth a request, whichever clients are still expected.
+    /// Whether enough commands are waiting to send a request now, without waiting for more clients.
     fn has_enough(&self) -> bool {
         let enough_commands = if self.is_divided { COMMANDS_MAX } else { ENOUGH_COMMANDS };
         self.waiting.len() >= ENOUGH_CLIENTS || self.ops >= enough_commands

@@ -283,12 +283,14 @@ impl ClientSocket {
 
     /// Whether to keep executing commands although earlier replies are unsent.
     ///
-    /// This saves memory if the replies are much shorter than the commands, as in a bulk load. The
-    /// replies must stay small enough that client eviction does not have to discard them.
+    /// This saves memory if the replies are much shorter than the commands, as in a bulk load,
+    /// because buffering the replies then takes less than buffering the input. The replies must
+    /// stay small enough that client eviction does not have to discard them.
     pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
         let Some(processor) = self.processor() else { return false };
-        // Other clients rely on a woken blocked client to retry its command, even if it reads no
-        // replies. A `MONITOR` client must keep its buffers at the other nodes open.
+        // Two kinds of client must continue even if they read no replies. A blocked client that was
+        // woken must retry its command, because other clients wait for that. A `MONITOR` client
+        // must keep polling, or the other nodes discard its buffers.
         if processor.is_sleeping() || processor.monitor_due_at().is_some() {
             return true;
         }

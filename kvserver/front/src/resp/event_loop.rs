@@ -274,7 +274,9 @@ impl EventLoop {
         let connections = self.driver.port.connections.load(Ordering::Relaxed);
         let is_over_limit = connections > clients_max;
         if connections > clients_max + DETECTING_MAX {
-            // Silent connections must not lock out clients that know the password.
+            // There are too many connections. Try to close one that has not authenticated or has
+            // not finished its TLS handshake, so that such connections cannot lock out legitimate
+            // clients.
             let has_made_room =
                 self.driver.port.front.needs_password() && self.close_oldest_unauthenticated();
             if !has_made_room && !self.close_oldest_handshake() {

@@ -73,8 +73,8 @@ impl AddressKind {
 pub(super) enum SentinelEvent {
     /// Another master is named.
     Switch { from: PeerId, to: PeerId },
-    /// This node is able to serve clients again. On this event, the Lettuce client subscribes at
-    /// the node, and asks for the master again.
+    /// The given node has become able to serve clients. On this event, the Lettuce client
+    /// subscribes at the node, and asks for the master again.
     Up(PeerId),
 }
 

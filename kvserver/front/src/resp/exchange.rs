@@ -1,9 +1,11 @@
 //! The calls between the front ends of a cluster, with which commands such as `CLIENT LIST` and `PUBSUB` cover all
 //! nodes.
 //!
-//! The heartbeat announces this node's subscribers to the other nodes. The thread `resp-exchange` sends this node's
-//! cluster queries, the keys on which its clients are blocked, and its barriers. It also answers the
-//! cluster queries of the other nodes.
+//! The heartbeat announces this node's subscribers to the other nodes. The thread `resp-exchange`
+//! sends three kinds of call. A *cluster query* asks every node about its clients. A second call
+//! reports the keys on which this node's clients are blocked. A *barrier* waits until another
+//! node's blocked clients have tried to pop a new element. The same thread also answers the cluster
+//! queries of the other nodes.
 //!
 //! None of this goes through a log, because clients belong to one process and end with it. A node that does not reply
 //! is left out of the result, and so is a node of a release that lacks these calls.

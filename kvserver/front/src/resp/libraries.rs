@@ -17,8 +17,8 @@ use self::NamePrefix::{Connection, Library};
 /// A way in which some libraries are served differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
-    /// The client is disconnected instead of getting `CLUSTERDOWN`, if a Sentinel may have sent it
-    /// here.
+    /// The client is disconnected instead of getting `CLUSTERDOWN`, if it may have found this node
+    /// through a Sentinel.
     HangUpInPlaceOfError,
     /// The client's writes are delayed just before the Sentinels switch to another master.
     WritesWithheldAtSwitch,

@@ -44,7 +44,8 @@ pub(super) const BYTES_MAX: usize = 1 << 20;
 /// request. A request without writes is not appended to the log.
 const READS_WORTH_A_REQUEST: usize = 8;
 
-/// The minimum size of a portion in which postponed commands are sent again.
+/// When the store postpones a pipeline's writes, they are resent a limited number at a time. This
+/// is the lower bound of that number.
 const REPEATED_MIN: usize = 16;
 
 /// One client's operations, to be executed together and in order.
@@ -381,7 +382,9 @@ impl SentPipeline {
         let answered_copies = self.again.ops.len() - rest.len();
         self.again.ops.drain(..answered_copies);
 
-        // All later reads are sent again, so that none sees an older state than an earlier one.
+        // In a read-only pipeline, all reads after the first postponed one are sent again, even
+        // those that have a result. Otherwise a later read could see an older state than an earlier
+        // one.
         let only_reads = self.again.sharing == Sharing::Reads;
         // Postponed writes are resent a limited number at a time. Otherwise all remaining writes
         // would be appended to the log again each time, although only a few of them fit.

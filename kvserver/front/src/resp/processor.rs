@@ -287,7 +287,8 @@ impl CommandProcessor {
         None
     }
 
-    /// Adds a command on data to the pipeline. If it cannot join the commands there, they are sent first.
+    /// Adds a data command to the pipeline. If it cannot join the commands there, they are sent
+    /// first.
     fn add_to_pipeline(
         &mut self,
         row: &'static Command,
@@ -511,7 +512,8 @@ impl CommandProcessor {
         Some(pending.as_blocked_mut()?.end(&self.state.client))
     }
 
-    /// Decides what follows once all commands that have arrived are answered.
+    /// Decides whether to wait for more input or to close the connection, now that all commands
+    /// received so far have their replies.
     fn on_idle(&mut self) -> Next {
         self.precedence.on_idle();
         let offset = self.parser.next_begins();
@@ -636,7 +638,7 @@ impl CommandProcessor {
         self.state.is_closing = true;
     }
 
-    /// Closes the connection in place of the reply to the present command.
+    /// Closes the connection in place of the reply to the current command.
     fn disconnect(&mut self) {
         self.unblock();
         self.state.is_closing = true;

@@ -18,9 +18,11 @@ use super::commands::context::Mute;
 /// commands may come from other users of a shared connection.
 const REJECTED_BYTES_MAX: u64 = 8 << 20;
 
-/// A longer pause between commands ends the pipeline. Clients wait longer than this before they
-/// retry. A client that waits for each reply usually pauses longer too, because the error takes
-/// longer than this to arrive.
+/// A pause of more than this between two commands marks the end of the pipeline.
+///
+/// A retry is not mistaken for a part of the pipeline, because clients wait longer than this before
+/// they retry. Nor, usually, is the next command of a client that waits for each reply, because the
+/// error takes longer than this to arrive.
 const PAUSE_MAX: Duration = Duration::from_millis(5);
 
 /// Commands that arrive this long after the error never belong to the pipeline.

@@ -1,7 +1,8 @@
 //! [`Reply`] and [`Writer`], for programs that write replies of their own.
 //!
 //! The front end itself uses the reply type of `oarlock-keyspace`, which has all types of RESP3 and
-//! can grow. Programs match on every variant of this one, so it stays as it was released.
+//! may gain variants. The type in this module must stay as it was released, because programs match
+//! on all its variants.
 
 use oarlock_keyspace::{Answer, Protocol, reply};
 

@@ -80,10 +80,12 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The limit on client memory never reduces the maximum number of clients below this.
 const CLIENTS_MIN: usize = 1000;
-/// Tracked keys may use this fraction of the client memory limit, in addition to that limit.
+/// The table of keys that clients cache may use the client memory limit divided by this number.
+/// That memory comes on top of the limit.
 const TRACKING_SHARE_DIVISOR: usize = 4;
-/// The same applies to other nodes' subscriber counts (tallies), the results of cluster queries,
-/// and the subscriptions of gateways.
+/// Three more kinds of data may each use the client memory limit divided by this number, on top of
+/// the limit: other nodes' subscriber counts (*tallies*), the results of cluster queries, and the
+/// subscriptions of gateways.
 const TALLY_SHARE_DIVISOR: usize = 4;
 
 /// The options of a front end.
@@ -267,8 +269,9 @@ impl FrontEnd {
         self.tls_addrs.apply(self.store.status(), client)
     }
 
-    /// Like [`status_for`](Self::status_for), but includes addresses that are configured only on
-    /// the node that they belong to.
+    /// Like [`status_for`](Self::status_for), but fills in client addresses that the Raft
+    /// configuration lacks. The nodes report those addresses to each other when they choose the
+    /// Sentinel master.
     pub(super) fn sentinel_status_for(&self, client: &Client) -> NodeStatus {
         self.tls_addrs.apply(self.status_with_all_addresses(), client)
     }
@@ -281,10 +284,10 @@ impl FrontEnd {
         status
     }
 
-    /// Whether clients should be sent to this node: its replica is in step, and it reaches every
-    /// leader that other nodes reach.
+    /// Whether this node is *fit*, which means that clients should be sent to it. A fit node knows
+    /// a leader, its replica keeps up, and it reaches every leader that other nodes reach.
     ///
-    /// A front end whose clients have no alternative is always fit.
+    /// A gateway is always fit, because its clients have no other address to try.
     pub(super) fn is_fit(&self, status: &NodeStatus) -> bool {
         !self.role.has_alternatives()
             || (status.leader.is_some() && self.store.is_in_step() && !self.is_cut_off())
@@ -372,7 +375,8 @@ impl FrontEnd {
         self.stats.drops.record(DropReason::Maxclients, addr, why);
     }
 
-    /// Fails if `ulimit -v` leaves no address space to map the snapshots of more data.
+    /// Fails if the process's address space limit (`ulimit -v`) leaves no room for more data.
+    /// Snapshots are memory-mapped, so more data needs more address space.
     ///
     /// Unlike `maxmemory`, this limit belongs to one node. So it counts only this node's replicas,
     /// and is checked before a command reaches the log.
@@ -463,13 +467,14 @@ impl FrontEnd {
             || !self.awaited.nodes_awaiting(position).is_empty()
     }
 
-    /// Holds `barrier` until this node's blocked clients have had a chance to pop everything that
-    /// was written so far.
+    /// Keeps `barrier` from passing until this node's clients that are blocked on its keys have had
+    /// a chance to pop everything that was written so far.
     pub(super) fn pass_to_waiters(&self, barrier: Arc<Barrier>) {
         let has_waiter =
             |it: &Arc<Listeners>| barrier.positions.iter().any(|key| it.is_awaited(*key));
         let Some(listeners) = self.listeners.clone().filter(has_waiter) else { return };
-        // On a replica that is not in step, every barrier would last until its timeout.
+        // Skip the barrier if this node's replica lags. It could not catch up, so every barrier
+        // would last until its timeout.
         if !self.store.is_in_step() {
             return;
         }
@@ -513,7 +518,7 @@ impl FrontEnd {
         self.health.get().map(|source| (source.summary)())
     }
 
-    /// The present values of the counters. `CONFIG RESETSTAT` sets most of them to zero.
+    /// The current values of the counters. `CONFIG RESETSTAT` sets most of them to zero.
     pub fn figures(&self) -> FrontEndFigures {
         let stats = &self.stats;
         FrontEndFigures {
@@ -582,7 +587,7 @@ pub(super) struct Stats {
 #[derive(Debug, Default)]
 pub(super) struct CommandStats {
     pub(super) calls: Calls,
-    /// The total duration of all calls, in microseconds. For a command on data, this includes its
+    /// The total duration of all calls, in microseconds. For a data command, this includes its
     /// round trip through the cluster.
     pub(super) micros: AtomicU64,
     /// The calls that were rejected before they were executed.
@@ -692,8 +697,8 @@ pub(super) fn is_retried_by_clients(error: &ExecuteError) -> bool {
     matches!(error, ExecuteError::NoLeader { .. } | ExecuteError::Stopped | ExecuteError::Busy)
 }
 
-/// The error for the commands of a request that the store did not answer. Its code makes clients
-/// retry exactly if [`is_retried_by_clients`] says so.
+/// Converts the failure of a request into the error reply for its commands. The error code is
+/// chosen so that clients retry if and only if [`is_retried_by_clients`] is true.
 pub(super) fn error_reply(error: &ExecuteError) -> CommandError {
     let code = match error {
         ExecuteError::NoLeader { .. } | ExecuteError::Stopped => "CLUSTERDOWN",

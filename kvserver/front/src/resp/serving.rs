@@ -47,11 +47,15 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// How many additional time slices a connection gets after [`Next::More`], before it must yield to
-/// other connections. Commands that need no store may be many, and slow.
+/// other connections. Without this limit, a long pipeline of slow commands that never wait for the
+/// store would monopolise the event loop.
 const FURTHER_SLICES_MAX: usize = 4;
 
-/// A connection that has yielded goes on after this time, even if its socket is not writable. Linux stops
-/// reporting that before the socket is full, and a client may read only after it has sent all.
+/// A connection that has yielded to other connections resumes after this time, even if its socket
+/// is not reported as writable.
+///
+/// Waiting for that report could deadlock. Linux stops reporting a socket as writable before it is
+/// full, and a client may start reading only after it has sent its whole pipeline.
 const YIELD_MAX: Duration = Duration::from_millis(1);
 
 /// A protocol that shares the port with Redis clients.
@@ -129,7 +133,8 @@ pub(super) struct Driver {
     pub(super) now: Instant,
     /// The end of a pause of the process, if the input that is read in this round may have arrived during it.
     recent_pause_end: Option<Instant>,
-    /// While the loop is far behind with messages, the connections whose requests wait for that.
+    /// Set while the event loop has a large backlog of pub/sub messages. It has the tokens of the
+    /// connections whose `PUBLISH` requests wait for the backlog to shrink.
     held_publishers: Option<BTreeSet<u64>>,
     /// The buffer that all connections read into.
     read_buffer: Vec<u8>,
@@ -173,7 +178,9 @@ impl Driver {
             Phase::Refusing(_) => self.refuse_plaintext(socket),
             Phase::Active(_) => {
                 socket.input.will_end |= ready.has_ended;
-                // That wait has no bound, and clients that have left must not pile up in it.
+                // A large write can wait for its memory permit indefinitely. End the wait if the
+                // client has closed its side, so that disconnected clients do not pile up in the
+                // queue.
                 if ready.has_ended && socket.permit == Permit::Awaited(Purpose::Write) {
                     self.end_permit(ready.token, socket);
                 }
@@ -220,11 +227,15 @@ impl Driver {
             assert!(earlier.is_none(), "a connection has one request in flight at a time");
         }
 
-        // The end of a fence wakes this connection after those that have got its invalidations.
+        // The replies are withheld, for example until invalidations have been delivered (a fence).
+        // The connection is woken when that wait ends, which is after the connections that received
+        // those invalidations.
         if socket.processor().is_some_and(CommandProcessor::withholds_output) {
             return Ok(Disposition::Keep);
         }
-        // If these replies get the client evicted, errors can replace them only before they begin.
+        // These replies may exceed the memory limit and get the client evicted. Yield before
+        // writing them, because eviction can replace a reply with an error only if none of its
+        // bytes has been sent.
         if bytes >= LARGE_BYTES_MIN && bytes > self.port.front.memory.free_bytes() {
             self.yield_to_others(socket);
             return Ok(Disposition::Keep);
@@ -316,7 +327,8 @@ impl Driver {
         }
 
         socket.cut_off_input();
-        // A write that stayed in line would land seconds later.
+        // Stop waiting for a memory permit. A write that stayed in the queue could be executed
+        // seconds after the disconnection.
         if socket.permit == Permit::Awaited(Purpose::Write) {
             self.end_permit(token, socket);
         }
@@ -423,7 +435,8 @@ impl Driver {
         }
     }
 
-    /// Ends a connection that has sent all its replies. It is over, or its `next` input will never come.
+    /// Ends a connection that has sent all its replies. Either `next` asks to close it, or `next`
+    /// asks for input after the input has ended.
     fn end_connection(&self, socket: &mut ClientSocket, next: &Next) -> io::Result<Disposition> {
         if !socket.input.has_ended {
             // The client has sent `QUIT`, or has violated the protocol.
@@ -461,9 +474,11 @@ impl Driver {
         self.holds_for_drain(token, socket, request) || self.hold_publisher(token, request)
     }
 
-    /// Sends the replies of a connection that sleeps. No other connection may wait for its permit meanwhile.
+    /// Sends the replies of a connection whose command is waiting, and releases or parks its memory
+    /// permit, so that other connections do not have to wait for that permit.
     fn let_sleep(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
-        // A backlog is sent when the socket is reported writable, so that the invalidations behind it follow.
+        // If many replies are unsent, leave the writing to the next "writable" event. That event
+        // also advances the processor, which then appends the invalidations that it has held back.
         if !socket.is_backlogged() {
             socket.write(&self.port.front, self.now)?;
         }
@@ -478,7 +493,8 @@ impl Driver {
         socket.start_write_timeout(&self.port.front, self.now);
     }
 
-    /// Lets `push` queue `request` for a batch. If it is abandoned or there is no room, answers it with an error.
+    /// Queues `request` for a batch by calling `push`. The request fails with an error instead if
+    /// it is late and its client has disconnected, or if there is no memory for it.
     fn enqueue(
         &mut self,
         token: u64,

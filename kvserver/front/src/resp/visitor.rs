@@ -1,9 +1,9 @@
-//! Applies the ACL to *visitors*, which are programs other than Redis clients: tools, clerks, and
-//! browsers that use the console.
+//! Applies the ACL to *visitors*, which are programs other than Redis clients: Oarlock's tools,
+//! clerks (Rust clients), and browsers that use the console.
 //!
 //! A visitor's login, and each call that needs an admin permission, are checked against an ACL that
-//! was just read from a leader. A clerk's request carries its caller instead, so that the store can
-//! check it.
+//! was just read from a leader. A clerk's request is handled differently: it carries the user's
+//! identity, and the store checks the permissions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,8 +18,9 @@ use super::server_state::admin_right::AdminRight;
 use super::server_state::denials::Refusal;
 use super::server_state::users::{Login, Proof, Review};
 
-/// How long a login waits for the leader. A tool abandons its handshake after two seconds, and a
-/// leader that has just lost its majority takes longer than that to reply.
+/// How long a login waits for the leader to provide the ACL. A leader that has just lost its
+/// majority takes more than two seconds to reply, and by then a tool has abandoned its handshake.
+/// So this limit is well below that time.
 const LOGIN_WAIT_MAX: Duration = Duration::from_millis(750);
 
 /// The credentials that a visitor presents.
@@ -115,13 +116,13 @@ impl Guest {
         self.has_read_users.load(Ordering::Acquire)
     }
 
-    /// Reads the users from a leader.
+    /// Reads the ACL from a leader.
     pub fn require_users(&self) -> Result<(), NotAllowed> {
         if self.read_users(None) { Ok(()) } else { Err(NotAllowed::UsersUnknown) }
     }
 
-    /// Runs `check` on the visitor's user, and on the caller that identifies this user in a
-    /// request.
+    /// Runs `check` with the visitor's user, and with the `Caller` metadata that identifies this
+    /// user in a request to the store.
     pub fn authorize<T>(
         &self,
         check: impl Fn(&User, Option<Caller>) -> Result<T, Denial>,
@@ -181,8 +182,9 @@ impl Guest {
             login.clone_from(&present);
         }
 
-        // An anonymous fallback login is not cached. It is repeated for each call, so the visitor
-        // loses access as soon as anonymous access is revoked.
+        // If no user has the certificate's name, fall back to an anonymous login. That login is not
+        // cached but repeated for each call, so the visitor loses access as soon as anonymous
+        // access is revoked.
         let anonymous =
             || users.log_in_anonymously().filter(|_| matches!(self.proof, Proof::Certificate));
         present.or_else(anonymous)

@@ -1,7 +1,8 @@
 //! Predicts whether a client will send its next command right after its reply.
 //!
-//! A client that always does so runs in a *closed loop*. A batch gains from waiting for such
-//! clients, and would only lose time by waiting for others.
+//! A client that always does so runs in a *closed loop*. Delaying a request briefly for such a
+//! client lets its next command join the batch. Waiting for any other client would only add
+//! latency.
 
 use std::time::{Duration, Instant};
 
@@ -54,8 +55,8 @@ impl ClosedLoopDetector {
         Forecast { was_expected, next_is_expected: self.is_expected() }
     }
 
-    /// The forecast for a request that the front end sends again on the client's behalf. Such a
-    /// request tells nothing about the client's timing.
+    /// The forecast for a request that the front end resends on the client's behalf. It leaves the
+    /// score unchanged, because such a request tells nothing about the client's timing.
     pub(in crate::resp) fn forecast_for_retry(&self) -> Forecast {
         Forecast { was_expected: self.is_expected(), next_is_expected: self.is_expected() }
     }

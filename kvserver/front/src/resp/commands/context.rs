@@ -54,15 +54,17 @@ pub(crate) enum Handler {
     Select(LocalHandler),
     /// It calls the function at once, even inside `MULTI`.
     Unqueued(LocalHandler),
-    /// It sends the queued commands to the store.
+    /// The command is `EXEC`: the front end sends the queued commands to the store.
     Exec,
     /// It asks the store to watch keys.
     Watch,
     /// It asks the store for the settings. Inside `MULTI` it is like `Local`.
     ConfigGet(LocalHandler),
-    /// Like `Local`, once the node has caught up with the leader. The reply cannot be turned off.
+    /// Like `Local`, but the function is called only after the node has caught up with the leader.
+    /// `CLIENT REPLY` cannot turn the reply off.
     Subscription(LocalHandler),
-    /// Like `Local`, once the other nodes have answered the question.
+    /// Like `Local`, but the front end first sends a query to all other nodes and collects their
+    /// results, as for `CLIENT LIST`.
     ClusterQuery(QuestionOf, LocalHandler),
 }
 
@@ -156,8 +158,9 @@ pub(crate) struct SocketStatus {
 /// The settings of one connection, and its transaction.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct ClientState {
-    /// Whether the client has [`Need::WritesWithheldAtSwitch`](crate::resp::libraries::Need). It is
-    /// cached because every write checks it.
+    /// Whether the client's library resends unanswered writes when the Sentinels switch masters,
+    /// which is [`Need::WritesWithheldAtSwitch`](crate::resp::libraries::Need). The value is cached
+    /// because every write checks it.
     pub(in crate::resp) resends_at_switch: bool,
     /// Present while the reply to `CLIENT KILL` waits for the killed clients' requests in flight to
     /// finish. The wait is over when the last strong reference has been dropped.
@@ -194,7 +197,7 @@ pub(crate) struct ClientState {
     /// So even when the store is full, a scheduler can push the job that it has just removed, and a
     /// worker can record the job that it has just popped.
     consumes_until: Option<Instant>,
-    /// The cluster query for the present command.
+    /// The cluster query for the current command.
     pub(in crate::resp) cluster_query: Option<Arc<ClusterQuery>>,
     /// Whether the last blocking command found data immediately.
     pub(crate) expects_data: bool,
@@ -306,8 +309,8 @@ impl ClientState {
         self.subscriber.as_ref().is_some_and(|it| it.names(topic).contains(name))
     }
 
-    /// Whether other threads can push output to this client, apart from the store's results and
-    /// published messages.
+    /// Whether other threads can produce output for this client, such as invalidations or `MONITOR`
+    /// lines. The store's results and pub/sub messages do not count.
     pub(crate) fn takes_pushes(&self) -> bool {
         self.tracker.is_some()
             || self.monitor.is_some()
@@ -380,7 +383,8 @@ pub(crate) enum Mute {
 }
 
 impl Mute {
-    /// Returns whether the reply to the present command is turned off, and moves on to the next command.
+    /// Returns whether the reply to the current command is turned off, and moves on to the next
+    /// command.
     pub(crate) fn take(&mut self) -> bool {
         let is_muted = *self != Self::No;
         *self = match *self {
@@ -413,7 +417,7 @@ pub(crate) fn may_add_data(command: &Command, arguments: &[Bytes]) -> bool {
 #[derive(Default)]
 pub(crate) struct Transaction {
     pub(crate) commands: Vec<Queued>,
-    /// The operations of the commands on data, in order.
+    /// The operations of the data commands, in order.
     pub(crate) ops: Ops,
     /// About how much memory the commands' arguments take.
     pub(crate) argument_bytes: usize,
@@ -440,12 +444,12 @@ impl Transaction {
 
 /// One command that waits for `EXEC`.
 pub(crate) enum Queued {
-    /// A command on data. Its reply is the store's next answer.
+    /// A data command. Its reply is the store's next answer.
     Data(CommandId),
     /// Like `Data`, for a command that publishes on this channel.
     Publish(CommandId, Bytes),
     /// A command that the front end executes when it writes the reply to `EXEC`.
     Local(CommandId, Arguments),
-    /// A command on data whose reply is this error.
+    /// A data command whose reply is this error.
     Failed(CommandId, CommandError),
 }

@@ -227,7 +227,8 @@ pub(super) fn master_line(context: &Context<'_>) -> String {
     )
 }
 
-/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`. redis-rb asks the next Sentinel after nil, but not after an error.
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`. A node that cannot name a master replies nil, because
+/// redis-rb tries the next Sentinel after nil, but not after an error.
 fn master_address(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Ok(view) = SentinelView::for_master(context, args.take()?) else {
         return Ok(Reply::NullArray);
@@ -236,7 +237,8 @@ fn master_address(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResul
     Ok(Reply::Array(vec![Reply::bulk(master.host), Reply::bulk(master.port.to_string())]))
 }
 
-/// `SENTINEL MASTER name`. node-redis asks the next Sentinel only after an error.
+/// `SENTINEL MASTER name`. A node that cannot name a master replies with an error, because only
+/// that makes node-redis try the next Sentinel.
 fn master(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let name = args.take()?;
     let view = SentinelView::for_master(context, name)?;

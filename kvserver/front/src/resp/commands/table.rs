@@ -1,4 +1,4 @@
-//! The front end's table: its own commands, and the commands on data.
+//! The front end's table: its own commands, and the data commands.
 
 use std::sync::{LazyLock, OnceLock};
 

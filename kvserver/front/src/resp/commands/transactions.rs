@@ -212,9 +212,9 @@ pub(in crate::resp) fn exec(
         return Ok(TransactionStep { request: None, sent });
     }
 
-    // A read-only transaction gets a request of its own. If other clients' results left no space
-    // for its results, some of its reads would have to be sent again, and would see a different
-    // state.
+    // A read-only transaction gets a request of its own, to keep it atomic. In a shared request,
+    // other clients' results could leave no space for its results. Some of its reads would then be
+    // sent again, and would see a different state.
     let bytes = transaction.argument_bytes + watching.bytes;
     let answer_bytes_max = transaction.answer_bytes_max.saturating_add(ANSWER_ITEM_BYTES);
     let is_small = bytes <= BYTES_MAX && answer_bytes_max <= ANSWER_BYTES_MAX;

@@ -65,8 +65,8 @@ impl ClientSocket {
             && !NodeMistake::WritesForDepartedClients.is_made()
     }
 
-    /// Whether the connection's commands have passed the lateness threshold, and its client has
-    /// disconnected.
+    /// Whether the connection's commands have been delayed for longer than `LATE_AFTER` (2 s), and
+    /// its client has disconnected.
     pub(in crate::resp) fn is_abandoned(&self) -> bool {
         self.lateness.is_late && (self.lateness.is_gone || self.has_client_left())
     }

@@ -22,8 +22,8 @@ impl ClientSocket {
         }
     }
 
-    /// Whether other threads can push output to this client, apart from results and published
-    /// messages.
+    /// Whether other threads can produce output for this client, such as invalidations or `MONITOR`
+    /// lines. The store's results and pub/sub messages do not count.
     pub(in crate::resp) fn takes_pushes(&self) -> bool {
         self.processor().is_some_and(|it| it.state.takes_pushes())
     }

@@ -111,8 +111,9 @@ impl Unconfirmed {
                 Confirmation::NextCommand { timeout } => {
                     Some(AwaitedCommand { deadline: timeout.map(|it| now + it) })
                 }
-                // The setting may have changed. Leases are confirmed in order, so this one must
-                // also await a command if an earlier one does.
+                // This lease would only need its reply to arrive, but earlier leases may have been
+                // taken under another setting. Leases are confirmed in order, so this one must also
+                // await a command if an earlier one does.
                 Confirmation::Arrival => {
                     self.awaits_command().then_some(AwaitedCommand { deadline: None })
                 }
@@ -290,8 +291,8 @@ impl Unconfirmed {
         let is_under_way = self.deliveries.get(arrived).is_some_and(|it| it.end != UNPLACED);
         self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
 
-        // A reply that has not arrived yet restarts its hold, so that the client gets the full hold
-        // time after the arrival.
+        // For a reply that has not reached the client yet, restart the time for which its lease is
+        // held. The client then gets the full `HOLD_MAX` after the arrival.
         let first_late = arrived.max(self.first_held());
         for delivery in self.deliveries.range_mut(first_late..) {
             delivery.held_until = Some(now + HOLD_MAX);

@@ -165,7 +165,8 @@ impl GatewayUser {
         self.login.user.check(COMMANDS.find(b"watch").expect("the table has WATCH"), &words)
     }
 
-    /// Records the `denial` of `op`, and returns caller metadata that makes the state machine refuse the operation too.
+    /// Records the `denial` of `op` for `ACL LOG`. Returns caller metadata that makes the state
+    /// machine refuse the operation too, which produces the error for the gateway.
     fn refuse(&self, op: &Op, denial: &Denial) -> Option<Caller> {
         let name = self.login.user.name();
         let client = format!("addr={} user={}", self.address, name.escape_debug());

@@ -83,8 +83,9 @@ impl<F: Fn(ForwardedCommand, OnForwardedReply) + Send + Sync> Role for GatewayRo
         Ok(())
     }
 
-    /// Rejects pause commands inside `MULTI`. A queued command is not forwarded, and pausing only this gateway would
-    /// not block the cluster's other clients.
+    /// Rejects `CLIENT PAUSE` and `CLIENT UNPAUSE` inside `MULTI`. A queued command is not
+    /// forwarded to a node, and pausing only this gateway would not block the cluster's other
+    /// clients.
     fn may_queue(&self, name: &str) -> bool {
         !matches!(name, "client|pause" | "client|unpause")
     }

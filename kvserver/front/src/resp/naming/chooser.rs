@@ -32,8 +32,8 @@ pub(super) struct Chooser {
     notice_in: Option<u64>,
 }
 
-/// The state of polling one node. The `_in` fields are round numbers, where 0 means never. A reply
-/// counts for the round in which its notice was sent.
+/// The state of polling one node. The fields that end in `_in` are round numbers, where 0 means
+/// never. A reply is recorded under the round in which its poll was sent.
 #[derive(Default)]
 struct Progress {
     asked_in: u64,
@@ -69,14 +69,15 @@ impl Chooser {
         }
     }
 
-    /// Whether `node` lacks this round's notice, or the present decision.
+    /// Whether `node` lacks this round's notice, or the current decision.
     pub(super) fn is_due(&self, node: PeerId) -> bool {
         self.nodes
             .get(&node)
             .is_some_and(|it| it.asked_in < self.round || it.told != self.decision())
     }
 
-    /// Notes that `node` is sent a notice. The caller must report its [reply](Self::on_reply) before the next.
+    /// Records that `node` is sent a notice. The caller must report its [reply](Self::on_reply)
+    /// before the next.
     pub(super) fn on_sent(&mut self, node: PeerId) {
         let decision = self.decision();
         if let Some(progress) = self.nodes.get_mut(&node) {
@@ -85,7 +86,7 @@ impl Chooser {
         }
     }
 
-    /// Takes the reply of `node`, which is `None` if the call has failed.
+    /// Handles the reply of `node`, which is `None` if the call has failed.
     pub(super) fn on_reply(&mut self, node: PeerId, candidacy: Option<&Candidacy>) {
         let Some(progress) = self.nodes.get_mut(&node) else { return };
         progress.is_down = candidacy.is_none();

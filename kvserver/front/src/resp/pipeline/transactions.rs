@@ -39,7 +39,8 @@ impl Transactions {
         self.joined.iter().fold(ops, with) + self.open.count
     }
 
-    /// Where the transactions stand in a request of those operations that are `sent`.
+    /// The index ranges of the transactions within a request that contains only some of the
+    /// pipeline's operations: those for which `sent` is true.
     pub(super) fn positions_among(&self, sent: impl Fn(usize) -> bool) -> Positions {
         let mut counted = 0;
         let mut start = 0;

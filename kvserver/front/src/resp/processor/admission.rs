@@ -25,12 +25,12 @@ use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::denials::Refusal;
 use crate::resp::server_state::users::{Login, Proof, Read};
 
-/// About how much memory a read of the users takes.
+/// About how much memory a read of the ACL takes.
 const READ_BYTES: usize = 64;
 
 /// Why a command is not admitted.
 pub(super) enum NotAdmitted {
-    /// The users must be read from the leader first.
+    /// The ACL must be read from the leader first.
     Yet,
     /// That read has failed.
     WithoutUsers(CommandError),
@@ -94,7 +94,8 @@ impl UserCheck {
         result.map_err(NotAdmitted::Ever)
     }
 
-    /// Whether a read of the users has begun since the arrival of the command that `parser` has parsed last.
+    /// Whether a read of the ACL from the leader has begun since the most recently parsed command
+    /// arrived.
     fn has_tried(&self, parser: &Parser) -> bool {
         Some(parser.next_begins()) <= self.read_up_to
     }
@@ -123,7 +124,8 @@ impl UserCheck {
             return Some(error);
         }
 
-        // Clients give up after `WRONGPASS`, but the leader might have accepted this password.
+        // The ACL could not be read, so report that error instead of a failed login. The leader
+        // might have accepted this password, and clients give up after `WRONGPASS`.
         let (name, _) = credentials_in(command, arguments)?;
         let users = &context.front.users;
         let has_only_own = users.own_password().is_some() && users.stored().is_empty();
@@ -131,7 +133,8 @@ impl UserCheck {
         (!is_sure && context.is_failing_login(command, arguments)).then_some(error)
     }
 
-    /// Begins a read of the users, which will hold for the first `fed` bytes of the client's input.
+    /// Starts a read of the ACL from the leader. Its result will be valid for the commands in the
+    /// first `fed` bytes of the client's input.
     pub(super) fn begin_read(&mut self, front: &FrontEnd, fed: u64) -> UsersRead {
         let (op, read) = front.users.begin_read();
         let request = StoreRequest {
@@ -209,7 +212,8 @@ fn awaits_read(state: &ClientState) -> bool {
 /// The state of a client, just after its command was parsed.
 pub(super) struct ClientContext<'a> {
     pub(super) front: &'a FrontEnd,
-    /// Whether this node's users were current before the client's login was last reviewed.
+    /// Whether this node's copy of the ACL was current just before the client's login was last
+    /// checked.
     pub(super) are_users_current: bool,
     pub(super) state: &'a ClientState,
     pub(super) parser: &'a Parser,

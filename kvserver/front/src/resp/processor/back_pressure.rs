@@ -29,7 +29,7 @@ const ALLOWANCE_PERIOD: Duration = Duration::from_secs(1);
 /// A write counts as at least this many bytes, because eviction also has a fixed cost for each key.
 const WRITE_BYTES_MIN: usize = 256;
 
-/// What a connection may still write in its present period.
+/// What a connection may still write in its current period.
 #[derive(Debug, Default)]
 pub(super) struct WriteAllowance {
     period_end: Option<Instant>,
@@ -39,7 +39,9 @@ pub(super) struct WriteAllowance {
 }
 
 impl WriteAllowance {
-    /// Until when `command` must wait. If the allowance lets it pass, its bytes are reserved.
+    /// If `command` must wait for key eviction, returns when to check again. Returns `None` if it
+    /// may proceed. If it proceeds only thanks to the allowance, its bytes are reserved from that
+    /// allowance.
     pub(super) fn reserve_for(
         &mut self,
         front: &FrontEnd,

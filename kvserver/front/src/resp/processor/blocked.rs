@@ -128,8 +128,9 @@ impl Blocked {
         self.finding == Finding::Ready || (self.next.is_some() && self.is_next_owed)
     }
 
-    /// Continues the command, which has no attempt in flight. If its connection is ending, it makes only an attempt
-    /// that it owes.
+    /// Decides the next step of the command, which has no attempt in flight. If the connection is
+    /// ending, the command makes at most an attempt that is required (see `is_next_owed`), and does
+    /// not sleep.
     pub(super) fn step(&mut self, front: &FrontEnd, state: &ClientState, now: Instant) -> Step {
         let may_sleep = !state.socket.is_ending;
         let is_owed = self.next.is_some() && self.is_next_owed;
@@ -199,7 +200,7 @@ impl Blocked {
         }
     }
 
-    /// Takes the result of an attempt that was not postponed.
+    /// Handles the result of an attempt that was not postponed.
     pub(super) fn on_attempt<'a>(
         &mut self,
         result: CommandResult<&'a Answer>,

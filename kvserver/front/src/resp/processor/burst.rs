@@ -52,7 +52,7 @@ impl Burst {
         is_first_write
     }
 
-    /// Takes the result of a request with commands: its error, if it has failed.
+    /// Handles the result of a request with commands: its error, if it has failed.
     pub(super) fn on_result(&mut self, error: Option<&ExecuteError>) {
         // A request takes seconds to fail. The rest of its burst has arrived by then, so no more is
         // expected.
@@ -72,7 +72,8 @@ impl Burst {
         self.may_go_on = self.piece_bytes >= PIECE_BYTES_MIN;
     }
 
-    /// Notes that all commands which have arrived are answered. Returns whether that ends the burst.
+    /// Records that all commands which have arrived are answered. Returns whether that ends the
+    /// burst.
     pub(super) fn on_idle(&mut self) -> bool {
         self.has_written_since_idle = false;
         self.piece_bytes = 0;

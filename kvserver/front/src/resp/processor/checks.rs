@@ -49,11 +49,11 @@ impl From<CommandError> for Stop {
 
 /// How a command that has passed is executed.
 pub(super) enum Route {
-    /// It is a command on data, and joins the pipeline.
+    /// It is a data command, and joins the pipeline.
     Pipeline(&'static DataCommand),
     /// It is a step of a transaction that joins the pipeline.
     PipelinedTransaction,
-    /// It is a command on data that blocks if it finds nothing.
+    /// It is a data command that blocks if it finds nothing.
     Blocking(Box<WaitingCall>),
     /// The front end executes it, queues it for `EXEC`, or sends it in a request of its own.
     Alone,
@@ -85,7 +85,8 @@ pub(super) struct Checks<'a> {
     pub(super) precedence: &'a mut Precedence,
     pub(super) allowance: &'a mut WriteAllowance,
     pub(super) failover: &'a mut Failover,
-    /// Whether this node's users were current before the client's login was last reviewed.
+    /// Whether this node's copy of the ACL was current just before the client's login was last
+    /// checked.
     pub(super) are_users_current: bool,
     pub(super) now: Instant,
 }

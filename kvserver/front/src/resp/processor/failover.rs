@@ -28,7 +28,7 @@ use crate::resp::server_state::subscriptions::Topic;
 
 /// For how long a node that is being replaced as the Sentinel master lets no blocked client pop a
 /// job. Redisson asks for the master once per second, and then closes its old connections without
-/// reading them, so a job that was sent there would be lost.
+/// reading them, so a job that was sent there could be lost.
 const JOBS_WITHHELD: Duration = Duration::from_millis(1500);
 
 /// For how long an outgoing master delays the writes of a client with [`Need::WritesWithheldAtSwitch`].
@@ -44,7 +44,7 @@ pub(super) struct Failover {
     /// Whether it has used a key that is typical of a job queue whose workers exit after an error reply.
     exits_at_errors: bool,
     has_used_data: bool,
-    /// Whether the connection is closed once the present burst has all its replies.
+    /// Whether the connection is closed once the current burst has all its replies.
     closes_after_burst: bool,
 }
 
@@ -119,7 +119,8 @@ impl Failover {
             && may_use_sentinels();
     }
 
-    /// Notes that all commands which have arrived are answered. Returns whether the connection is closed now.
+    /// Records that all commands which have arrived are answered. Returns whether the connection is
+    /// closed now.
     pub(super) fn on_idle(&mut self) -> bool {
         self.burst.on_idle() && self.closes_after_burst
     }
@@ -180,7 +181,8 @@ pub(super) fn needs_naming(state: &ClientState, command: &Command) -> bool {
     command.group == Group::Sentinel || tries_sentinel(state, command)
 }
 
-/// Whether the present leader has named a master. If not, the client is woken when that may have changed.
+/// Whether the current Raft leader has chosen the Sentinel master. If not, the client is woken when
+/// that may have changed.
 pub(super) fn is_naming_settled(front: &FrontEnd, state: &ClientState, now: Instant) -> bool {
     front.master.is_settled(&front.store.status(), (state.client.id, state.waker()), now)
 }

@@ -98,7 +98,8 @@ impl Fences {
         self.begin(&slots, front, state);
     }
 
-    /// Notes whether a request with these `ops` needs a fence after it. A request that is sent again keeps its fence.
+    /// Records whether the replies to a request with these `ops` must wait for a fence. A request
+    /// that is sent again keeps the fence that was planned for it.
     pub(super) fn plan_after(&mut self, ops: &[Op], front: &FrontEnd, state: &mut ClientState) {
         let caches = front.listeners.as_ref().map(|it| &it.caches);
         let Some(caches) = caches.filter(|it| it.are_in_use()) else { return };

@@ -26,7 +26,7 @@ pub(super) enum Sent {
     Users(UsersRead),
 }
 
-/// A read of the users, with a copy of its request in case the store postpones it.
+/// A read of the ACL, with a copy of its request in case the store postpones it.
 pub(super) struct UsersRead {
     pub(super) read: Read,
     pub(super) request: StoreRequest,

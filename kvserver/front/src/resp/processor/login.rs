@@ -26,7 +26,8 @@ pub(super) fn review(
     state: &mut ClientState,
     blocked: Option<&WaitingCall>,
 ) -> LoginVerdict {
-    // The user that a certificate names may have been unknown when the client connected.
+    // Repeat an unconfirmed anonymous login if the client has a certificate. The user that the
+    // certificate names may have been unknown to this node when the client connected.
     let may_be_named = state.login.as_ref().is_some_and(Login::is_provisional)
         && state.client.certificate_name().is_some()
         && state.transaction.is_none()

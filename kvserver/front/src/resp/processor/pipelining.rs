@@ -1,6 +1,6 @@
-//! Collects a client's consecutive commands on data, so that they become one request to the store.
+//! Collects a client's consecutive data commands, so that they become one request to the store.
 //!
-//! A *plain* transaction joins the pipeline too: it has only commands on data, and watches no key.
+//! A *plain* transaction joins the pipeline too: it has only data commands, and watches no key.
 //! Fifty of them in a row then cost one log entry instead of fifty.
 //!
 //! An *offset* in this module is a byte position in the client's input stream.
@@ -63,7 +63,9 @@ impl PipelineBuilder {
         channel.map_or(Duration::ZERO, |it| self.count_receivers(front, row, &it, &mut work))
     }
 
-    /// Whether `row` is a `CLIENT CACHING`, a `MULTI`, a queued command or an `EXEC` that can join the pipeline.
+    /// Whether the command `row` is a part of a transaction that can be added to the pipeline
+    /// instead of being sent separately. That can apply to `MULTI`, a queued command, `EXEC`, and a
+    /// preceding `CLIENT CACHING`.
     pub(super) fn takes_transaction_step(
         &self,
         front: &FrontEnd,

@@ -34,7 +34,7 @@ pub(super) struct Precedence {
     fed: BTreeMap<u64, Fed>,
     /// Like `fed`, for the commands of the transaction that is being queued.
     queued: BTreeMap<u64, Fed>,
-    /// The number of the present pipeline.
+    /// The number of the current pipeline.
     pipeline: u64,
     /// For each key that has had a barrier in the current pipeline: how many more barriers the
     /// pipeline may wait at for that key.
@@ -141,7 +141,7 @@ impl Precedence {
         }
     }
 
-    /// Notes that all commands which have arrived are answered.
+    /// Records that all commands which have arrived are answered.
     pub(super) fn on_idle(&mut self) {
         self.pipeline += 1;
         if !self.barriers_left.is_empty() {

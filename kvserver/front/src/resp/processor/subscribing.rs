@@ -22,13 +22,15 @@ use crate::resp::event_queue::CatchUpResult;
 use crate::resp::parse::Parser;
 use crate::resp::server_state::FrontEnd;
 
-/// A client that has waited this long leaves a node that is unfit. A request waits as long for a leader.
+/// After waiting this long for a subscription, a client is disconnected if this node has no leader
+/// or lags, so that it tries another node. An ordinary request waits equally long for a leader.
 const DEPARTURE_AFTER: Duration = Duration::from_secs(2);
 
 /// An attempt to catch up is repeated if it has had no result for this long.
 pub(super) const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
 
-/// The wait for an announcement ends early when the replies and messages behind it exceed this length.
+/// The size limit of the replies and messages that are held back while a subscription change is
+/// announced to the other nodes. Above it, the connection stops waiting for that announcement.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// The pub/sub state of one connection, apart from its subscriptions.
@@ -36,11 +38,13 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Subscribing {
     /// Present while the pending command waits for the node to catch up.
     catch_up: Option<CatchUp>,
-    /// The commands that end at this offset in the input, or before it, need not wait again.
+    /// The input offset that the last catch-up covers. Commands that end at or before this offset
+    /// need not wait again.
     caught_up_to: u64,
     /// Messages that arrived while a request was in flight. Its replies go first, as in Redis.
     held: Vec<u8>,
-    /// Whether `held` begins with replies that wait for an announcement. No request is in flight then.
+    /// Whether `held` begins with replies to subscription commands, which wait until the other
+    /// nodes know about the change. No request is in flight then.
     withholds_replies: bool,
 }
 
@@ -48,7 +52,8 @@ struct CatchUp {
     began: Instant,
     /// How many bytes had arrived when the wait began.
     fed: u64,
-    /// Whether a success is in the event loop's queue, where it waits behind all earlier messages.
+    /// Whether an attempt to catch up has succeeded. Its result is then in the event loop's queue,
+    /// behind all earlier pub/sub messages.
     is_reported: Arc<AtomicBool>,
 }
 
@@ -109,7 +114,7 @@ impl Subscribing {
         self.catch_up.as_ref().is_some_and(|it| it.began + DEPARTURE_AFTER <= now)
     }
 
-    /// Notes that the node has caught up for all commands that had arrived when the wait began.
+    /// Records that the node has caught up for all commands that had arrived when the wait began.
     pub(super) fn finish_catch_up(&mut self) {
         if let Some(catch_up) = self.catch_up.take() {
             self.caught_up_to = catch_up.fed;
@@ -120,7 +125,8 @@ impl Subscribing {
         self.catch_up = None;
     }
 
-    /// Notes that a request is sent. It may publish messages, which later subscriptions must not
+    /// Records that a request is being sent, so that the next subscription command must catch up
+    /// again. The request may publish messages, which a later subscription change must not
     /// overtake.
     pub(super) fn on_sent(&mut self) {
         self.caught_up_to = 0;
@@ -145,8 +151,9 @@ impl Subscribing {
         self.withholds_replies
     }
 
-    /// Whether the withheld replies must be sent before `command` is executed. Changes of subscriptions that have
-    /// arrived together share one wait for their announcement.
+    /// Whether the withheld replies must be sent before `command` is executed. That is not
+    /// necessary for another subscription command, so that a pipeline of them waits only once for
+    /// the other nodes to learn of the changes.
     pub(super) fn must_release_before(&self, command: &Command) -> bool {
         self.withholds_replies
             && !(is_subscription(command) && self.held.len() < HELD_BYTES_MAX / 2)

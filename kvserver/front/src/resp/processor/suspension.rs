@@ -37,7 +37,9 @@ use crate::resp::server_state::kills::KILL_WAIT_MAX;
 use crate::resp::server_state::saving::Piece;
 use crate::resp::server_state::{RETRY_PAUSE, is_retried_by_clients};
 
-/// A longer request asks for the slow-command slot at once, because a fast attempt would put it into the log twice.
+/// A request above this size asks for the slow-command slot (the permission to run a long command)
+/// from the start. Other requests first try without the slot, and are resent if they need it. That
+/// would append this large request to the log twice.
 const FAST_ATTEMPT_BYTES_MAX: usize = REQUEST_BYTES_MAX - (64 << 10);
 
 /// Waits.
@@ -195,7 +197,8 @@ impl CommandProcessor {
         }
     }
 
-    /// Handles the deadline of a wait. Returns whether that ends the wait, as it does for all but one reason.
+    /// Handles the deadline of a wait, and returns whether the wait ends. Every wait ends at its
+    /// deadline, except that for `CatchUp`, which normally starts another attempt.
     fn time_out(&mut self, reason: Reason, now: Instant) -> bool {
         if reason != Reason::CatchUp {
             return true;
@@ -232,7 +235,7 @@ impl CommandProcessor {
         }
     }
 
-    /// Takes the result of an attempt to catch up for the command at `offset`.
+    /// Handles the result of an attempt to catch up for the command at `offset`.
     pub(in crate::resp) fn on_caught_up(
         &mut self,
         offset: u64,
@@ -301,7 +304,7 @@ impl CommandProcessor {
         }
     }
 
-    /// Takes the store's result for the request in flight, and appends the replies to `out`.
+    /// Handles the store's result for the request in flight, and appends the replies to `out`.
     ///
     /// If the store has postponed commands, this returns the request for them, which the owner sends next. Otherwise
     /// the owner calls [`advance`](Self::advance).
@@ -335,7 +338,8 @@ impl CommandProcessor {
                 return None;
             }
             if self.blocked().is_some_and(|blocked| blocked.call().is_refreshing()) {
-                // The failed write would only have reset the idle time of a stream's consumer.
+                // The failed write would only have reset the idle time of a stream's consumer. So
+                // ignore the error, and treat the attempt as having found nothing.
                 result = Ok(&[Answer::Nil]);
             } else {
                 self.failover.on_error_reply(error, &self.front, &self.state.client);
@@ -403,7 +407,8 @@ impl CommandProcessor {
         reply
     }
 
-    /// Takes the result of a read of the users for the pending command. Returns the request if it must be sent again.
+    /// Handles the result of a read of the ACL for the pending command. Returns the request if it
+    /// must be sent again.
     fn on_users(
         &mut self,
         sent: UsersRead,
@@ -479,7 +484,8 @@ impl CommandProcessor {
             Context { commands: &COMMANDS, front: &self.front, state: &mut self.state };
         sent.answer(result, took, &mut context, &mut writer);
 
-        // A `CLIENT REPLY SKIP` inside the transaction has had its reply, as part of the reply to `EXEC`.
+        // A `CLIENT REPLY SKIP` inside the transaction has already had its reply, as part of the
+        // reply to `EXEC`. Only the next command's reply remains to be skipped.
         if self.state.mute == Mute::ThisAndNext {
             self.state.mute = Mute::This;
         }
@@ -489,7 +495,8 @@ impl CommandProcessor {
     pub(in crate::resp) fn abandon_request(&mut self) -> Unanswered {
         match self.take_in_flight().sent {
             Sent::Pipeline(sent) => sent.unanswered(),
-            // Its command is still pending, and is counted with the input.
+            // The command that needed this read of the ACL is still pending, so `abandon_input`
+            // counts it.
             Sent::Users(_) => Unanswered { commands: 0, is_any_executed: false },
             Sent::Transaction(_) | Sent::Attempt(_) => {
                 self.unblock();
@@ -518,8 +525,9 @@ impl CommandProcessor {
         self.blocked().is_some()
     }
 
-    /// Whether the processor must advance when it is woken, even if its client reads no replies. That does not apply
-    /// to a background reply, which is fetched only as fast as the client reads it.
+    /// Whether the processor must advance when it is woken, even if its client reads no replies.
+    /// That does not apply while it waits for a reply from another thread, as for `SYNC`. Such a
+    /// reply is fetched only as fast as the client reads it.
     pub(in crate::resp) fn is_sleeping(&self) -> bool {
         self.is_blocked() || self.reason().is_some_and(|reason| reason != Reason::BackgroundReply)
     }

@@ -7,10 +7,11 @@
 //!
 //! # The waits of a write
 //!
-//! A gateway has no Sentinel interface, makes no cluster queries, and forwards `CLIENT PAUSE` to a node. So
-//! `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node, and so do the two pauses in the row
-//! of `Data`. During a `CLIENT PAUSE`, a gateway's write waits in the sender instead. After each wait, the command is
-//! checked again from the start.
+//! A gateway has no Sentinel interface, makes no cluster queries, and forwards `CLIENT PAUSE` to a
+//! node. So `MasterSwitch`, `Naming`, `ClusterQuery` and `ClientPause` occur only at a node. The
+//! same holds for the two cases in the table's `Data` row in which a blocking command pops nothing.
+//! During a `CLIENT PAUSE`, a gateway's write waits in the store's request sender instead. After
+//! each wait, the command is checked again from the start.
 //!
 //! | reason | the write waits until | if the client disconnects |
 //! |---|---|---|
@@ -24,20 +25,23 @@
 //! | `Data`, for a blocking command | one of its keys is written, `CLIENT UNBLOCK`, or its time-out. A pop also waits while its group has too many unacknowledged pops (65,536, or about 80 MiB; about 64 MiB for a pop above 64 KiB), until some are acknowledged or expire. It pops nothing during `CLIENT PAUSE`, or for 1.5 s after a master switch | the connection closes. A command that has not slept yet still makes its first attempt. An element that it pops under a lease returns to its key if the reply is not delivered |
 //! | `Fence`, after the write | this node has received the invalidations that the write causes; 1 s at most | only the reply is lost |
 //!
-//! A blocking pop usually begins with a *probe*, which is a read that checks whether its keys have data. It pops with a
-//! second request. Even if there is data, it sleeps while older blocked clients of this process go first, until they
-//! have popped or left, or a write brings enough elements for it too. During `CLIENT PAUSE`, a command that has found
-//! data or has not made its first attempt does not time out.
+//! A blocking pop usually begins with a *probe*, which is a read that checks whether its keys have
+//! data. It pops with a second request. Older blocked clients of this process have priority. So
+//! even if there is data, the pop sleeps until those clients have popped or left, or until a write
+//! adds enough elements for it too. During `CLIENT PAUSE`, a command that has found data or has not
+//! made its first attempt does not time out.
 //!
 //! If clients have no other address to try, as at a gateway, a blocking command also waits through an outage. It
 //! repeats a failed attempt every 100 ms, even past its own time-out, and repeats a failed read of the ACL.
 //!
-//! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of them: `Fence`
-//! before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1 s), `CatchUp`, `ClusterQuery`,
-//! `Naming`, `Kills` and `BackgroundReply`. The last also covers the commands that a gateway forwards to a node, such
-//! as `ACL LIST`. `Kills` also withholds earlier replies that have not been sent. A disconnection during
-//! `BackgroundReply` closes the connection, which drops the commands behind it. During `CatchUp`, that happens only if
-//! the current attempt fails or takes more than 2.5 s. If it succeeds, those commands continue.
+//! The remaining reasons apply to other commands, and delay a write that is pipelined behind one of
+//! them: `Fence` before a tracked read (250 ms) or before `PING`, `INFO` or `CLIENT TRACKING` (1
+//! s), `CatchUp`, `ClusterQuery`, `Naming`, `Kills` and `BackgroundReply`. `BackgroundReply` also
+//! covers the commands that a gateway forwards to a node, such as `ACL LIST`. `Kills` also
+//! withholds earlier replies that have not been sent. A disconnection during `BackgroundReply`
+//! closes the connection, which drops the commands behind it. A disconnection during `CatchUp`
+//! closes the connection only if the current attempt fails or takes more than 2.5 s. If the attempt
+//! succeeds, the commands behind it continue.
 //!
 //! # Disconnection
 //!
@@ -81,11 +85,14 @@ pub(super) struct Wait {
 /// Why a connection waits. Unless a variant says otherwise, its command continues after a time-out.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// The command cannot join the earlier ones, so they must be answered first. The pipeline is sent, or the wait for
-    /// an [`Announcement`](Self::Announcement) begins. Every other wait of a command begins only after this one.
+    /// The command cannot share a request with the client's earlier commands, so those must get
+    /// their replies first. Either their pipeline is sent, or, if they changed subscriptions, the
+    /// wait for an [`Announcement`](Self::Announcement) begins. Every other wait of a command
+    /// begins only after this one.
     EarlierCommands,
-    /// The replies to changes of subscriptions wait until all nodes know this version of them, so that every later
-    /// `PUBLISH` counts them. It ends early if the held messages exceed 1 MiB, and times out after 1 s.
+    /// The client has changed its subscriptions. The replies wait until all nodes know this version
+    /// of the node's subscriptions, so that every later `PUBLISH` counts the subscriber. The wait
+    /// ends early if the held messages exceed 1 MiB, and times out after 1 s.
     Announcement(Version),
     /// This node is about to stop being the Sentinels' master, and the client's library would send the write again to
     /// the next one. It lasts 400 ms, unless the client disconnects.
@@ -93,17 +100,23 @@ pub(super) enum Reason {
     /// The command would remove or see elements that this client has just added, so the clients that are blocked on
     /// those keys go first. It ends when they have made their attempts at all nodes, and times out after 0.5 s.
     BlockedClients,
-    /// This process's copy of the ACL may be stale, or would deny the command, so a request fetches the current ACL. If
-    /// that fails and the copy may be stale, a command on data gets the error. A gateway that already has an ACL, and
-    /// that the nodes have not refused, continues with that ACL instead, because the nodes check every command again.
+    /// This process's copy of the ACL may be stale, or would deny the command, so a request fetches
+    /// the current ACL. If that request fails and the copy may be stale, a data command gets the
+    /// request's error.
+    ///
+    /// A gateway continues with its existing copy instead, if it has one and the nodes have not
+    /// refused its login. That is safe because the nodes check every command again.
     Users,
     /// `CLIENT PAUSE` holds the command until the pause expires or `CLIENT UNPAUSE` ends it.
     ClientPause,
-    /// The command may add data while eviction is behind, and its client has used up its allowance. It ends when
-    /// eviction has caught up or the allowance is renewed. After a disconnection, the command does not wait.
+    /// The command may add data, key eviction is not keeping up, and the client has used up the
+    /// small amount that it may write per second regardless (its *allowance*). The wait ends when
+    /// eviction has caught up or the allowance is renewed. After a disconnection, the command does
+    /// not wait.
     KeyEviction,
-    /// Client-side caching needs this node to know all earlier writes. It ends when the node has caught up, and times
-    /// out within 1 s, which may invalidate all caches. After a write, it is the reply that waits.
+    /// For client-side caching, this node must first receive the invalidations of all earlier
+    /// writes. The wait ends when the node has caught up. It times out within 1 s, which may
+    /// invalidate all caches. For a fence after a write, the reply waits instead of the command.
     Fence(FencePoint),
     /// A subscription, or a subscriber's `PING`, needs this node to have caught up. A failed attempt is repeated
     /// without limit, unless the client has disconnected or would be better served by another node.
@@ -123,9 +136,12 @@ pub(super) enum Reason {
 }
 
 impl Reason {
-    /// Whether the connection closes, without executing the command, once no more input can come. `Blocked` does the
-    /// same for [`Data`](Self::Data), after the attempts that it owes. [`CatchUp`](Self::CatchUp) closes it only when
-    /// an attempt fails or times out.
+    /// Whether a disconnection of the client ends this wait, and closes the connection without
+    /// executing the command.
+    ///
+    /// Two more waits can end that way, under their own conditions. For [`Data`](Self::Data),
+    /// `Blocked` first makes any attempt that it is required to make. [`CatchUp`](Self::CatchUp)
+    /// closes the connection only when an attempt fails or times out.
     pub(super) fn ends_with_client(self) -> bool {
         matches!(self, Self::MasterSwitch | Self::ClientPause | Self::BackgroundReply)
     }

@@ -90,8 +90,8 @@ impl MemoryAccount {
 
     /// Whether a reply of `bytes` may be queued for a gateway.
     ///
-    /// Gateways get at most half of the budget. But while they use no more than an eighth, a reply of any size is
-    /// admitted, so that shorter replies cannot starve a long one.
+    /// Gateways normally get at most half of the budget. But while they use no more than an eighth
+    /// of it, a reply of any size is admitted, so that shorter replies cannot starve a long one.
     pub(in crate::resp) fn has_room_for_gateways(&self, bytes: usize) -> bool {
         let held = self.gateways.get();
         held <= self.bytes_max() / 8

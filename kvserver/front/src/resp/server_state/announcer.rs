@@ -1,9 +1,10 @@
 //! Decides which subscriber counts this node announces to each other node, and when.
 //!
-//! The heartbeat keeps at most one announcement in flight to each node. Changes that occur
-//! meanwhile are batched into the next one. After a failure or a refusal, the announcer starts
-//! over. It first sends an empty announcement, which is cheap to repeat while that node is down,
-//! and sends all counts once that has been accepted.
+//! An *announcement* is a message with the counts that have changed. The heartbeat keeps at most
+//! one announcement in flight to each node. Changes that occur meanwhile are batched into the next
+//! one. After a failure or a refusal, the announcer starts over. It first sends an empty
+//! announcement, which is cheap to repeat while that node is down, and sends all counts once that
+//! has been accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -76,8 +77,8 @@ struct State {
 #[derive(Default)]
 struct Link {
     serial: u64,
-    /// The subjects whose current counts the node lacks. `None` until it has accepted a first
-    /// announcement.
+    /// The channels and patterns whose current counts have not been sent to that node yet. `None`
+    /// until the node has accepted the first, empty announcement.
     untold: Option<BTreeSet<Subject>>,
     known: Version,
     in_flight: Option<InFlight>,
@@ -109,7 +110,8 @@ impl Announcer {
         });
     }
 
-    /// From now on announces only the subscribers whose counting is at most as wide as `counting`.
+    /// Sets which subscribers are announced from now on: those whose `Counting` is not greater than
+    /// `counting`.
     pub(in crate::resp) fn set_widest(&self, counting: Counting) {
         let State { counts, widest, links, .. } = &mut *self.state.lock();
         if mem::replace(widest, counting) != counting {
@@ -128,7 +130,8 @@ impl Announcer {
         self.state.lock().links.len()
     }
 
-    /// Whether all responsive nodes know `version`. If not, the client is woken when they do.
+    /// Whether all responsive nodes have received this node's subscriber counts up to `version`. If
+    /// not, the client is woken when they have.
     pub(in crate::resp) fn is_known(
         &self,
         version: Version,
@@ -154,7 +157,8 @@ impl Announcer {
         }
     }
 
-    /// Whether `node` is due for an announcement. Some are due only `at_renewal`.
+    /// Whether an announcement should be sent to `node` now. `at_renewal` is true once per
+    /// `RENEWAL_INTERVAL`. Only then are unchanged counts renewed, and unresponsive nodes retried.
     pub(in crate::resp) fn is_due(&self, node: PeerId, at_renewal: bool) -> bool {
         let state = self.state.lock();
         let Some(link) = state.links.get(&node) else { return false };
@@ -210,8 +214,9 @@ impl Announcer {
         })
     }
 
-    /// Handles a first announcement from `node`, which is starting over. If it has restarted, it
-    /// refuses this node's next announcement.
+    /// Handles a first announcement from `node`, which is starting over and may have restarted.
+    /// Sends it an announcement to find out: a restarted node refuses that, and then gets all
+    /// counts again.
     pub(in crate::resp) fn on_first_announcement(&self, node: PeerId) {
         if let Some(heartbeat) = self.heartbeat.get() {
             heartbeat.note_call_from(node);

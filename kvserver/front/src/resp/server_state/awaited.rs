@@ -1,10 +1,11 @@
 //! Tracks the keys on which clients are blocked anywhere in the cluster, and defines the *barrier*
 //! that lets those clients run before a producer's next command.
 //!
-//! Each node sends the others the positions of the keys on which its clients are blocked. This
-//! information affects only the order of commands. If it is missing, a producer's next command may
-//! overtake a blocked client, as any other client's command may. A client is therefore reported as
-//! blocked only once the other nodes know its keys.
+//! Each node sends the others the positions (hashes) of the keys on which its clients are blocked.
+//! This information affects only the order of commands. If it is missing, a producer's next command
+//! may overtake a blocked client, as any other client's command may. To let applications rely on
+//! the order, `CLIENT LIST` and `INFO` report a client as blocked only once the other nodes know
+//! its keys.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -23,8 +24,9 @@ use crate::resp::event_queue::Hold;
 pub(in crate::resp) const RETELL_INTERVAL: Duration = Duration::from_secs(2);
 const LIFETIME: Duration = Duration::from_secs(6);
 
-/// After this time, a producer continues and a blocked client is reported as blocked, even if a
-/// node or a blocked client is slow.
+/// The time limit for two waits that depend on other nodes. After it, a producer at a barrier
+/// continues, and a blocked client is reported as blocked even if some node has not confirmed its
+/// keys.
 pub(in crate::resp) const BARRIER_MAX: Duration = Duration::from_millis(500);
 
 /// The maximum number of keys that a node sends in one interval, and that it stores for all other
@@ -37,8 +39,8 @@ pub(in crate::resp) enum PeerCall {
     Tell(Arc<Telling>),
     /// A barrier, to one node.
     Pass(PeerId, Arc<Barrier>),
-    /// Asks all other nodes whether their killed clients have finished. Each call keeps the hold
-    /// until it completes.
+    /// Asks all other nodes to reply once their killed clients have no request in flight. Each call
+    /// keeps a clone of the guard until it completes, which delays the reply to `CLIENT KILL`.
     AwaitKills(Hold),
 }
 
@@ -120,7 +122,7 @@ impl AwaitedKeys {
         self.has_any_of_others.store(!of_others.is_empty(), Ordering::Release);
     }
 
-    /// Notes that clients of `node` wait for the keys at `positions`.
+    /// Records that clients of `node` wait for the keys at `positions`.
     pub(in crate::resp) fn hear(&self, node: PeerId, positions: &[u64], now: Instant) {
         let mut of_others = self.of_others.write();
         for key in positions.iter().map(|position| (*position, node)) {
@@ -149,10 +151,12 @@ impl AwaitedKeys {
 
 type OnPassed = Box<dyn FnOnce(usize) + Send>;
 
-/// Delays a producer until the last reference to it is dropped.
+/// Delays a *producer*, a client that has added elements to a key, until the clients that are
+/// blocked on that key have tried to pop them.
 ///
-/// One reference is held for each node that has not replied, and one by each blocked client that
-/// has not yet retried its command.
+/// The producer continues when the last reference to the barrier is dropped. There is one reference
+/// for each node that has not replied, and one for each blocked client that has not yet retried its
+/// command.
 pub(in crate::resp) struct Barrier {
     /// The positions of the keys to which the producer has added elements.
     pub(in crate::resp) positions: Vec<u64>,

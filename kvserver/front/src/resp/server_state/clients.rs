@@ -48,7 +48,8 @@ pub(crate) struct Client {
     /// The invalidations that other clients have redirected to this one.
     pub(in crate::resp) redirected: Invalidations,
     details: Mutex<ClientDetails>,
-    /// For a gateway's entry: the pending kills that have not been reported to the gateway yet.
+    /// Used only if this entry represents a gateway. It has the guards of the `CLIENT KILL`
+    /// commands that have matched the gateway, until the gateway is told about them.
     kills: Mutex<Option<Vec<Hold>>>,
     /// For a client without a handle: whether it has been woken since it last slept.
     is_woken: Mutex<bool>,
@@ -168,7 +169,9 @@ impl Client {
         }
     }
 
-    /// From now on keeps the kills of this client, which has no handle, until they are [taken](Self::take_kills).
+    /// Makes this entry collect the `CLIENT KILL` commands that match it, until they are
+    /// [taken](Self::take_kills). This is for a gateway, which has no socket at an event loop that
+    /// could be closed.
     pub(super) fn keep_kills(&self) {
         *self.kills.lock() = Some(Vec::new());
     }
@@ -227,8 +230,9 @@ impl Client {
 }
 
 impl ClientDetails {
-    /// Whether the client is reported as blocked: its command is postponed, or it waits for data
-    /// and the broadcast of its keys to the other nodes is over.
+    /// Whether `CLIENT LIST` and `INFO` show the client as blocked. That is so if its command waits
+    /// for `CLIENT PAUSE` or key eviction. It is also so if the client waits for data, once the
+    /// other nodes have been told which keys it waits for.
     pub(in crate::resp) fn is_shown_as_blocked(&self) -> bool {
         self.is_postponed || (self.blocking == Blocking::Yes && Telling::is_over(&self.telling))
     }
@@ -243,8 +247,8 @@ impl ClientDetails {
 
     /// Which nodes this subscriber's library may query for subscriber counts.
     ///
-    /// This is derived from the subscriber, because the connections that send those queries look
-    /// like any others.
+    /// The library is recognised on the subscriber's own connection, because the connections that
+    /// send the queries cannot be told from others.
     pub(super) fn counting(&self) -> Counting {
         if self.needs(Need::NotAnnounced) {
             Counting::AllNodes

@@ -39,7 +39,7 @@ pub struct FrontEndFigures {
     pub misses: u64,
     /// How many commands have entered the slow log.
     pub slow_commands: u64,
-    /// How long the store took to answer each command on data.
+    /// How long the store took to answer each data command.
     pub latency: Histogram,
 }
 

@@ -69,11 +69,12 @@ pub(in crate::resp) struct Gateways {
     subscribed_bytes: Arc<SharedBytes>,
     /// How many requests with a write they have sent.
     pub(in crate::resp) writes: AtomicU64,
-    /// The size of the longest reply that did not fit in the memory budget. It is reset to 0 once such a reply would
-    /// fit, which ends the backlog.
+    /// The size of the longest reply to a gateway that was discarded because it did not fit in the
+    /// memory budget. While this is not 0, the node is *backlogged* (see `gateway::memory`). It is
+    /// reset to 0 once such a reply would fit.
     pub(in crate::resp) refused_reply_bytes: AtomicUsize,
-    /// The ids of the gateways that are throttled until that backlog ends. All gateways of release 0.4.0 share the id
-    /// `None`.
+    /// The ids of the gateways whose requests are restricted until the node is no longer
+    /// backlogged. All gateways of release 0.4.0 share the id `None`.
     pub(in crate::resp) throttled: Mutex<BTreeSet<Option<u64>>>,
 }
 
@@ -94,8 +95,9 @@ struct State {
     serial: Option<u64>,
     /// Whether it has announced all its subscribers since its first announcement.
     has_announced_all: bool,
-    /// The ACL version by which a subscription was denied and left uncounted. A newer ACL may allow it, so the gateway
-    /// must then announce all its subscriptions again.
+    /// Set if one of the gateway's subscriptions was not counted because the ACL denied it: the
+    /// version of that ACL. A newer ACL may allow the subscription, so the gateway must then
+    /// announce all its subscriptions again.
     refused_at: Option<u64>,
     counts: BTreeMap<(Topic, Bytes), u32>,
     /// The `CLIENT KILL` commands that were reported to the gateway, and wait until it has disconnected its clients.
@@ -209,8 +211,9 @@ impl Presence {
             return false;
         }
         state.serial = Some(serial);
-        // A series starts with an empty announcement. After that, one that is not full is the last of the series. If
-        // the last one happens to be full, the next periodic renewal sets this flag.
+        // The gateway sends its complete counts as a series of announcements, of which the first is
+        // empty. A later one with fewer than `SUBJECTS_MAX` entries ends the series. If the last
+        // one happens to be full, the next periodic announcement sets this flag instead.
         state.has_announced_all =
             !is_first && (state.has_announced_all || counts.len() < SUBJECTS_MAX);
 

@@ -24,8 +24,8 @@ struct State {
 }
 
 impl Kills {
-    /// Starts a kill. The client's connection keeps the returned hold while it has a request in
-    /// flight.
+    /// Registers a kill as in progress, until the returned guard is dropped. The killed client's
+    /// connection keeps the guard while it has a request in flight.
     pub(in crate::resp) fn begin(self: &Arc<Self>) -> Hold {
         self.0.lock().under_way += 1;
         let kills = Arc::clone(self);

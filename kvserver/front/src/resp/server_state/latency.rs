@@ -34,7 +34,8 @@ impl Calls {
         self.0.iter().enumerate().filter_map(with_sum).collect()
     }
 
-    /// The end of the bucket by which so many thousandths of the calls were answered.
+    /// The latency quantile `thousandths` / 1000, in microseconds, rounded up to the end of its
+    /// bucket. `None` if there were no calls.
     pub(in crate::resp) fn quantile_micros(&self, thousandths: u64) -> Option<u64> {
         let buckets = self.cumulative();
         let (_, all) = buckets.last()?;

@@ -31,7 +31,8 @@ const NAME_BYTES_MAX: usize = 128;
 /// A node that has had no leader for this long no longer expects an election to end.
 const ELECTION_MAX: Duration = Duration::from_millis(800);
 
-/// Other nodes may keep reporting a node as the master for this long after it was last fit.
+/// How long other nodes may keep reporting a node as the master after it has become unable to
+/// serve.
 const NAMED_ELSEWHERE_MAX: Duration = Duration::from_millis(2500);
 
 /// The choice of a master by the leader of `term`. Namings are ordered by term and then by serial
@@ -161,7 +162,7 @@ impl NamedMaster {
         state.me.is_none() || state.fit.contains(&node)
     }
 
-    /// Notes that a client calls the master `name`.
+    /// Records that a client calls the master `name`.
     pub(in crate::resp) fn note_name(&self, name: &Bytes) {
         self.state.lock().add_names([name.clone()]);
     }
@@ -178,16 +179,18 @@ impl NamedMaster {
         self.state.lock().named_at = Some(now);
     }
 
-    /// Whether a Sentinel may have sent a client here that has `connected` at this time.
+    /// Whether a client that `connected` at this time may have been sent here by a Sentinel,
+    /// because this node was the master at about that time or later.
     pub(in crate::resp) fn may_have_referred(&self, connected: Instant) -> bool {
         self.state.lock().named_at.is_some_and(|at| connected <= at + NAMED_ELSEWHERE_MAX)
     }
 
     /// Whether a client that `connected` at this time may have asked a Sentinel for the master.
     ///
-    /// The nodes tell each other when any client has asked. But if this node was partitioned just
-    /// before or after the first such query, it cannot have learned of it. So a client that
-    /// connected at about that time is assumed to have asked.
+    /// The nodes tell each other once any client has asked for the master, and from then on this
+    /// returns true. But a node that was partitioned at about the time of the first such query has
+    /// not heard of it. So this also returns true for a client that connected at about the time
+    /// when this node was last the master.
     pub(in crate::resp) fn may_be_asked_for(&self, connected: Instant) -> bool {
         let state = self.state.lock();
         let is_near = |at: Instant| at.max(connected) - at.min(connected) <= NAMED_ELSEWHERE_MAX;
@@ -225,8 +228,8 @@ impl NamedMaster {
         state.own.addresses.sentinel = sentinel_addr;
     }
 
-    /// Updates this node's fitness and address. If it is a fit master, disconnects the clients that
-    /// still treat it as a replica.
+    /// Updates whether this node is able to serve clients (`is_fit`), and its client address. If it
+    /// is able to and is the master, disconnects the clients that still treat it as a replica.
     pub(in crate::resp) fn review(&self, status: &NodeStatus, is_fit: bool, now: Instant) {
         let own = status.members.iter().find(|member| member.id == status.id);
         self.change(|state| {
@@ -310,7 +313,8 @@ impl NamedMaster {
         state.own.fitness = Fitness::Stopping;
         state.stops_as_master |= state.master() == state.me;
 
-        // The leadership has just moved, so it is not known which nodes are fit.
+        // Wait without checking whether a successor is available. The leadership has just moved, so
+        // it is not known yet which nodes are able to serve.
         let waits = |state: &mut State| {
             state.master() == state.me
                 && state.has_other_members

@@ -26,7 +26,8 @@ pub(crate) enum Question {
         is_sharded: bool,
         pattern: Option<Bytes>,
     },
-    /// Counts the nodes. This question and the following ones are asked from level 3 on.
+    /// Counts the nodes that reply. This variant and the following ones are sent only from feature
+    /// level 3 on.
     Presence,
     Pause {
         time: Duration,
@@ -114,10 +115,9 @@ impl Question {
         }
     }
 
-    /// Whether the question identifies clients in this node's list, and so must not apply to other
-    /// nodes.
-    ///
-    /// An address such as `127.0.0.1:50000` can be in use at several nodes.
+    /// Whether the question selects clients by id or address, and those clients are connected to
+    /// this node. Such a question must not be sent to the other nodes, because an address such as
+    /// `127.0.0.1:50000` can be in use at several nodes.
     pub(in crate::resp) fn is_only_about(&self, clients: &Clients) -> bool {
         let Self::Clients(conditions, _) = self else { return false };
         conditions.iter().any(|condition| match condition {

@@ -51,7 +51,7 @@ pub(in crate::resp) trait Role: Send + Sync {
         true
     }
 
-    /// Whether a read of the users may share a request with the reads of clients.
+    /// Whether a read of the ACL may share a request with the reads of clients.
     fn batches_reads_of_users(&self) -> bool {
         true
     }

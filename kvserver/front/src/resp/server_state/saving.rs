@@ -45,7 +45,7 @@ pub(in crate::resp) enum Piece {
 /// The saves of one node so far.
 #[derive(Clone, Copy, Default)]
 pub(in crate::resp) struct SaveStatus {
-    /// The Unix time at which the present save began.
+    /// The Unix time at which the current save began.
     pub(in crate::resp) running_since: Option<u64>,
     pub(in crate::resp) count: u64,
     pub(in crate::resp) last_seconds: Option<u64>,
@@ -54,11 +54,11 @@ pub(in crate::resp) struct SaveStatus {
 }
 
 impl SaveStatus {
-    /// The time of the last save. Every acknowledged write is on disk, so this is normally the
-    /// current time.
+    /// The time that `LASTSAVE` and `INFO` report for the last save. Every acknowledged write is on
+    /// disk, so this is normally the current time.
     ///
-    /// It does not advance during a save or after a failed one, because scripts treat a change of
-    /// this value as success.
+    /// It does not advance during a save or after a failed one, because backup scripts treat a
+    /// change of this value as success.
     pub(in crate::resp) fn saved_at(self) -> u64 {
         self.failing_since.or(self.running_since).unwrap_or_else(unix_seconds)
     }
@@ -131,7 +131,7 @@ impl Saving {
     }
 }
 
-/// The present save. Dropping it allows the next one.
+/// The current save. Dropping it allows the next one.
 struct Running {
     status: Arc<Mutex<SaveStatus>>,
     has_failed: bool,

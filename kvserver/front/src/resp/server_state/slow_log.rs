@@ -26,7 +26,7 @@ pub struct SlowCommand {
     pub id: u64,
     /// When the command was answered.
     pub at: SystemTime,
-    /// How long the command took. For a command on data, this includes its way through the cluster.
+    /// How long the command took. For a data command, this includes its way through the cluster.
     pub took: Duration,
     /// The command's name and arguments, shortened, and without passwords.
     pub words: Vec<Vec<u8>>,

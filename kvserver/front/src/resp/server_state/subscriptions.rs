@@ -19,7 +19,8 @@ use crate::listeners::feeds::{Broadcast, FeedUser};
 use crate::listeners::interest::{InterestRegistry, Mark};
 use crate::resp::event_queue::{ClientHandle, Published};
 
-/// A subscriber, or its event loop, is disconnected when it is this many bytes of messages behind.
+/// The most bytes of pub/sub messages that may be waiting for one subscriber, or for one event
+/// loop. Beyond it, that subscriber, or all subscribers of that loop, are disconnected.
 pub(in crate::resp) const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// The messages that wait for one event loop may take this fraction of the clients' memory at most.
@@ -28,7 +29,8 @@ const QUEUE_SHARE_DIVISOR: usize = 8;
 /// About how much memory a subscription takes besides its name.
 const SUBSCRIPTION_BYTES: usize = 384;
 
-/// The most different patterns of a node, and the most bytes in them. Each message is compared with all.
+/// The limits on the number of distinct patterns at a node, and on their total size. They bound the
+/// cost of publishing, because each message is compared with every pattern.
 const PATTERNS_MAX: usize = 16 << 10;
 const PATTERNS_BYTES_MAX: usize = 1 << 20;
 
@@ -38,7 +40,8 @@ const CLIENT_SHARE_DIVISOR: usize = 4;
 /// The work budget of one command or transaction for counting receivers: about 50 ms.
 pub(in crate::resp) const COUNTING_WORK_MAX: usize = 16 << 20;
 
-/// Work is counted in comparisons of two bytes. Looking at a channel or a pattern costs this many.
+/// The cost of looking up one channel or pattern. The unit of matching *work* is one comparison of
+/// two bytes.
 const LOOKUP_WORK: usize = 16;
 
 /// At most this many subscribers per name are counted for a gateway, whatever it reports.
@@ -63,8 +66,9 @@ pub(in crate::resp) struct Subscriptions {
     admission: Mutex<()>,
     pub(in crate::resp) announcer: Announcer,
     pub(in crate::resp) tallies: Tallies,
-    /// Whether the nodes count these subscribers, and put the number of receivers into the replies to `PUBLISH`. They
-    /// need the channels' names for that, in order to check the subscribers' permissions.
+    /// True at a gateway. The nodes then count these subscribers, and put the number of receivers
+    /// into the replies to `PUBLISH`. The gateway announces its channels by name instead of by
+    /// hash, so that the nodes can check the permissions.
     is_counted_by_nodes: bool,
 }
 
@@ -142,11 +146,12 @@ impl Subscriptions {
         count + own_matches + self.tallies.matches(channel, work)
     }
 
-    /// Calls `receive` for each subscription to `message` in the event loop with this `queue_id`: with
-    /// the client's token, and with the pattern if it is one.
+    /// Finds the subscriptions that match `message`, among the clients of the event loop with this
+    /// `queue_id`. Calls `receive` for each, with the client's token, and with the pattern if it is
+    /// a pattern subscription.
     ///
-    /// If `work` is used up first, returns the last pattern that was tried. The next call goes on
-    /// `after` that one.
+    /// If the CPU budget `work` runs out first, returns the last pattern that was tried. Pass it as
+    /// `after` to the next call, which continues from there.
     pub(in crate::resp) fn route(
         &self,
         message: &Message,
@@ -278,7 +283,9 @@ impl Subscriptions {
         }
     }
 
-    /// How `name` is announced. A name that is longer than any pattern would not fit, so the nodes do not count it.
+    /// The form in which `name` is announced to the nodes. A gateway sends a channel's full name.
+    /// If that name is longer than the limit for patterns, it sends only the hash, and the nodes do
+    /// not count the channel.
     fn subject(&self, topic: Topic, name: &Bytes) -> Subject {
         if self.is_counted_by_nodes && topic != Topic::Pattern && name.len() <= PATTERN_BYTES_MAX {
             return Subject::Named { is_sharded: topic == Topic::ShardChannel, name: name.clone() };

@@ -87,8 +87,9 @@ impl Tallies {
         let follows = |tally: &&mut Tally| serial.wrapping_sub(tally.serial) <= 1;
         let Some(tally) = tallies.get_mut(&node).filter(follows) else { return false };
 
-        // If enough memory has become free, refuse the announcement, so that the sender starts over
-        // and resends the omitted subjects.
+        // Some of the sender's counts were omitted earlier for lack of memory. If enough memory has
+        // become free, refuse the announcement, so that the sender starts over and sends all its
+        // counts again.
         if tally.omitted_bytes.is_some_and(|omitted| tally.bytes + omitted <= room / 2) {
             return false;
         }
@@ -114,7 +115,8 @@ impl Tallies {
         self.0.write().remove(&node);
     }
 
-    /// Forgets the subscribers of the silent nodes. A node without subscribers announces nothing.
+    /// Forgets the subscribers of nodes that have announced nothing for `LIFETIME`. An empty tally
+    /// is kept, because a node without subscribers sends no announcements.
     pub(in crate::resp) fn expire(&self, now: Instant) {
         self.0.write().retain(|_, tally| tally.bytes == 0 || now < tally.heard_at + LIFETIME);
     }

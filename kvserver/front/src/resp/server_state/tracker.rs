@@ -48,7 +48,8 @@ pub(in crate::resp) struct Tracker {
     pub(in crate::resp) cache: Cache,
     /// Whether `CLIENT CACHING` holds for the next command or transaction.
     pub(in crate::resp) has_opted: bool,
-    /// Whether the next request may write or track keys that it does not name, and so needs a fence behind it.
+    /// Whether the next request may write or track keys that it does not name, as a script can. Its
+    /// reply must then wait until the node has received the resulting invalidations (a *fence*).
     pub(in crate::resp) needs_fence: bool,
     /// Whether the client has ever read a tracked key.
     has_read: bool,
@@ -106,7 +107,8 @@ impl Tracker {
 
         self.has_opted = match command.name {
             "exec" | "discard" => false,
-            // The transaction's reads are sent before this command is executed.
+            // Inside a transaction, `CLIENT CACHING` is executed only after the transaction's reads
+            // have been sent. So apply its effect now, while it is being queued.
             "client|caching" if is_in_transaction => self.tracking.mode == Mode::OptIn,
             name => {
                 self.has_opted
@@ -115,15 +117,15 @@ impl Tracker {
         };
     }
 
-    /// Sends a tracked script through the log even if it only reads, because this node learns the
-    /// script's keys from its log entry.
+    /// Marks a script's `op` as a write if its keys are tracked, even if it only reads. That sends
+    /// the script through the log, which is how this node learns which keys the script has read.
     pub(in crate::resp) fn amend<H>(&self, command: &Spec<H>, op: &mut Op) {
         if let Op::Command { writes, .. } | Op::Restricted { writes, .. } = op {
             *writes |= is_script(command) && self.last.has_tracked_script;
         }
     }
 
-    /// Notes that the last command or transaction has joined the pipeline.
+    /// Records that the last command or transaction has joined the pipeline.
     pub(in crate::resp) fn on_joined(&mut self) {
         let last = mem::take(&mut self.last);
         self.pipeline.read_keys.extend(last.read_keys);
@@ -131,14 +133,14 @@ impl Tracker {
         self.pipeline.may_write_any_key |= last.may_write_any_key;
     }
 
-    /// Notes that the pipeline is about to be sent.
+    /// Records that the pipeline is about to be sent.
     pub(in crate::resp) fn before_pipeline(&mut self) {
         let uses = mem::take(&mut self.pipeline);
         self.before_request(&uses);
     }
 
-    /// Records that the last command or transaction is about to be sent alone. A blocking command
-    /// may be sent many times, so its uses are kept.
+    /// Records that the last command or transaction is about to be sent in a request of its own.
+    /// Its read keys are kept for later calls, because a blocking command may be sent many times.
     pub(in crate::resp) fn before_last(&mut self) {
         let uses = mem::take(&mut self.last);
         self.before_request(&uses);

@@ -1,15 +1,18 @@
 //! This node's copy of the ACL, and the login state of one connection.
 //!
-//! A node that has just started, or whose replica is not keeping up, may lack the entries that define the users. So it
-//! trusts its own copy only after it has caught up with a leader, and only while its replica is in step. Otherwise it
-//! reads the ACL from a leader, and trusts that result for one second.
+//! A node that has just started, or whose replica is not keeping up, may lack the entries that
+//! define the users. So it trusts its own copy only after it has caught up with a leader, and only
+//! while its replica keeps up with the cluster. Otherwise it reads the ACL from a leader, and
+//! trusts that result for one second.
 //!
-//! That is sufficient for commands about the node itself. It is not sufficient for commands on data, because any node
-//! may lag briefly. For those, the store checks each request's [`Caller`].
+//! These rules are sufficient for commands about the node itself. They are not sufficient for
+//! commands that read or write data, because any node may lag briefly. For those commands, the
+//! store checks each request's [`Caller`].
 //!
-//! A login is checked again after each change of the ACL, until it is *confirmed*. A password is confirmed by an ACL
-//! that was read from a leader after the login began. A login without a password is also confirmed by a request that
-//! passes the store's check.
+//! A login may have been accepted under a stale ACL. So its credential is checked again after each
+//! change of the ACL, until the login is *confirmed*. A login with a password is confirmed by an
+//! ACL that was read from a leader after the login began. A login without a password is confirmed
+//! in the same way, or by a request that passes the store's check.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -26,7 +29,7 @@ use crate::resp::parse::{ParseLimits, Parser};
 /// How long an ACL that was read from the leader counts as current.
 const READ_LIFETIME: Duration = Duration::from_secs(1);
 
-/// The command that reads the users.
+/// The command that reads the ACL.
 const READ_COMMAND: [&str; 2] = ["acl", "since"];
 
 /// The users of the store, and this node's own passwords.
@@ -40,8 +43,8 @@ pub(in crate::resp) struct KnownUsers {
     /// How often this node has had reason to suspect that its ACL is stale. Startup counts as the
     /// first time.
     doubts: AtomicU64,
-    /// The value of `doubts` when the last successful catch-up with the leader began. If the two
-    /// differ, the replica's own ACL is not trusted.
+    /// The value of `doubts` when the last successful catch-up with the leader began. If `doubts`
+    /// has grown since then, the local replica's ACL is not trusted.
     caught_up_after: AtomicU64,
     /// The version (number of changes) of the ACL in `read.users`.
     read_changes: AtomicU64,
@@ -83,8 +86,10 @@ pub(in crate::resp) struct Login {
     changes: u64,
     /// The credential, kept until it has been checked against a current ACL.
     unconfirmed: Option<Proof>,
-    /// Whether the replica was in step at the last review. A quarantined replica is not: its ACL
-    /// may be wrong although its version number is right.
+    /// Whether the local replica was healthy and keeping up when the login was last checked. If
+    /// not, the store must check the user's commands itself. For example, a replica that is
+    /// quarantined because its data differs from the majority's may have a wrong ACL with the right
+    /// version number.
     is_in_step: bool,
 }
 
@@ -119,11 +124,11 @@ impl Login {
         self.user.as_caller(if self.is_in_step { self.changes } else { 0 }, check)
     }
 
-    /// Like [`caller`](Self::caller), for a gateway's operation. The gateway's user must still be
-    /// enabled.
+    /// Like [`caller`](Self::caller), for a gateway's operation. The store also checks that the
+    /// gateway's user is still enabled.
     ///
-    /// If `has_admitted` is false, the node has not admitted the operation, and the store always
-    /// checks it.
+    /// `has_admitted` says whether the operation has passed this node's permission check. If it has
+    /// not, the store checks the permissions even if its ACL has the same version.
     pub(in crate::resp) fn caller_of_gateway(&self, has_admitted: bool) -> Option<Caller> {
         let is_anonymous = matches!(self.unconfirmed, Some(Proof::None));
         let check = if is_anonymous { LoginCheck::Anonymous } else { LoginCheck::Certificate };
@@ -292,7 +297,8 @@ impl KnownUsers {
         self.doubts.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The operation that reads the users from the leader. Its answer goes to [`end_read`](Self::end_read).
+    /// The operation that reads the ACL from the leader. Its answer goes to
+    /// [`end_read`](Self::end_read).
     pub(in crate::resp) fn begin_read(self: &Arc<Self>) -> (Op, Read) {
         let read = Read { doubts: self.doubts.load(Ordering::Acquire) };
         if self.caught_up_after.load(Ordering::Acquire) != read.doubts {
@@ -303,8 +309,8 @@ impl KnownUsers {
         (Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words }, read)
     }
 
-    /// Handles the leader's reply to an ACL read. Returns false if the reply does not provide the
-    /// ACL, or the initial users are still missing.
+    /// Handles the leader's reply to a read of the ACL. Returns false if the reply does not provide
+    /// the ACL, or if the node was configured with initial users that do not exist yet.
     pub(in crate::resp) fn end_read(&self, read: Read, answer: &Answer) -> bool {
         self.take_answer(read, answer) && !self.lacks_first()
     }
@@ -331,7 +337,7 @@ impl KnownUsers {
         true
     }
 
-    /// Reads the users from the leader, and blocks meanwhile, until `deadline` at the latest.
+    /// Reads the ACL from the leader, and blocks meanwhile, until `deadline` at the latest.
     pub(in crate::resp) fn read_now(
         self: &Arc<Self>,
         deadline: Option<Instant>,
@@ -344,7 +350,7 @@ impl KnownUsers {
         receiver.recv_timeout(left).unwrap_or(Err(ExecuteError::Busy))
     }
 
-    /// Reads the users from the leader, and then calls `done`, which must not block.
+    /// Reads the ACL from the leader, and then calls `done`, which must not block.
     pub(in crate::resp) fn read_with(
         self: &Arc<Self>,
         done: impl FnOnce(Result<(), ExecuteError>) + Send + 'static,
@@ -358,7 +364,7 @@ impl KnownUsers {
         self.store.execute_with(vec![op], Box::new(move |result| done(result.and_then(take))));
     }
 
-    /// Begins to read the users from the leader, unless such a read is under way.
+    /// Begins to read the ACL from the leader, unless such a read is under way.
     pub(in crate::resp) fn refresh(self: &Arc<Self>) {
         if std::mem::replace(&mut self.read.lock().is_refreshing, true) {
             return;
@@ -411,7 +417,8 @@ pub fn is_read_of_users(ops: &[Op], callers: &Callers) -> bool {
     callers.is_empty() && matches!(ops, [op] if op.words().is_some_and(is_read))
 }
 
-/// The number of changes and the users in a reply to `ACL SINCE`, which has the form of a command.
+/// Parses a reply to `ACL SINCE` into the ACL's version and its users. The reply is an array of
+/// bulk strings, so the command parser can read it.
 fn parse_users(reply: &[u8]) -> Option<(u64, Users)> {
     if !reply.starts_with(b"*") {
         return None;

@@ -2,9 +2,11 @@
 //!
 //! The store keeps a popped element under a lease, which the code calls a *delivery*. This module settles each lease:
 //!
-//! - It *confirms* the lease once the client's TCP stack has acknowledged the reply, and a short *hold* has passed.
-//! - It *hands the element back* if the connection fails or stalls before that acknowledgement, or is reset in the
-//!   hold. Such a reset suggests that the client was killed with the reply unread in its socket.
+//! - It *confirms* the lease once the client's TCP stack has acknowledged the reply, and a short
+//!   waiting time (the *hold*) has passed.
+//! - It *hands the element back* if the connection fails or stalls before that acknowledgement, or
+//!   is reset during the hold. Such a reset suggests that the client was killed with the reply
+//!   unread in its socket.
 //! - It *prolongs* a lease that waits for the worker's next command (see below). No other lease is prolonged.
 //!
 //! The kernel has no event for a TCP acknowledgement. So a connection with an open lease is polled every 20 ms, and at
@@ -14,9 +16,10 @@
 //! redelivered for ever. So a job is redelivered after a reset at most once: the store marks it, and a second reset
 //! confirms it.
 //!
-//! Some leases are confirmed only by the worker's next command. Such an element is handed back however its connection
-//! ends, because a proxy closes the connection of a vanished worker normally. Once the reply has been acknowledged,
-//! polling twice per second is enough to prolong such a lease.
+//! Depending on a setting, a lease is confirmed only when the worker sends its next command. Until
+//! then, the element is handed back however its connection ends, because a proxy closes the
+//! connection of a vanished worker normally. Once the reply has been acknowledged, polling twice
+//! per second is enough to prolong such a lease.
 
 mod level_two;
 
@@ -108,7 +111,7 @@ impl Deliveries {
         !socket.unconfirmed.is_stalled(now)
     }
 
-    /// Takes the result for a connection that is gone, or for a request with settlements.
+    /// Handles the result for a connection that is gone, or for a request with settlements.
     pub(in crate::resp) fn on_answers_without_connection(
         &mut self,
         token: u64,
@@ -122,7 +125,8 @@ impl Deliveries {
 
     /// Closes a connection. For the client that happens at once, even if replies are under way.
     pub(in crate::resp) fn close(&mut self, mut socket: ClientSocket, now: Instant) {
-        // This comes before the last bytes of TLS, which may cause a reset themselves.
+        // Check for a reset before sending the TLS close notification, because that notification
+        // may itself provoke a reset.
         if !socket.unconfirmed.is_empty()
             && let Ok(Some(error)) = socket.stream.take_error()
         {
@@ -143,7 +147,9 @@ impl Deliveries {
             // One byte may be unacknowledged although the client has read it: see `LastByteApart`.
             let arrived_bytes = wire_bytes.min(acknowledged_bytes(&stream, wire_bytes) + 1);
             self.on_reset(unconfirmed.take_arrived(arrived_bytes, now), checksum, now);
-            // An idle connection may have been dead for a long time. The reply itself has then caused the reset.
+            // Only a recently active client may have read a reply that it has not acknowledged. An
+            // idle connection may have been dead for a long time, in which case the reply itself
+            // has caused the reset.
             if was_active {
                 self.on_early_reset(unconfirmed.take_arrived(wire_bytes, now), now);
             }
@@ -163,7 +169,9 @@ impl Deliveries {
         }
     }
 
-    /// Settles the deliveries whose replies had `arrived` when their connection was reset.
+    /// Settles the leases whose replies had `arrived` when their connection was reset. After a
+    /// first reset, the element returns to its key. If it has already been redelivered after a
+    /// reset, the lease is confirmed.
     fn on_reset(&mut self, arrived: impl Iterator<Item = Receipt>, checksum: u32, now: Instant) {
         let has_come_back = self.reset_replies.forget(checksum);
         let mut is_to_be_noted = false;
@@ -182,8 +190,10 @@ impl Deliveries {
         }
     }
 
-    /// Settles the deliveries whose replies were `sent`, but unacknowledged when their connection was reset.
-    /// Their client may have read them, or never got them. So the reset is noted, and confirms none.
+    /// Settles the leases whose replies were `sent`, but not yet acknowledged by TCP when the
+    /// connection was reset. The client may or may not have read them. So no lease is confirmed:
+    /// the elements are returned, and marked as returned after a reset if the feature level
+    /// supports that.
     fn on_early_reset(&mut self, sent: impl Iterator<Item = Receipt>, now: Instant) {
         for receipt in sent {
             let settlement = if receipt.terms().is_some() { Reset } else { HandBack };
@@ -220,7 +230,8 @@ impl Deliveries {
 impl ClosedConnection {
     /// Settles what it can. Returns whether a reply is still under way.
     fn settle(&mut self, settlements: &mut Settlements, now: Instant) -> bool {
-        // This is read first, because a connection that has ended normally has acknowledged everything by then.
+        // Check for the end of the connection before reading the acknowledged bytes. If it has
+        // ended normally, the count that is read afterwards includes everything.
         let has_ended = self.stream.peer_addr().is_err();
         let acknowledged = acknowledged_bytes(&self.stream, self.wire_bytes);
         settlements.add(self.unconfirmed.take_arrived(acknowledged, now), Confirm, now);

@@ -19,8 +19,11 @@ use crate::resp::server_state::FrontEnd;
 /// The work of one step of sorting, in comparisons of two bytes: about a millisecond.
 const SORTING_WORK_MAX: usize = 256 << 10;
 
-/// With thousands of subscribers, one step sorts only a few messages, and a system call for so few would be wasteful.
-/// So up to this many steps, or bytes of messages, are sorted before the inboxes are written.
+/// The limits on how much is sorted into the subscribers' inboxes before the inboxes are written to
+/// the sockets: a number of sorting steps, and a number of message bytes.
+///
+/// With thousands of subscribers, one step sorts only a few messages. Writing after each step would
+/// waste a system call per subscriber on very little data.
 const GATHERED_STEPS_MAX: usize = 12;
 const GATHERED_BYTES_MAX: usize = 8 << 10;
 

@@ -1,4 +1,5 @@
-//! The front end's part of the rule against late writes, and the waits of a request at its socket.
+//! Prevents a delayed write from being executed after its client has given up. This page also lists
+//! everything that a command can wait for at its socket.
 //!
 //! A client that gives up closes its connection and writes elsewhere. Its abandoned write must not be executed long
 //! afterwards, because it would overwrite the newer one. But a closed side alone proves nothing, since a script may
@@ -7,10 +8,11 @@
 //! **A write that has waited for [`LATE_AFTER`] (2 s) is sent only if its client is still connected.** Otherwise it gets
 //! `TRYAGAIN`. This *lateness threshold* is not a time-out: a connected client gets no error from it.
 //!
-//! The threshold is applied twice. This module applies it to the time before the write joins a batch. The sender applies
-//! it to the time since then: it begins no attempt of a late write, but returns the write to this check. So an abandoned
-//! write may wait for up to 2 s here, 2 s between batch and sender, and 1 s in the leader's queue, and still be executed.
-//! Time on the network and in the log comes on top of that.
+//! The threshold is applied twice. This module applies it to the time before the write joins a
+//! batch. The store's request sender applies it to the time since then: it does not send a late
+//! write, but returns it to this module, which checks the connection. So an abandoned write may
+//! wait for up to 2 s here, 2 s between batch and sender, and 1 s in the leader's queue, and still
+//! be executed. Time on the network and in the log comes on top of that.
 //!
 //! Here the time is measured for the connection, not for each write: a connection becomes *late* when none of its
 //! commands is parsed or executed for 2 s. So a long pipeline that makes steady progress is never late, however long
@@ -18,8 +20,10 @@
 //! does not count. A connection is also late just after a pause of this process, because its input may have arrived at
 //! any time during the pause.
 //!
-//! If a socket is full, the client's close is queued behind the bytes that did not fit. So the first write of a late
-//! connection with a full socket waits for a *drain*, in which the node reads ahead in order to see that close.
+//! If a socket's receive buffer is full, the client's close (its FIN) is queued behind the bytes
+//! that did not fit, so the node cannot see it. The first write of a late connection with a full
+//! buffer therefore waits for a *drain*, in which the node reads ahead in order to find out whether
+//! the client has closed.
 //!
 //! # Waits
 //!
@@ -70,7 +74,8 @@ const WINDOW_BYTES_MIN: usize = 48 << 10;
 /// A drain ends after this time at the latest.
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 
-/// By default, Linux keeps at most 4 MiB of a socket's unsent bytes. So a client that sends this many has not left.
+/// A drain ends once it has read this many additional bytes. By default, Linux buffers at most 4
+/// MiB of a socket's unsent data, so a client that delivers more than that must still be sending.
 const DRAINED_BYTES_MAX: usize = 5 << 20;
 
 impl Driver {
@@ -81,7 +86,8 @@ impl Driver {
         self.recent_pause_end = pause_end.filter(|end| self.now < *end + LATE_AFTER);
     }
 
-    /// Notes whether the connection is late. Call this before its socket is read or its commands continue.
+    /// Records whether the connection is late. Call this before its socket is read or its commands
+    /// continue.
     pub(super) fn note_lateness(&self, socket: &mut ClientSocket) {
         let has_waited =
             *socket.lateness.waits_since.get_or_insert(self.now) + LATE_AFTER <= self.now;
@@ -90,12 +96,15 @@ impl Driver {
         }
         socket.lateness.is_late = true;
 
-        // A socket that fills up only after the pause has a client that is still sending.
+        // Examine each socket only once per process pause. If it fills up only later, its client is
+        // still sending, and so has not disconnected.
         let is_new_pause = self.recent_pause_end > socket.lateness.examined_after;
         socket.lateness.examined_after = socket.lateness.examined_after.max(self.recent_pause_end);
         if (has_waited || is_new_pause) && socket.unread_in_socket() >= WINDOW_BYTES_MIN {
-            // Scarce memory itself makes many connections late, and draining them all would get clients evicted. That
-            // risk is taken only after a process pause or a blocking command, when clients have probably left.
+            // Normally no drain runs while memory is scarce. Scarcity itself makes many connections
+            // late, and reading ahead on all of them would get clients evicted. That risk is
+            // accepted only after a process pause or a blocking command, when clients have probably
+            // disconnected.
             let is_blocked = socket.processor().is_some_and(CommandProcessor::is_blocked);
             socket.lateness.drain.get_or_insert_default().ignores_scarcity |=
                 is_new_pause || is_blocked;
@@ -113,9 +122,11 @@ impl Driver {
         if let Some(drain) = socket.lateness.drain.take_if(is_due) {
             let unparsed_bytes = socket.unparsed_bytes();
             let bytes = unparsed_bytes + socket.unread_in_socket();
-            // If this write is all that the client has sent, nothing hides its close.
+            // If the client has sent nothing after this write, no unread input can hide its
+            // disconnection, so no drain is needed.
             let has_sent_more = request.ops.len() > 1 || bytes > 0 || socket.is_within_command();
-            // The input of an earlier drain must be executed first, or a long wait would use up the memory.
+            // Start no new drain while much input from an earlier one is still unparsed. Otherwise
+            // repeated drains during a long wait would use up the memory.
             if has_sent_more
                 && unparsed_bytes < DRAINED_BYTES_MAX
                 && self.may_read_on(socket, drain)
@@ -156,9 +167,11 @@ impl Driver {
             && !socket.has_client_left()
     }
 
-    /// Applies the rule to `request`, just before it joins a batch. Returns whether the request must be refused.
+    /// Whether `request` must be refused because it is late and its client has disconnected. Call
+    /// this just before the request joins a batch.
     ///
-    /// The rule also covers long reads, which would take the slow-command slot from connected clients.
+    /// Writes are refused, and so are long-running reads. Only one long command runs at a time, so
+    /// those reads would delay the long commands of connected clients.
     pub(super) fn refuses_as_late(
         &self,
         socket: &mut ClientSocket,
@@ -168,7 +181,8 @@ impl Driver {
             return false;
         }
         if !socket.is_abandoned() {
-            // The client still wants its later commands too, unless its close may yet be hidden.
+            // The client is still connected, so its later commands are not late either. The
+            // exception is a pending drain, because unread input may still hide a disconnection.
             socket.lateness.is_late = socket.lateness.drain.is_some();
             socket.lateness.waits_since = Some(self.now);
             return false;
@@ -193,7 +207,8 @@ impl Driver {
     }
 }
 
-/// Notes that the connection waits for input. Once none is left, no command that has waited is left either.
+/// Records that the connection is waiting for input. It stops being late if no delayed command
+/// remains: no unread input, no partial command and no open transaction.
 pub(super) fn on_waiting_for_input(socket: &mut ClientSocket) {
     socket.lateness.waits_since = None;
     let is_in_transaction = || socket.processor().is_some_and(|it| it.state.transaction.is_some());

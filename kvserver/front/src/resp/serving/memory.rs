@@ -61,8 +61,9 @@ impl ClientMemory {
         Self { account, loops, number, connection_bytes: 0, by_size, requests }
     }
 
-    /// Records that a connection keeps `kept_bytes` and shares `shared_bytes`, or with `None` that it
-    /// has ended. `counted` is what the account has of the connection, and is updated too.
+    /// Updates the memory that is charged to a connection. `kept_bytes` is its own memory, or
+    /// `None` if it has ended. `shared_bytes` is the size of the payloads that it shares with other
+    /// subscribers. `counted` has the previous charge, and receives the new one.
     pub(in crate::resp) fn update(
         &mut self,
         token: u64,

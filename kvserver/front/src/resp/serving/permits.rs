@@ -9,9 +9,10 @@
 //! and no holder is waiting for the store, all waiting connections therefore proceed. Client eviction then enforces the
 //! limit.
 //!
-//! While key eviction is behind, a large write has one permit for all its arguments. When such a write has to wait for
-//! key eviction, it *parks* its permit, which keeps the memory for its request reserved. While any permit is parked,
-//! additional large writes are *held back*: they proceed only when memory is free, even after a stall, and all other
+//! Large writes are special while key eviction is not keeping up. Such a write has one permit for
+//! all its arguments. When it has to wait for key eviction, it *parks* its permit, which keeps the
+//! memory for its request reserved. While any permit is parked, additional large writes are *held
+//! back*. They proceed only when memory is free, even after the timeout above, and all other
 //! connections may overtake them.
 
 use std::collections::{HashMap, VecDeque};
@@ -74,8 +75,9 @@ impl Permits {
         self.waiting.push_back(claim);
     }
 
-    /// Changes what the connection's permit reserves. A write that has begun must not wait for room, or the
-    /// parts of many writes would fill the memory.
+    /// Changes how much the connection's permit reserves, without checking the limit. A write that
+    /// is partly received must not wait for memory, or the memory could fill up with incomplete
+    /// writes.
     pub(super) fn resize(&mut self, token: u64, bytes: usize) {
         if let Some(reserved) = self.granted.get_mut(&token) {
             self.account.reserved.replace(std::mem::replace(reserved, bytes), bytes);
@@ -106,8 +108,11 @@ impl Permits {
         }
     }
 
-    /// Returns the waiting connections that may proceed now. A slow store must not get clients evicted, so there is no
-    /// stall while the holder of a permit `waits_for_store`.
+    /// Returns the waiting connections that may proceed now.
+    ///
+    /// After `STALL_MAX` without progress, that is all of them, except held-back writes. This
+    /// timeout is suspended while `waits_for_store` is true for a permit's holder, because a slow
+    /// store must not get clients evicted.
     pub(in crate::resp) fn take_granted(
         &mut self,
         now: Instant,
@@ -156,8 +161,11 @@ impl Permits {
         claim.purpose == Purpose::Write && !self.parked.is_empty()
     }
 
-    /// Each event loop may grant one permit without free memory, unless the claim is held back. So a connection
-    /// only ever waits for another connection of its own loop, whose progress wakes that loop.
+    /// Whether `claim` can get its permit now. Normally that needs free memory. But an event loop
+    /// that has granted no permit may grant one regardless, unless the claim is a held-back write.
+    ///
+    /// So a connection only ever waits for another connection of its own loop, whose progress wakes
+    /// that loop.
     fn may_grant(&self, claim: &Claim) -> bool {
         (self.granted.is_empty() && !self.is_held_back(claim))
             || self.account.has_room_for(claim.bytes)

@@ -23,8 +23,9 @@ const NEXT_ROUND: Duration = Duration::from_nanos(1);
 /// While memory is scarce, input of at least this size needs a permit.
 const LONG_INPUT_BYTES_MIN: usize = 16 << 10;
 
-/// A permit reserves this many times the size of a large argument, or of the input of a pipeline.
-/// Both are copied, and short commands grow when they are parsed.
+/// The factors by which a permit's reservation exceeds the size of the input, for a large argument
+/// and for a pipeline. Both kinds of input are copied, and the short commands of a pipeline also
+/// grow when they are parsed.
 const ARGUMENT_GROWTH: usize = 4;
 const PIPELINE_GROWTH: usize = 8;
 
@@ -50,8 +51,9 @@ impl Driver {
         is_granted
     }
 
-    /// Whether the connection may keep `answers` of `bytes`. Otherwise it waits for a permit, and
-    /// then repeats its request. That is possible only for reads.
+    /// Whether the connection may keep the store's `answers`, whose size is `bytes`. Large results
+    /// need a memory permit. If none is available, the results of a read are discarded, and the
+    /// read is repeated once the permit is granted. The results of a write are always kept.
     pub(super) fn may_keep_answers(
         &mut self,
         token: u64,
@@ -113,7 +115,8 @@ impl Driver {
         }
         let step = socket.evict(self.now);
         log::debug!(target: "CLNT", "evicting the client {}: {step:?}", socket.addr);
-        // Nothing is written before the next round, so that the next step finds whole replies.
+        // Write nothing before the event loop's next round. Another eviction step may follow in
+        // this round, and it can discard only replies of which no byte has been sent.
         socket.deadline = Some(self.now + NEXT_ROUND);
         if step == EvictionStep::MustClose { Disposition::Close } else { Disposition::Keep }
     }
@@ -145,8 +148,9 @@ impl Driver {
         Ok(Disposition::Keep)
     }
 
-    /// Leaves a connection that needs input with a permit if a large write or argument is arriving, and
-    /// otherwise without one.
+    /// Adjusts the memory permit of a connection that is waiting for input. If a large write or
+    /// argument is arriving, the connection keeps or requests a permit for it. Otherwise it
+    /// releases its permit.
     pub(super) fn await_input(&mut self, token: u64, socket: &mut ClientSocket) {
         match (socket.permit, large_input_of(socket, &self.port.front)) {
             (Permit::Awaited(_), _) => {}
@@ -162,8 +166,9 @@ impl Driver {
         }
     }
 
-    /// Leaves a connection that sleeps with a parked permit if its large write waits for the eviction of keys,
-    /// and otherwise without a permit.
+    /// Adjusts the memory permit of a connection whose command is waiting. If that command is a
+    /// large write that waits for key eviction, the permit is parked, so its memory stays reserved.
+    /// Otherwise the permit is released.
     pub(super) fn park_or_end_permit(&mut self, token: u64, socket: &mut ClientSocket) {
         let waiting_bytes = socket.processor().and_then(CommandProcessor::bytes_awaiting_eviction);
         match (socket.permit, waiting_bytes) {

@@ -3,9 +3,10 @@
 //! These *settlements* join the next write request for their group, so a worker that pops in a loop needs only one log
 //! entry for each job. If there is no such request within 20 ms, they are sent in a request of their own.
 //!
-//! A settlement is idempotent, so those of a failed request are sent again. They are then not batched with commands:
-//! their group may be down, and must not make the commands for other groups fail. The settlements that need feature
-//! level 3 are never batched with others either, because a leader may refuse the whole request for their level.
+//! A settlement is idempotent, so those of a failed request are sent again. The repeated
+//! settlements are not batched with commands, because their Raft group may be down, and that must
+//! not make the commands for other groups fail. The settlements that need feature level 3 are never
+//! batched with others either, because a leader may refuse the whole request for their level.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -131,7 +132,7 @@ impl Settlements {
         }
     }
 
-    /// Takes the result of the request with `token`. Does nothing for the token of a connection.
+    /// Handles the result of the request with `token`. Does nothing for the token of a connection.
     pub(super) fn on_result(&mut self, token: u64, is_answered: bool, now: Instant) {
         if let Some(sent) = self.in_flight.remove(&token).filter(|_| !is_answered) {
             let still_useful = sent.into_iter().filter(|pending| now < pending.since + RETRY_MAX);

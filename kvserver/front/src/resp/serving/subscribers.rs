@@ -15,11 +15,12 @@ use crate::resp::processor::sentinel_messages;
 use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::subscriptions::{BACKLOG_BYTES_MAX, queue_bytes_max};
 
-/// Publishers wait while the messages of their event loop take this fraction of their limit.
+/// Publishers wait while their event loop's undelivered messages exceed the queue's size limit
+/// divided by this number.
 const HOLDING_DIVISOR: usize = 4;
 
 impl Driver {
-    /// Notes that messages of `bytes` wait to be passed on. Returns the tokens of the publishers
+    /// Records that messages of `bytes` wait to be passed on. Returns the tokens of the publishers
     /// that may go on now.
     pub(in crate::resp) fn set_message_backlog(&mut self, bytes: usize) -> BTreeSet<u64> {
         let is_long = bytes > queue_bytes_max(&self.port.front.memory) / HOLDING_DIVISOR;
@@ -31,8 +32,9 @@ impl Driver {
         BTreeSet::new()
     }
 
-    /// Whether `request` must wait for the backlog of messages. Otherwise a fast publisher would
-    /// overflow the queue, and so get all subscribers disconnected.
+    /// Whether `request` publishes a message, and must wait until the event loop has delivered its
+    /// backlog of messages. Without this wait, a fast publisher would overflow the queue, and all
+    /// subscribers would be disconnected.
     pub(super) fn hold_publisher(&mut self, token: u64, request: &StoreRequest) -> bool {
         let Some(held) = &mut self.held_publishers else { return false };
         let is_publish = |name: &Bytes| {

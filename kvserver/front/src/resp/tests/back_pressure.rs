@@ -40,7 +40,8 @@ fn check_waiting_writers(write: &str, replies: &str) {
     let writers: Vec<_> = (0..60).map(start_writer).collect();
     port.wait_for_info("blocked_clients", |count| count >= 2);
 
-    // This write saves its allowance for 3 s, which is longer than permits may stall.
+    // This write must accumulate its per-second write allowance for 3 s. That is longer than the
+    // timeout after which waiting connections proceed without a memory permit.
     exchange(&mut connect(&port), &(set('m', 50_000) + "SET lock me\r\n"), "+OK\r\n+OK\r\n");
     exchange(&mut connect(&port), "GET v\r\nEXISTS w\r\n", &(bulk(MIB) + ":0\r\n"));
     exchange(&mut connect(&port), &format!("*2\r\n$4\r\nECHO\r\n{}", bulk(MIB)), &bulk(MIB));
@@ -79,7 +80,8 @@ fn a_write_that_its_client_has_abandoned_in_the_socket_does_not_land_later() {
     parked.write_all(mset(7, MIB).as_bytes()).unwrap();
     port.wait_for_info("blocked_clients", |count| count == 1);
 
-    // The node sees the end of the shorter write at once, and that of the longer one only when it reads on.
+    // The node sees at once that the client of the shorter write has disconnected. For the longer
+    // write, it sees that only after reading more input.
     let abandoned = [70_000, 400_000].map(|len| {
         let mut client = connect(&port);
         let write = set('a', len);

@@ -1,4 +1,4 @@
-//! Commands on data: their replies, how they share requests, transactions, errors.
+//! Data commands: their replies, how they share requests, transactions, errors.
 
 use oarlock_keyspace::{ANSWER_BYTES_MAX, PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
 use proptest::strategy::Strategy as _;

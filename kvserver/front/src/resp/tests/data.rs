@@ -26,8 +26,8 @@ impl TestClient {
     }
 }
 
-/// Runs a dialogue in database 0, where some commands become typed operations, and in another
-/// database, where none does.
+/// Runs a dialogue twice: in database 0, where the store converts some commands into typed
+/// operations such as `Op::Get`, and in another database, where it converts none.
 #[track_caller]
 fn check(dialogue: &str) {
     for db in [0, 9] {

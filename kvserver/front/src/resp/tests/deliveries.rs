@@ -1,5 +1,6 @@
-//! Leases on popped elements, on real sockets. The store's clock moves only by milliseconds here, so an element that
-//! is requeued was nacked by the front end; its lease cannot have expired.
+//! Tests of leases on popped elements, on real sockets. The store's clock advances only by
+//! milliseconds here, so no lease can expire. If an element is back in its list, the front end must
+//! have returned it.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -24,7 +25,8 @@ fn port_with(jobs: &[&str]) -> Port {
     port_at(Level::TWO, jobs)
 }
 
-/// Like [`port_with`], and only the next command confirms a delivery, within `timeout` seconds.
+/// Like [`port_with`], but a lease is confirmed only if the worker sends another command within
+/// `timeout` seconds.
 fn port_awaiting_commands(jobs: &[&str], timeout: u32) -> Port {
     let port = port_at(Level::THREE, jobs);
     let mut set = redis::cmd("CONFIG");
@@ -50,7 +52,8 @@ fn pending(state: &TestState) -> u64 {
     state.machine.key_counts().pending_deliveries
 }
 
-/// Waits until no delivery is pending, with an entry for each millisecond. Returns the length of `q`.
+/// Waits until no lease is pending, and writes a log entry every millisecond meanwhile. Returns the
+/// length of the list `q`.
 fn len_when_settled(port: &Port) -> usize {
     let mut client = port.redis("");
     let started = Instant::now();
@@ -137,8 +140,8 @@ fn a_reply_that_arrives_after_the_node_has_closed_its_side_is_confirmed() {
     assert_eq!(len_when_settled(&port), 0);
 }
 
-/// Leaves room for small deliveries only, and a large element in the list `large`. Returns the receipt of
-/// one of the large deliveries.
+/// Fills the store's capacity for leases until only small elements fit, and leaves a large element
+/// in the list `large`. Returns the receipt of one of the large leases.
 fn fill_deliveries(port: &Port) -> Receipt {
     let large = Bytes::from(vec![b'j'; 4 << 20]);
     let command = |words: Vec<Bytes>| {
@@ -195,7 +198,8 @@ fn a_pop_without_room_for_its_delivery_never_times_out_with_nil() {
     younger.write_all(b"BLPOP jobs 1\r\n").unwrap();
     port.wait_for_bytes(bytes_in + 1);
     exchange(&mut other, "RENAME large jobs\r\n", "+OK\r\n");
-    // On a machine that stalls for the whole time-out, the younger worker may rightly have got nil.
+    // If the test machine stalled for the whole timeout, nil would be a correct reply for the
+    // younger worker. So check only if it did not.
     if asked.elapsed() < Duration::from_secs(1) {
         expect_replies(&mut younger, REFUSAL);
     }
@@ -309,7 +313,8 @@ fn a_tcp_reset_with_the_reply_unread_requeues_the_job() {
         SockRef::from(&worker).set_tcp_quickack(true).unwrap();
         drop(worker);
 
-        // On a machine that stalls for the whole hold, the node may rightly have confirmed.
+        // If the test machine stalled for longer than `HOLD_MAX`, the node may correctly have
+        // confirmed the lease. So check only if it did not.
         port.wait_for_info("connected_clients", |clients| clients == 1);
         if awaits_command || asked.elapsed() < HOLD_MAX {
             assert_eq!(len_when_settled(&port), 1, "{awaits_command}");
@@ -361,7 +366,8 @@ fn worker_that_resets(port: &Port) -> TcpStream {
 #[virtual_time::test]
 fn a_tcp_reset_does_not_confirm_a_job_because_an_identical_one_was_requeued() {
     let port = port_at(Level::THREE, &["job", "job"]);
-    // On a machine that stalls for the whole hold, the node may rightly have confirmed.
+    // If the test machine stalled for longer than `HOLD_MAX`, the node may correctly have confirmed
+    // the lease. So check only if it did not.
     let returns_to = |workers: usize, expected| {
         let asked = Instant::now();
         drop((0..workers).map(|_| worker_that_resets(&port)).collect::<Vec<_>>());
@@ -420,7 +426,8 @@ fn a_delivery_is_prolonged_until_its_worker_sends_a_command() {
     let mut worker = port.connect();
     exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
 
-    // The store's clock stands at 8 s for the prolongation, and then goes beyond the pop's ten seconds.
+    // Set the store's clock to 8 s after the pop while the lease is extended. Then move it beyond
+    // the lease's original ten seconds.
     let popped_at = {
         let mut state = port.store.state.lock();
         state.passed += Duration::from_secs(8);

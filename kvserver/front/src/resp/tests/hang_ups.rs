@@ -98,7 +98,8 @@ fn a_client_that_names_no_library_is_disconnected_after_its_error_if_sentinels_a
     for (greeting, flow) in [("SENTINEL MASTERS", Flow::Close), ("PING", Flow::NeedsInput)] {
         let other = client(greeting, true);
         let mut client = TestClient { connection: other.front.connect().unwrap(), ..other };
-        // The node stays the master for long enough to hear of any query that has sent the client here.
+        // Pretend that the node stays the master for three more seconds. It would then have heard
+        // of any Sentinel query that sent this client here.
         client.front.master.note_referral(std::time::Instant::now() + Duration::from_secs(3));
         client.fail_next(no_leader());
         let error = "-CLUSTERDOWN no leader: cut off\r\n".to_owned();

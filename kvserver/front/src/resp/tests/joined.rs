@@ -36,7 +36,8 @@ fn a_pipeline_is_one_request_as_soon_as_the_level_allows() {
     }
 }
 
-/// A command that exceeds its fast attempt, so the store postpones it and all later commands.
+/// A script that is too slow to run without the slow-command slot, so the store postpones it and
+/// all later commands.
 #[cfg(feature = "scripts")]
 const LONG_SCRIPT: &str = "EVAL \"for i = 1, 1500000 do end return redis.call('incr', 'n')\" 0";
 

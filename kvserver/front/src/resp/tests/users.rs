@@ -140,7 +140,8 @@ fn a_node_that_has_not_applied_the_acl_admits_no_client() {
     assert_eq!(admin.of_restarted_node().send_lines("GET k\nCLIENT LIST"), NOAUTH.repeat(2));
     admin.of_restarted_node().check_dialogue("AUTH admin a; GET k => +OK $1 v");
 
-    // Without a leader a correct password is not reported as wrong, and no command on data is let through.
+    // Without a leader a correct password is not reported as wrong, and no data command is let
+    // through.
     let mut client = admin.of_restarted_node();
     admin.store.state.lock().has_no_leader = true;
     admin.requests();

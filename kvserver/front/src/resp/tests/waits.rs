@@ -107,7 +107,8 @@ fn a_pop_that_was_not_woken_makes_a_last_attempt_when_it_times_out() {
         drop(state);
         release.wait();
 
-        // On a machine that stalls for the whole time-out, the first probe is the last.
+        // If the test machine stalls for the whole timeout, the command's first check for data is
+        // also its last.
         let mut observer = port.redis("");
         while asked.elapsed() < Duration::from_millis(500) {
             let info: String = redis::cmd("INFO").arg("clients").query(&mut observer).unwrap();

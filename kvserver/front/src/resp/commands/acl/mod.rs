@@ -119,7 +119,8 @@ const PASSWORD_BITS_DEFAULT: usize = 256;
 const PASSWORD_BITS_MAX: usize = 4096;
 const LOG_ENTRIES_DEFAULT: usize = 10;
 
-/// Whether the reply to `command` shows the users, so that they must be read from the leader first.
+/// Whether the reply to `command` shows ACL users. The current ACL must then be read from the
+/// leader first.
 pub(in crate::resp) fn shows_users(command: &Command) -> bool {
     matches!(command.name, "acl|users" | "acl|list" | "acl|getuser" | "acl|dryrun")
 }

@@ -21,7 +21,8 @@ impl ResetReplies {
         self.0.push_back(checksum);
     }
 
-    /// Returns whether the replies with this `checksum` have come back from a reset.
+    /// Removes `checksum`, and returns whether it was present. If so, replies with this content
+    /// have already been handed back after a reset.
     pub(super) fn forget(&mut self, checksum: u32) -> bool {
         let position = self.0.iter().position(|it| *it == checksum);
         position.and_then(|it| self.0.remove(it)).is_some()
