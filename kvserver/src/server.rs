@@ -170,8 +170,9 @@ impl KvServer {
 
     /// Starts the node `me` of `cluster` from the state in `persister`.
     ///
-    /// The connections (`End`) to the other members must accept the RPC methods `Raft.…` and, for forwarding, `Kv.…`. A
-    /// member's address in the configuration is its address for peers, optionally followed by a slash and its address
+    /// The connections (`End`) to the other members must accept the RPC methods `Raft.…` and, for forwarding, `Kv.…`.
+    ///
+    /// A member's address in the configuration is its address for peers, optionally followed by a slash and its address
     /// for clients: `host:port/host:port`.
     pub fn open_in(
         me: PeerId,

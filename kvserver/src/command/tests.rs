@@ -1,4 +1,5 @@
-//! Commands and waits of clerks and local clients, at whole nodes on the simulated network.
+//! Tests of Redis commands, including blocking ones, from clerks and local clients. They use complete nodes on the
+//! simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -236,7 +237,8 @@ fn a_clerk_that_its_node_never_wakes_takes_the_job_at_its_time_out() {
     let client = cluster.servers[0].client();
     client.command(["RPUSH", "other", "a"]).unwrap();
 
-    // The job comes while the clerk waits at a node that is silent for longer than the pop lasts.
+    // The job is pushed while the clerk is blocked. The node then withholds its reply to the clerk for longer than the
+    // pop's timeout.
     let end = cluster.end("w", 0);
     let (hold, held_calls) = unbounded();
     let silent = intercepting_end(move |method, args, done| match codec::decode(&args) {
@@ -248,7 +250,8 @@ fn a_clerk_that_its_node_never_wakes_takes_the_job_at_its_time_out() {
     });
 
     let mut clerk = Clerk::new(vec![silent]).with_command_timeout(LONG);
-    // On a machine that stalls for a whole time-out, the clerk never sleeps, and no job comes.
+    // Try several times. If the test machine stalls for a whole time-out, the clerk never blocks, and so the job is
+    // never pushed.
     let popped = (0..10).map(|_| clerk.pop("jobs", HOLD)).find(|_| !held_calls.is_empty());
     assert_eq!(popped, Some(Ok(Some(b"a".into()))));
 }
@@ -321,7 +324,7 @@ fn a_pop_whose_reply_is_lost_takes_one_element_and_loses_none() {
     let client = cluster.servers[0].client();
     client.command(["RPUSH", "jobs", "a", "b", "c"]).unwrap();
 
-    // The leader executes this many takes, and their replies are lost.
+    // Creates a clerk whose first `count` pop attempts are executed by the leader, but lose their replies.
     let losing = |name: &str, count: usize| {
         let end = cluster.end(name, 0);
         let takes = AtomicUsize::new(0);

@@ -323,7 +323,7 @@ fn results_too_large_for_their_session_are_kept_until_the_client_acknowledges_th
         ..append(seq, acked_below, "")
     };
 
-    // The third answer displaces the second, and the fourth is too long by itself.
+    // In the session table, the third answer evicts the second, and the fourth is too large to be stored at all.
     let requests = [get(2, 2, 1), get(3, 2, 1), get(4, 2, 2)];
     let first: Vec<_> =
         (2..).zip(requests.clone()).map(|(at, it)| machine.apply_at(at, it)).collect();

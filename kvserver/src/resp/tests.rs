@@ -25,11 +25,11 @@ const NOAUTH: &str = "-NOAUTH Authentication required.";
 const PERMISSION_REVOKED: &str =
     "-NOPERM the user has lost the right to this command, or to its keys or channels";
 
-/// A node that applies no further change of the users, and does not know that it lags.
+/// A store whose copy of the ACL no longer changes. It simulates a node that lags without knowing it.
 struct Frozen {
     client: Arc<LocalClient>,
     settings: Mutex<Settings>,
-    /// The settings that the node applies after all, during its next request or `INFO keyspace`.
+    /// Newer settings that the node suddenly applies during its next request or `INFO keyspace`.
     late_settings: Mutex<Option<Settings>>,
     /// The error with which its next request fails.
     failure: Mutex<Option<ExecuteError>>,
@@ -137,7 +137,8 @@ impl Fixture {
         assert_eq!(admin.ask("ACL SETUSER admin on >a ~* &* +@all; AUTH admin a"), "+OK");
         assert_eq!(admin.ask("ACL SETUSER app on >a ~* &* +@all"), "+OK");
 
-        // No node lags at first. One that has not applied the raise would tell a clerk to send again.
+        // Wait until all nodes have caught up. A node that has not applied the raise of the feature level would tell a
+        // clerk to resend its request.
         let applied = cluster.servers[cluster.leader()].status().last_applied;
         let deadline = Instant::now() + PATIENCE;
         while cluster.servers.iter().any(|it| it.status().last_applied < applied) {
@@ -151,7 +152,7 @@ impl Fixture {
         self.cluster.servers[self.cluster.leader()].client().settings()
     }
 
-    /// A follower that has the present users, and will apply no later ones.
+    /// Returns a follower's store that has the current ACL, and will never see a later change of it.
     fn frozen_store(&self) -> Arc<Frozen> {
         let client = self.cluster.servers[self.cluster.a_follower()].client();
         client.execute(get("k")).unwrap();
@@ -307,7 +308,8 @@ fn a_node_with_a_stale_acl_rejects_a_removed_password_and_a_disabled_default_use
     let other_node = fixture.frozen_node();
     fixture.admin.ask("ACL SETUSER app >b <a; ACL SETUSER default off");
 
-    // An error that no group has given must not count as the store's consent.
+    // The front end produces this error itself, without asking any group. So the error must not count as confirmation
+    // that the node's ACL is current.
     let mut new = node.connect();
     assert!(new.ask("SET k v EX").starts_with('-'));
     assert_eq!(node.connect().ask("GET k"), NOAUTH);
@@ -345,7 +347,7 @@ fn an_answer_of_the_store_does_not_confirm_a_password_that_no_read_has_checked()
     let node = Node::on(Arc::clone(&store) as Arc<dyn Store>);
     assert_eq!(fixture.admin.ask("ACL SETUSER app >b <a"), "+OK");
 
-    // The read of the users fails, and the request of `CONFIG GET` is answered.
+    // Make the read of the ACL from the leader fail. The next request, for `CONFIG GET`, succeeds.
     *store.failure.lock() = Some(ExecuteError::Busy);
     let mut app = node.connect();
     app.send("AUTH app a\r\nCONFIG GET maxmemory");
@@ -424,7 +426,8 @@ fn a_stalled_node_serves_blocked_clients_from_the_leader_and_sends_other_clients
         assert_eq!(worker.reply(), "jobs job");
     }
     assert_eq!(observer.ask(FIND_MASTER), "*-1");
-    // The message is older than the change of users, but may come in one batch with it.
+    // The message was published before the ACL change, so it may be delivered. It may also be withheld, if both arrive
+    // in the same batch of the change feed.
     let mut reply = subscriber.reply();
     if reply == "message news m" {
         reply = subscriber.reply();

@@ -80,7 +80,8 @@ impl Cluster {
         end
     }
 
-    /// Puts `server`, which is of a further group, on this cluster's network, and returns an end to it.
+    /// Adds `server`, which belongs to a group other than group 1, to this cluster's network, and returns a connection
+    /// to it.
     pub(crate) fn end_to_further(&self, name: &str, server: &KvServer) -> Arc<dyn End> {
         self.network.add_server(self.servers.len(), Arc::new(server.services()));
         self.end(name, self.servers.len())
@@ -146,7 +147,8 @@ impl Cluster {
 
 const LARGE_ENTRY_BYTES: usize = 32 << 10;
 
-/// Loses the messages that have a large entry. All later entries then wait for that one.
+/// A service that drops every `AppendEntries` call with a large entry. The follower then cannot accept any later entry
+/// either.
 struct WithoutLargeEntries(Router);
 
 impl Service for WithoutLargeEntries {
@@ -250,7 +252,7 @@ fn a_request_made_before_there_is_a_leader_waits_for_one() {
     assert_eq!(cluster.clerk("reader").get("k"), "xxx");
 }
 
-/// An end that passes the client's first `Kv.Request` to `disturb`, and lets all other calls
+/// A connection that passes the client's first `Kv.Request` to the function `disturb`, and lets all other calls
 /// through.
 struct Disturbed {
     inner: Arc<dyn End>,
@@ -260,7 +262,8 @@ struct Disturbed {
     calls: Arc<AtomicUsize>,
 }
 
-/// Handles a call in place of the network. Gets the member, the real end to it, and the call.
+/// A function that handles a call instead of the network. Its arguments are the target member, the real connection to
+/// that member, the call's arguments and its completion.
 type Disturb = dyn Fn(PeerId, &Arc<dyn End>, Vec<u8>, Completion) + Send + Sync;
 
 impl End for Disturbed {
@@ -273,7 +276,7 @@ impl End for Disturbed {
     }
 }
 
-/// A client at a follower of `cluster`, whose first call to the leader is disturbed.
+/// A client at a follower of `cluster`. Its first call to the leader is passed to `disturb` instead of being sent.
 pub(crate) fn disturbed_client(
     cluster: &Cluster,
     disturb: impl Fn(PeerId, &Arc<dyn End>, Vec<u8>, Completion) + Send + Sync + 'static,
@@ -287,7 +290,8 @@ pub(crate) fn disturbed_client(
     })
 }
 
-/// A client at a follower of `cluster`, whose ends to the members `wrap` may replace.
+/// A client at a follower of `cluster`. Each of its connections to another member is passed through `wrap`, which may
+/// replace it.
 pub(crate) fn client_with_ends(
     cluster: &Cluster,
     wrap: impl Fn(PeerId, Arc<dyn End>) -> Arc<dyn End> + Send + Sync + 'static,
@@ -317,8 +321,8 @@ pub(crate) fn client_with_ends(
     client
 }
 
-/// The leader is cut off only after the request has been sent to it. Otherwise the first attempt
-/// would already go to the next leader.
+/// The test disconnects the leader only after the request has been sent to it. Otherwise the first attempt would
+/// already go to the next leader.
 #[virtual_time::test]
 fn a_request_that_a_vanished_leader_never_answers_goes_to_the_next_one() {
     let cluster = Cluster::new(3, KvOptions::default());

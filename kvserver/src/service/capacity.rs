@@ -46,8 +46,8 @@ const TOLERANCE_DIVISOR: u64 = 32;
 /// by this number. Deleted records beyond that allowance reduce the space for live data.
 const WASTE_DIVISOR: u64 = 5;
 
-/// At a feature level with the larger reserve (`has_wide_reserve`), the disk capacity divided by this number is set
-/// aside. The reserve is the space above the disk limit that lets queue consumers keep working in a full store.
+/// At feature level 3, the disk capacity divided by this number is set aside for the *reserve*. That is the space above
+/// the disk limit that lets queue consumers keep working in a full store.
 const WIDE_RESERVE_DIVISOR: u64 = 4;
 
 /// The memory and the disk space of a node.

@@ -138,8 +138,8 @@ struct State {
     /// The total number of blocking commands that had started on this node at the last [`FeedReader::tend`]. If the
     /// total has changed, the node had blocked clients, even if they came and went between two checks.
     waits: u64,
-    /// The catch-ups that wait for their turn to be sent, by replica. A key is present while a catch-up poll to that
-    /// remote replica is outstanding. Its value collects the callers that will share the next poll.
+    /// The catch-ups that have not been sent yet, by replica. A key is present while a catch-up poll to that remote
+    /// replica is outstanding. Its value collects the callers that will share the next poll.
     next_catch_ups: BTreeMap<Source, CatchUp>,
     /// Whether the group was removed, so that only its final events remain to be read.
     is_draining: bool,

@@ -7,7 +7,8 @@
 //! | a request waits for | until |
 //! |---|---|
 //! | a known leader, and a connection to it | both exist. The sender checks every 30 ms, and at once when it learns of a new leader |
-//! | a request id, if it writes. The open ids of a session span at most 1,024 numbers | the oldest open write is answered or abandoned. The sender checks every 30 ms |
+//! | a request id, if it writes. A session's unfinished writes may span at most 1,024 sequence numbers | the oldest
+//! unfinished write is answered or abandoned. The sender checks every 30 ms |
 //! | the reply to an attempt | the reply arrives, the call is lost, or the leader changes |
 //! | a retry, after an attempt was lost, had an unknown result, or was sent back (`NotLeader`, `Superseded`) | 30 ms have passed, or a new leader is known. There is no pause if the reply names a better route or a higher feature level, or if the session was evicted and is replaced |
 //! | the end of a `CLIENT PAUSE` at the node that serves this gateway | a retry is accepted. The deadline clock is stopped meanwhile |
@@ -24,43 +25,55 @@
 //! client then gets `UNKNOWNRESULT` if an attempt may have been executed. Otherwise it gets `TRYAGAIN` if the leader is
 //! busy or no request id was free, and `CLUSTERDOWN` if no leader has responded.
 //!
-//! While the oldest request is slow, the sender *probes* the leader every 100 ms, by asking for its [`Workload`]. The
-//! deadline is measured on the [`DeadlineClock`], which stops in these cases:
+//! While the oldest request has waited for more than 100 ms, the sender *probes* the leader every 100 ms, by asking for
+//! its [`Workload`]. Time in which the store is merely busy should not cause a time-out. So the deadline is measured on
+//! the [`DeadlineClock`], which stops in these cases:
 //!
-//! - The leader reports that it is working: a slow command is running or waiting for its slot, entries wait for the
-//!   snapshot after one, or a long request is being logged in pieces or is crossing a slow link to a follower.
-//! - The node that serves this gateway reports the same, because of `CLIENT PAUSE`, or because it throttles this
-//!   gateway while the leader can serve.
+//! - The leader reports that it is working. It does so while a slow command runs or waits for permission to run, and
+//!   while entries wait for the snapshot that follows such a command. It also does so while a large request is being
+//!   logged in pieces, or is crossing a slow link to a follower.
+//! - This process is a gateway, and its node reports "working" on its own. The node does so during `CLIENT PAUSE`, and
+//!   while it throttles this gateway although the leader is available.
 //! - A long request or reply is being transferred or decoded. A transfer does not count if the leader reports that it
 //!   cannot serve, because the bytes may belong to another group on the same connection.
-//! - This process is paused. At most a quarter of the time-out is counted for that.
+//! - This process is paused, as in a suspended virtual machine. Such a pause counts as at most a quarter of the
+//!   time-out.
 //!
-//! Each report stops the clock for half the time-out. Whatever the clock shows, a request is abandoned after its
-//! time-out plus [`Completion::PATIENCE`] (10 minutes).
+//! Each "working" report stops the clock for half the time-out. There is also a limit in real time: a request is
+//! abandoned after its time-out plus [`Completion::PATIENCE`] (10 minutes), even if the clock is stopped.
 //!
 //! # Disconnection and late writes
 //!
-//! The sender cannot see client connections. Instead, a write is *late* once the *lateness threshold* ([`LATE_AFTER`],
-//! 2 s of real time) has passed since it joined its batch. An attempt in flight continues, but the next attempt is a
-//! *cancellation*: the request id without the operations. If an earlier attempt was executed, the sender fetches its
-//! result with one more attempt, which executes nothing. Otherwise the write returns to the front end, which sends it
-//! again, with a new deadline, only if its client is still connected. Even a write that was never sent needs a
-//! cancellation, because returning starts a new deadline, and its client would otherwise get no error during an outage.
-//! It is skipped only if the clock is stopped and no attempt can have been executed.
+//! A write must not be executed long after its client has disconnected, but the sender cannot see client connections.
+//! So a write counts as *late* once the *lateness threshold* ([`LATE_AFTER`], 2 s of real time) has passed since the
+//! front end added it to a batch. An attempt that is in flight continues, but the next attempt is a *cancellation*: the
+//! request id without the operations.
 //!
-//! The threshold and the deadline are independent, although both are 2 s by default. Without a leader no cancellation
-//! can commit, so the deadline ends the request. Behind a slow command the clock is stopped, so a connected client's
-//! write returns and is sent again until it is executed.
+//! If the cancellation shows that an earlier attempt was executed, the sender fetches the result with one more attempt,
+//! which executes nothing. Otherwise the write returns to the front end. The front end sends it again, with a new
+//! deadline, only if its client is still connected.
+//!
+//! Even a write that was never sent needs a cancellation. If it returned directly, it would keep getting new deadlines,
+//! and its client would never get an error during an outage. The cancellation is skipped only if the deadline clock is
+//! stopped and no attempt can have been executed.
+//!
+//! The lateness threshold and the request deadline are independent, although both are 2 s by default. Without a leader,
+//! no cancellation can commit, so the request fails at its deadline. Behind a slow command, the deadline clock is
+//! stopped. A connected client's write then keeps returning to the front end and being resent, until it is executed.
 //!
 //! # Hedging
 //!
-//! If probes get no reply for 200 ms, the link may be cut, and a gateway *hedges*: it also sends its requests through
-//! up to two other nodes, one after the other. A leader that replies is merely busy, and hedges would add to its load.
-//! The exception is a change of settings or users, which is hedged after 500 ms even then: the serving node must pass
-//! it on to all other groups, and may be cut off from one of them. If the gateway's user has restricted permissions,
-//! the node replaces the request id of such a change, so every hedge would execute it again. It is then hedged only if
-//! the link is known to be cut. Nothing is hedged during a transfer or while the leader is working. With a time-out
-//! below 2 s, the probe interval and these delays shrink in proportion.
+//! If the leader's node does not answer probes for 200 ms, the link to it may be down. A gateway then *hedges*: it also
+//! sends its requests through up to two other nodes, one after the other. It does not hedge if the probes are answered,
+//! because the leader is then merely busy, and hedges would add to its load.
+//!
+//! The exception is a change of settings or users, which is hedged after 500 ms even if the probes are answered. The
+//! node that receives such a change must pass it on to all other groups, and may be cut off from one of them. If the
+//! gateway's user has restricted permissions, that node replaces the change's request id, so every hedge would execute
+//! the change again. In that case the change is hedged only if the node is known to be cut off.
+//!
+//! Nothing is hedged during a large transfer, or while the leader reports that it is working. With a time-out below 2
+//! s, the probe interval and these delays shrink in proportion.
 //!
 //! # Threads
 //!
@@ -90,20 +103,24 @@ use crate::service::workload::Workload;
 /// The maximum number of pending requests. Additional requests fail with [`ExecuteError::Busy`].
 pub(super) const REQUESTS_MAX: usize = 16 << 10;
 
-/// The time between two probes is this fraction of [`LATE_AFTER`], or of a shorter time-out.
+/// The interval between two probes of the leader's workload is [`LATE_AFTER`] divided by this number. If the request
+/// time-out is shorter than that, the time-out is divided instead.
 const PROBE_DIVISOR: u32 = 20;
 
-/// A request is hedged after this many probe intervals without a reply: one until the first probe is sent, and one for
-/// its reply. One silent interval is common under load.
+/// A request is also sent through another node (*hedged*) after this many probe intervals without a reply from the
+/// leader. One interval passes before the first probe is sent, and one is allowed for its reply. A single interval
+/// without a reply is common under load.
 const HEDGE_AFTER_PROBES: u32 = 2;
 
-/// A request that involves other groups is hedged after this many, even if the leader answers the probes.
+/// A request that its node must pass on to other groups is hedged after this many probe intervals, even if the leader
+/// answers the probes.
 const HEDGE_ANYWAY_AFTER_PROBES: u32 = 5;
 
-/// If the retry thread is held up, at most this fraction of the time-out counts against the deadlines.
+/// If the retry thread is paused or blocked, that time counts towards the request deadlines as at most the time-out
+/// divided by this number.
 const CLOCK_STEP_DIVISOR: u32 = 4;
 
-/// Each report that the leader is working stops the deadline clock for this fraction of the time-out.
+/// Each report that the leader is working stops the deadline clock for the time-out divided by this number.
 const WORKING_REPORT_DIVISOR: u32 = 2;
 
 /// The key of a request in [`PendingRequests`]. It never leaves this process.
@@ -124,7 +141,7 @@ pub(super) struct PathStatus {
 /// An additional attempt that goes through a node other than the leader's.
 pub(super) struct Hedge {
     pub(super) id: PendingId,
-    /// The position of that node among the detours.
+    /// The index of that node in the list that `LeaderCache::detours` returns.
     pub(super) detour: usize,
     pub(super) request: Arc<ServiceRequest>,
     pub(super) attempt: Attempt,
@@ -141,13 +158,14 @@ pub(super) enum DueRequest {
 
 /// All pending requests of one sender.
 pub(super) struct PendingRequests {
-    /// A request is abandoned after this time on the [`DeadlineClock`], or after [`Completion::PATIENCE`] more in all.
+    /// The request time-out, which is measured on the [`DeadlineClock`]. In real time, a request waits for at most this
+    /// long plus [`Completion::PATIENCE`].
     pub(super) timeout: Duration,
     pub(super) probe_interval: Duration,
     /// Locked before the state of [`RequestIds`].
     state: Mutex<State>,
-    /// Predicate: a retry or a deadline is earlier than `wakes_at`, or `is_closed`. Only the retry
-    /// thread waits for it.
+    /// Wakes the retry thread, which is the only waiter. It is notified when a retry or a deadline becomes due before
+    /// `wakes_at`, and when `is_closed` is set.
     changed: Condvar,
 }
 
@@ -199,7 +217,8 @@ impl PendingRequests {
         let now = Instant::now();
         let slow_at = now + self.probe_interval;
         request.added_at = now;
-        // The retry thread advances the clock while any request waits.
+        // Only the retry thread may advance the clock while requests are pending, so just peek at it then. If there are
+        // none, that thread is idle, and the clock must be advanced here.
         let time =
             if state.requests.is_empty() { state.clock.read(now) } else { state.clock.peek(now) };
         request.deadline = time + self.timeout;
@@ -232,7 +251,8 @@ impl PendingRequests {
         Some(step)
     }
 
-    /// Called before each probe. Stops the deadline clock during a transfer, and returns the hedges that are due.
+    /// Called before each probe of the leader's workload. Stops the deadline clock if a large transfer to or from the
+    /// leader is in progress. Returns the extra attempts (hedges) that should now be sent through other nodes.
     pub(super) fn begin_probe(&self, path: PathStatus) -> Vec<Hedge> {
         let PathStatus { leader: (_, leader), is_transferring, is_cut_off, detours } = path;
         let mut state = self.state.lock();
@@ -241,7 +261,8 @@ impl PendingRequests {
         let hedge_delay = self.probe_interval * HEDGE_AFTER_PROBES;
         let workload = workload.filter(|(_, at)| now < *at + hedge_delay).map(|(it, _)| it);
 
-        // The bytes may belong to another group, so they do not stop the clock if the leader says that it cannot serve.
+        // Several groups share a connection, so the transfer may belong to another group. It therefore does not stop
+        // the clock if this group's leader has reported that it cannot serve.
         let is_awaited = || requests.values().any(|it| it.awaited_leader() == leader);
         if is_transferring && workload != Some(Workload::NoService) && is_awaited() {
             clock.stop_for(hedge_delay, now);
@@ -252,7 +273,8 @@ impl PendingRequests {
 
         let hedge = |(&id, request): (&PendingId, &mut PendingRequest)| {
             let delay = match workload {
-                // A hedge would execute such a request a second time, so slowness alone does not justify one.
+                // The session table does not deduplicate this request, so a hedge may execute it a second time. Hedge
+                // it only if the leader's node is known to be cut off, and not merely because the reply is slow.
                 _ if !request.is_deduplicated => is_cut_off.then_some(hedge_delay)?,
                 None => hedge_delay,
                 Some(_) if request.involves_other_groups => {
@@ -291,7 +313,8 @@ impl PendingRequests {
         let is_working = match workload {
             Workload::NoService => false,
             // The leader or this process may be decoding a large request or reply, which neither the leader's report
-            // nor the transport shows. So the leader counts as working while it owes the reply to a slow command.
+            // nor the transport shows. So treat the leader as working while any slow command that was sent to it is
+            // still unanswered.
             Workload::Usual => state.requests.values().any(|it| it.is_slow_command_at(leader)),
             Workload::Working => true,
         };
@@ -353,8 +376,8 @@ impl PendingRequests {
                 return Some(DueRequest::Probe);
             }
 
-            // The thread keeps this alarm even if the oldest request ends first. Requests that are
-            // added meanwhile have later deadlines, so they need not wake the thread.
+            // `wakes_at` is not changed if the oldest request ends before that time. Requests that are added meanwhile
+            // have later deadlines, so adding them need not wake this thread.
             state.wakes_at = [next_retry.map(|(at, _)| at), next_probe, next_deadline]
                 .into_iter()
                 .flatten()

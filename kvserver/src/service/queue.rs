@@ -1,10 +1,12 @@
 //! The queue in front of the leader's log.
 //!
-//! Every request that reaches a peer goes through [`RequestQueue::check`], which lets it run, rejects it, or names the
-//! reason why it must [`Wait`]. A write waits nowhere else between its arrival at the leader and its append. All reasons
-//! except `WriteInDoubt` apply to writes. The code that ends a wait only calls [`RequestQueue::wake`], which checks all
-//! waiting requests again, in the order of their arrival. The leader watcher does so on each of its ticks too. A request
-//! that must wait does not hold up the requests behind it.
+//! Every request that reaches a peer goes through [`RequestQueue::check`]. That method lets the request run, rejects
+//! it, or returns the reason why it must [`Wait`]. A write waits nowhere else between its arrival at the leader and its
+//! append to the log. Every reason except `WriteInDoubt` can apply to a write.
+//!
+//! When a reason to wait ends, the responsible code just calls [`RequestQueue::wake`], which checks all waiting
+//! requests again in the order of their arrival. The leader watcher thread also calls it every 200 ms. A waiting
+//! request does not block the requests behind it.
 //!
 //! # No attempt of a write waits for longer than a second
 //!
@@ -18,43 +20,53 @@
 //! In these cases a write does not wait here, but its sender retries it until the condition has passed:
 //!
 //! - The leader's process has resumed from a pause within the last 250 ms, so a call from the network may be stale.
-//! - Raft accepts no commands, because the leader is transferring its leadership, or is about to give it up because it is
-//!   in quarantine or its own disk is full. That ends when another peer leads, or when the transfer times out.
-//! - The write needs the first timestamp of a group other than the first, and the leader has heard no other node's
-//!   clock for about 2 s. Until then it waits in the queue. The first group uses its own clock after that time.
-//! - The request needs a feature level that the first group has and this group is about to reach, or its sender has
-//!   assumed a lower level than this group has.
+//! - Raft accepts no commands, because the leader is handing over its leadership. That includes a leader that is about
+//!   to step down because it is in quarantine or its own disk is full. The condition ends when another peer leads, or
+//!   when the transfer times out.
+//! - The write would be the first timestamped entry of its group, and the leader has received no clock reading from
+//!   another node for about 2 s. During those 2 s the write waits in the queue. Group 1 is an exception: its leader
+//!   then uses its own clock instead of rejecting the write.
+//! - The request needs a feature level that group 1 already has, and that this group is about to reach. Or the sender
+//!   has omitted request metadata, because it assumed a lower level than this group has.
 //!
 //! A write is also sent back, without effect, if its entry commits but its timestamp turns out to be from an earlier
 //! term.
 //!
-//! If too many entries are waiting to be applied, Raft refuses the write as `Busy`. If the voters with full disks leave
-//! no majority, it refuses the write as `NoSpace`. The client then gets an error, unless an earlier attempt may have
-//! been executed, in which case the sender retries. A write that has already been appended is not refused, but waits
-//! until a majority can store it.
+//! Raft refuses a write as `Busy` if too many entries are waiting to be applied. It refuses a write as `NoSpace` if so
+//! many voters have full disks that the others are not a majority. The client then gets an error, unless an earlier
+//! attempt may have been executed, in which case the sender retries. A write that has already been appended is not
+//! refused, but waits until a majority can store it.
 //!
 //! # Uploads
 //!
-//! A request above 8 MiB is an *upload*. It is appended in pieces of 256 KiB, each after the previous one has been applied,
-//! and starts again after an election. The limit of one second covers only the wait for another upload, not its own pieces.
+//! A request above 8 MiB is an *upload*. It is appended in pieces of 256 KiB, each after the previous one has been
+//! applied. After an election, the upload starts again from the beginning. The one-second limit on waiting applies
+//! while the request waits for another upload to finish, but not while its own pieces are appended.
 //!
 //! # Slow commands
 //!
-//! All clients of a group wait while it executes a request. So a request may work for long only while it holds a
-//! [slow-command slot](slots), and a group holds one slot at a time. A command first runs as a fast attempt with a
-//! small budget. If a Redis client's command exceeds that, it returns to its front end, which sends it again in a batch
-//! that [asks for the slot](Batch::takes_turn). For any other request that may be slow, such as a clerk's, this queue
-//! makes the [fast attempt](Batch::trial) and then claims the slot itself. Some names in the code call a use of the
-//! slot a *turn*, a fast attempt a *trial*, a timestamp a *stamp*, and request metadata a *note*.
+//! A group executes one request at a time, so a slow request blocks all its clients. A request may therefore run for
+//! long only while it holds a permit, the [slow-command slot](slots). A group holds one such slot at a time.
 //!
-//! The slot is released only after the requests that waited behind its command have been served. A short command
-//! therefore waits for at most one slow command, however many clients send slow ones. The next slow command also waits for
-//! the retries of writes that were sent back, and for the end of the pause of key expiry that a long command causes.
+//! Every command first runs as a *fast attempt* with a small work budget. If a Redis client's command exceeds that
+//! budget, it returns to its front end, which resends it in a batch that [asks for the slot](Batch::takes_turn). Other
+//! requests that may be slow, such as a clerk's, have no front end. For those, this queue makes the [fast
+//! attempt](Batch::trial), and then claims the slot itself.
 //!
-//! A node has one slow-command slot for every two cores (at least one), and each group always uses the same one. So a
-//! slow command may also wait for that of another group. It waits for at most 5 s behind each such command, and then
-//! runs concurrently with it. A request keeps its place in the line across retries. It is refused as `Busy` if 200 are
-//! waiting, or if it would wait too long behind scripts that run until their limit.
+//! Some names in the code call a use of the slot a *turn*, a fast attempt a *trial*, a timestamp a *stamp*, and request
+//! metadata a *note*.
+//!
+//! After a slow command, its slot is released only when the requests that waited behind the command have been served. A
+//! short command therefore waits for at most one slow command, however many clients send slow ones. The slot is also
+//! kept until the writes that timed out in the queue have had time to be retried. If the command has caused key expiry
+//! to pause, the slot is kept until expiry resumes.
+//!
+//! A node has one slow-command slot for every two cores (at least one), and each group always uses the same slot. So a
+//! slow command may also have to wait for a slow command of another group. It waits for at most 5 s behind each such
+//! command, and then runs concurrently with it.
+//!
+//! A request keeps its place in the line for the slot across retries. It is refused as `Busy` if 200 requests are
+//! already waiting, or if it would wait too long behind runaway scripts, which run until a limit aborts them.
 
 mod line;
 pub(crate) mod slots;
@@ -80,29 +92,32 @@ use crate::service::request::{RequestOutcome, Scheduling, ServiceRequest};
 use crate::service::timekeeper::NoStamp;
 use crate::service::timing::{QUEUE_WAIT_MAX, TICK};
 
-/// Why a request waits, and what ends the wait before its [deadline](Call::deadline) does.
+/// The reasons why a request waits in the queue. Each variant also says what ends the wait. In any case, the wait ends
+/// at the call's [deadline](Call::deadline).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wait {
     /// The leader may be about to raise the feature level, and a new store must execute its first request at the
     /// highest level. Ends when the level thread has asked the members, and has raised the level if they agree.
     FeatureLevel,
-    /// A new leader has not applied all entries of earlier leaders. They may raise the feature level, on which this
-    /// request depends, or may be a slow command. Ends when a read barrier has passed those entries.
+    /// A new leader has not yet applied all entries of earlier leaders, and the request depends on them. Those entries
+    /// may raise the feature level, or may contain a slow command. Ends when a read barrier (an empty linearizable
+    /// read) confirms that they are applied.
     CatchUp,
-    /// A slow command of this group is under way. In the log behind it, a write's timestamp would be stale when the
-    /// write executes, so that a lock could expire before it is granted. Ends when that command is answered.
+    /// A slow command of this group is running. If the write were appended now, its timestamp would be stale by the
+    /// time it executes, and a lock that it takes could already be expired. Ends when the slow command is answered.
     SlowCommand,
-    /// The request is slow itself, and another request holds the slot. Ends when that slot is released, which also
-    /// [rejects](line) a backlog behind endless scripts.
+    /// The request is itself a slow command, and another request holds the slow-command slot. Ends when the slot is
+    /// released. The request then either gets the slot, keeps waiting, or is [rejected](line) because it would wait too
+    /// long behind runaway scripts.
     Slot,
-    /// The request needs several log entries, and the state holds the pieces of only one such request. Ends when
-    /// the upload that is under way is answered.
+    /// The request must be appended in several pieces (an *upload*), and another upload is in progress. The state
+    /// machine can hold the pieces of only one request. Ends when the other upload is answered.
     Upload,
-    /// Reads only: a write that may touch the same keys is [in doubt](WritesInDoubt). Ends on the first tick that finds
-    /// that write committed.
+    /// Applies only to reads. A write that may touch the same keys is [in doubt](WritesInDoubt): it has been in the log
+    /// for a long time without being committed. Ends at the first periodic check after that write is committed.
     WriteInDoubt,
-    /// The request needs a timestamp, and a new leader has not heard enough of the other nodes' clocks. Ends when the
-    /// clock thread has their answers, or gives up on them.
+    /// The request needs a timestamp, and a new leader has not yet received enough clock readings from the other nodes.
+    /// Ends when the clock thread has those readings, or stops waiting for them.
     Clock,
 }
 
@@ -120,7 +135,8 @@ type Done = Box<dyn FnOnce(KvReply) + Send>;
 struct Call {
     request: Arc<ServiceRequest>,
     done: Done,
-    /// The feature level that the sender assumed, if it has left metadata out of the request because of that.
+    /// The feature level that the sender assumed for this group. It is set only if the sender has omitted request
+    /// metadata that this level does not support.
     assumed_level: Option<Level>,
     arrived_at: Instant,
     waits_for: Option<Wait>,
@@ -167,27 +183,31 @@ pub(crate) struct RequestQueue {
     /// The number of the group, or 0 for the first.
     pub(crate) group: u64,
     in_doubt: WritesInDoubt,
-    /// The last term in which a read barrier has passed at this peer.
+    /// The last term in which this peer, as the leader, has confirmed that it has applied all entries of earlier terms.
     caught_up_in: AtomicU64,
     is_catching_up: AtomicBool,
     is_uploading: AtomicBool,
-    /// Counts the calls of [`wake`](Self::wake). A change tells a thread that its verdicts may be outdated.
+    /// Counts the calls of [`wake`](Self::wake). If the count changes while a thread is checking requests, a reason to
+    /// wait may just have ended, so the thread must check them again.
     wakes: AtomicU64,
-    /// No callback runs, no claim is dropped and no other lock is taken under this one.
+    /// While this lock is held, do not run a callback, drop a `SlotClaim` or acquire another lock.
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Oldest first. The thread that checks them has taken them out meanwhile.
+    /// The waiting requests, oldest first. While `wake` checks them, it has moved them out of this list.
     waiting: Vec<Call>,
     /// Only one thread checks the waiting requests at a time, so a callback that wakes the queue does not recurse.
     is_checking: bool,
-    /// The slot of a command that is answered, until the requests behind that command have been served.
+    /// The slow-command slot of a command that has finished. It is kept here until the requests that waited behind that
+    /// command have been served.
     used_slot: Option<SlotClaim>,
-    /// That command has paused expiry. Its slot is kept until the pause is over, so that no other command extends it.
+    /// Whether the finished slow command has caused key expiry to pause. If so, `used_slot` is kept until expiry
+    /// resumes, so that the next slow command cannot extend the pause.
     is_slot_resting: bool,
-    /// The slot is also kept until this time, by which the writes that timed out behind its command are back.
+    /// `used_slot` is kept at least until this time. Writes that timed out behind the slow command should have been
+    /// retried by then, so they run before the next slow command.
     retries_due_at: Option<Instant>,
     is_closed: bool,
 }
@@ -240,8 +260,9 @@ impl RequestQueue {
             return Verdict::Wait(Wait::FeatureLevel);
         }
 
-        // Metadata that the known feature level cannot store is left out of a request. But entries of earlier leaders
-        // may have raised the level, so a new leader applies those before it accepts such a request.
+        // Metadata that the group's feature level does not support is omitted from a request. But a new leader may not
+        // know the real level yet, because unapplied entries of earlier leaders may raise it. So the leader applies
+        // those entries before it accepts a request with omitted metadata.
         let lacks_metadata =
             call.assumed_level.is_some() || !(is_read || request.fits(level_manager.known.get()));
         if lacks_metadata && !self.has_caught_up() {
@@ -260,7 +281,8 @@ impl RequestQueue {
             return Verdict::Wait(Wait::WriteInDoubt);
         }
 
-        // A clerk's write, which is no batch, does not wait: the clerk has its own deadline, and keeps resending it.
+        // Only a front end's write, which is a batch, waits here for a slow command to end. A clerk's write is appended
+        // at once, because a clerk has its own deadline and keeps resending the write.
         let scheduling = call.scheduling(level);
         let is_batched_write = !is_read && request.batch.is_some();
         if scheduling == Scheduling::AtOnce && is_batched_write && level >= Maintenance::LEVEL {
@@ -273,7 +295,8 @@ impl RequestQueue {
         }
 
         if scheduling == Scheduling::Slot {
-            // The slot is shared with other groups, so a follower's claim could be refused although its leader is idle.
+            // Check for leadership before claiming the slot. The slot is shared with this node's other groups, so a
+            // follower could reply `Busy` although its own group's leader is idle.
             if let Err(not_leader) = self.executor.leader_term() {
                 return Verdict::Reject(not_leader);
             }
@@ -348,7 +371,7 @@ impl RequestQueue {
         }
     }
 
-    /// Runs, rejects or times out `call`. Returns it if it must go on waiting.
+    /// Checks `call`, and runs it, rejects it or times it out. Returns the call if it must keep waiting.
     fn advance(self: &Arc<Self>, mut call: Call, now: Instant) -> Option<Call> {
         if now > call.deadline() {
             self.time_out(call, now);
@@ -385,7 +408,9 @@ impl RequestQueue {
         None
     }
 
-    /// Sends `call` back to its sender, and sees to it that a retry is not put at a disadvantage.
+    /// Tells the sender of `call` to retry, because the call has waited too long. The retry does not lose its position:
+    /// its place in the line for the slow-command slot is kept, and a write that waited behind a slow command gets time
+    /// to return before the next slow command starts.
     fn time_out(&self, call: Call, now: Instant) {
         if call.waits_for == Some(Wait::SlowCommand) {
             self.state.lock().retries_due_at = Some(now + TICK / 2);
@@ -396,7 +421,8 @@ impl RequestQueue {
         (call.done)(KvReply::Superseded);
     }
 
-    /// Serves `call` as a read, or appends it. Returns it if it turns out to need an upload while one is under way.
+    /// Serves `call` if it is a read, and otherwise appends it to the log. Returns the call unexecuted if it turns out
+    /// to be too large for one log entry while another such request is being appended.
     fn run(self: &Arc<Self>, mut call: Call, stamp: Option<Stamp>) -> Option<Call> {
         let level = self.executor.level_manager.known.get();
         if let Err(refusal) = self.executor.fit_to_level(&mut call.request, level) {
@@ -432,7 +458,8 @@ impl RequestQueue {
         None
     }
 
-    /// The callback of a fast `attempt`. If that exceeds its budget, `request` arrives again, and asks for a slot.
+    /// Wraps `done` for the fast `attempt` of `request`. If that attempt exceeds its work budget, the wrapper queues
+    /// `request` again as a slow command instead of calling `done`.
     fn after_fast_attempt(
         self: &Arc<Self>,
         attempt: Arc<ServiceRequest>,
@@ -445,7 +472,8 @@ impl RequestQueue {
             drop(pending_read);
             let needs_slot = match &reply {
                 KvReply::Answers(answers) => Batch::trial().is_postponed_trial(answers),
-                // The request may fit into an entry without the metadata of a fast attempt.
+                // A fast attempt adds metadata to the request. The request may fit into a log entry without it, so
+                // retry it as a slow command.
                 KvReply::TooLarge => true,
                 _ => false,
             };
@@ -459,7 +487,8 @@ impl RequestQueue {
         })
     }
 
-    /// The callback of a request that holds `slot`. It ends [`Wait::SlowCommand`].
+    /// Wraps `done` for a request that holds the slow-command `slot`. When the request finishes, the wrapper wakes the
+    /// requests that are in [`Wait::SlowCommand`].
     fn after_slow_command(self: &Arc<Self>, mut slot: SlotClaim, done: Done) -> Done {
         let queue = Arc::downgrade(self);
         let overruns = self.executor.workload.commands.overruns();
@@ -467,8 +496,9 @@ impl RequestQueue {
             let Some(queue) = queue.upgrade() else { return done(reply) };
             let Executor { workload, level_manager, .. } = &queue.executor;
 
-            // Below `Maintenance::LEVEL`, some nodes' requests may not wait for a slow command. Every use of the slot
-            // then counts as wasted, so that the backlog of slow commands stays short.
+            // A use of the slot is *wasted* if a limit has aborted the command, and waiting slow commands may then be
+            // refused. Below `Maintenance::LEVEL`, some nodes may not keep their requests waiting for the end of a slow
+            // command. Every use counts as wasted at those levels, to keep the backlog of slow commands short.
             let is_wasted = workload.commands.overruns() != overruns
                 || level_manager.level.get() < Maintenance::LEVEL;
             let counted = slot.finish(is_wasted);
@@ -497,7 +527,8 @@ impl RequestQueue {
         })
     }
 
-    /// Ends [`Wait::Slot`] for the next slow request, unless the slot must be kept a little longer.
+    /// Releases the slot of the finished slow command, which ends [`Wait::Slot`] for the next one. Does nothing while
+    /// the slot must still be kept, because key expiry is paused or retries of writes are expected.
     fn release_used_slot(&self) {
         let mut state = self.state.lock();
         let expects_retries = state.retries_due_at.is_some_and(|at| Instant::now() < at);
@@ -507,7 +538,8 @@ impl RequestQueue {
         let slot = state.used_slot.take();
         drop(state);
 
-        // Reads are served in order, so all reads that have waited for the slow command come before this one.
+        // Release the slot from the callback of an empty read. Reads are served in order, so all reads that have waited
+        // behind the slow command are served first.
         self.executor.replicated.read_with(move |_| drop(slot));
     }
 
@@ -516,7 +548,8 @@ impl RequestQueue {
         self.executor.leader_term() == Ok(self.caught_up_in.load(Ordering::Acquire))
     }
 
-    /// Begins the read barrier that ends [`Wait::CatchUp`], unless one is under way.
+    /// Starts a read barrier, unless one is in progress. The barrier is an empty linearizable read, which completes
+    /// once all entries of earlier leaders are applied. That ends [`Wait::CatchUp`].
     fn catch_up(self: &Arc<Self>) {
         if self.is_catching_up.swap(true, Ordering::SeqCst) {
             return;
@@ -526,7 +559,8 @@ impl RequestQueue {
         self.executor.replicated.read_with(move |machine| {
             let Some(queue) = queue.upgrade() else { return };
             queue.is_catching_up.store(false, Ordering::SeqCst);
-            // A barrier can fail at once, so after a failure the next one is left to the next tick.
+            // Wake the queue only on success. A barrier can fail immediately, and waking would then start the next one
+            // in a tight loop. After a failure, the next periodic check starts a new barrier.
             if machine.is_ok() {
                 queue.caught_up_in.store(term, Ordering::Release);
                 queue.wake();
@@ -548,7 +582,8 @@ impl RequestQueue {
         self.state.lock().is_slot_resting
     }
 
-    /// Tells the queue that the pause of expiry is over. The next tick releases the slot.
+    /// Tells the queue that key expiry has resumed after a slow command. The next periodic check then releases that
+    /// command's slot.
     pub(super) fn end_rest(&self) {
         self.state.lock().is_slot_resting = false;
     }

@@ -22,7 +22,8 @@ pub struct ServiceRequest<B = Bytes> {
     pub client: ClientId,
     /// The client's sequence number for the request, or 0 if the request needs no session.
     pub(crate) number: u64,
-    /// How much lower the number of the [predecessor](Self::predecessor) is, or 0 if there is none.
+    /// The difference between this request's sequence number and that of its [predecessor](Self::predecessor), the
+    /// request that must be executed first. It is 0 if there is no predecessor.
     pub(crate) predecessor_distance: u16,
     /// The client has acknowledged all requests with lower numbers, and never sends them again.
     pub(crate) acked_below: u64,
@@ -34,8 +35,8 @@ pub struct ServiceRequest<B = Bytes> {
     pub callers: Option<Callers>,
     /// The leader's timestamp. The state machine advances its clock to it before it executes the request.
     pub(crate) stamp: Option<Stamp>,
-    /// When the front end last knew that the request's clients were connected. Only the sender uses it, to recognize a
-    /// late write; it is not transmitted.
+    /// When the front end last knew that the request's clients were connected. The sender uses it to stop retrying a
+    /// write whose clients may have disconnected. It is not transmitted.
     pub admitted_at: Option<Instant>,
 }
 
@@ -49,8 +50,8 @@ pub enum Action<B = Bytes> {
     CallShard {
         /// Whether the request must go through the log.
         writes: bool,
-        /// Whether the answer [may be long](may_have_long_answer). This chooses the connection on which
-        /// the request is sent, and is not sent itself.
+        /// Whether the answer [may be long](may_have_long_answer). If so, the request uses the bulk connection. The
+        /// flag itself is not transmitted.
         has_long_answer: bool,
         /// The encoded command.
         command: B,
@@ -75,20 +76,22 @@ pub enum RequestOutcome {
     Answered(Answers),
     /// The leader's answer to [`Action::AskReadIndex`].
     ReadIndex(EntryId),
-    /// Nothing was executed: there are several groups, and the operations have not come through a router.
+    /// Nothing was executed. The cluster is sharded, and the operations have bypassed the router that sends each key to
+    /// the group that owns it.
     NotRouted {
-        /// The request's log entry, or 0 for a read. Every retry gets the same index, so it can serve
-        /// as a request id at the group that owns the keys.
+        /// The index of the request's log entry, or 0 for a read. Every retry gets the same index. So the index can be
+        /// used as a request id when the operations are forwarded to the group that owns their keys.
         index: Index,
     },
-    /// Nothing was executed: the sender has left out metadata because it assumed a lower feature level. This is the
-    /// group's actual level.
+    /// Nothing was executed. The sender assumed that the group has a lower feature level, and omitted request metadata
+    /// for that reason. The value is the group's actual level.
     LevelIsHigher(Level),
     /// This attempt of a gateway's request was not executed, because of `CLIENT PAUSE`. The answers mark all its
     /// operations as postponed.
     Paused(Answers),
-    /// The form in which the sender reports [`NotRouted`](Self::NotRouted). It returns the request to the router, which
-    /// therefore need not keep a copy of every request while there is only one group.
+    /// Nothing was executed, and the request is returned to the caller. The sender converts
+    /// [`NotRouted`](Self::NotRouted) into this variant, so that the router can route the request and send it again.
+    /// The router therefore need not keep a copy of every request in case the cluster has just become sharded.
     HandedBack(Arc<ServiceRequest>),
 }
 
@@ -115,7 +118,8 @@ pub struct ShardCall<'a> {
 /// When the leader executes a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scheduling {
-    /// Immediately. The request is short, or is a batch, which postpones its slow commands.
+    /// Immediately. Either the request is short, or it is a batch, in which a slow command is postponed instead of
+    /// executed.
     AtOnce,
     /// Immediately with a small budget, and again in a slow-command slot if it exceeds that budget.
     FastAttempt,
@@ -134,8 +138,8 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         self.work_in(self.batch.as_ref())
     }
 
-    /// Like [`work`](Self::work), for a read at feature `level`. It ignores a batch layout that the level does not
-    /// support, just as the leader removes one from a write.
+    /// Like [`work`](Self::work), for a read at feature `level`. If that level does not support batches, the request's
+    /// `batch` is ignored. That matches writes, from which the leader removes it.
     pub(crate) fn work_at(&self, level: Level) -> Work<'_, B> {
         self.work_in(self.batch_at(level))
     }
@@ -202,13 +206,14 @@ impl<B: AsRef<[u8]>> ServiceRequest<B> {
         self.calls_shard() || self.ops().iter().any(Op::needs_time)
     }
 
-    /// How a leader whose store is at `level` keeps the request from holding up other clients.
+    /// Decides when a leader at feature `level` executes the request, so that a slow request does not block the other
+    /// clients.
     pub(crate) fn scheduling(&self, level: Level) -> Scheduling {
         let is_unbounded = || self.calls_shard() || self.ops().iter().any(may_be_long);
         match self.batch_at(level) {
             Some(batch) if batch.takes_turn => Scheduling::Slot,
             None if level >= Batch::LEVEL && is_unbounded() => Scheduling::FastAttempt,
-            // The log of a lower level cannot represent a fast attempt.
+            // Below `Batch::LEVEL`, the log cannot represent a fast attempt. So a script always waits for the slot.
             None if self.ops().iter().any(is_script) => Scheduling::Slot,
             _ => Scheduling::AtOnce,
         }
@@ -226,8 +231,9 @@ impl ServiceRequest {
             || self.ops().iter().any(may_have_long_answer)
     }
 
-    /// Whether the request is a single fast read from a front end, which the calling thread may serve itself. Requests
-    /// from an embedding program do not qualify: their callback might start the next read, and recurse without limit.
+    /// Whether the request is a single cheap read from a front end, which the calling thread may serve itself instead
+    /// of waking the applier. Requests from a program that embeds the store do not qualify. Their callback might start
+    /// the next read, which would then recurse without limit.
     pub(crate) fn is_short_read(&self) -> bool {
         let is_fast = |words| DATA_COMMANDS.resolve(words).is_ok_and(|it| it.has(Flag::Fast));
         let is_short = match self.ops() {
@@ -267,7 +273,8 @@ pub fn may_have_long_answer(op: &Op) -> bool {
         );
     };
     DATA_COMMANDS.resolve(words).is_ok_and(|command| {
-        // A blocking pop that is sent as a read only reports whether there is an element.
+        // A blocked client checks for data by sending its blocking pop as a read. The reply only says whether there is
+        // an element, so it is short.
         let is_probe = op.is_read() && command.writes();
         !is_probe
             && !matches!(

@@ -1,13 +1,15 @@
-//! The I/O side of the sender: transmits the attempts of a request, its probes and its hedges.
-//! [`pending`](super::pending) decides when each is due, and lists what a request waits for.
+//! The I/O side of the *sender*, the component that gets a node's or a gateway's requests to the leader. It transmits
+//! the attempts of a request, the *probes* that ask the leader whether it is busy, and the *hedges* (extra attempts
+//! through other nodes). [`pending`](super::pending) decides when each of these is due, and lists what a request waits
+//! for.
 //!
 //! The caller's thread sends the first attempt. The thread that receives the reply also runs the caller's callback:
 //! usually the applier if this node leads, and otherwise the thread that reads the connection. A retry thread sends the
 //! later attempts, and fails the requests that time out.
 //!
-//! A session keeps each result until a later request acknowledges it. Once the results of all sessions take 16 MiB, the
-//! store evicts whole sessions, and their writes can no longer be deduplicated. So the sender acknowledges a large
-//! result promptly, with a request that has no operations.
+//! The session table keeps each result until a later request of the same session acknowledges it. Once the results of
+//! all sessions take 16 MiB, the store evicts whole sessions, and their writes can no longer be deduplicated. So the
+//! sender acknowledges a large result promptly, with a request that has no operations.
 
 use std::io;
 use std::sync::Arc;
@@ -33,8 +35,8 @@ use crate::service::request::{Action, RequestOutcome, ServiceRequest};
 use crate::service::timing::RETRY_PAUSE;
 use crate::service::workload::{KV_WORKLOAD, LongWork};
 
-/// The answers to a write are acknowledged promptly from this size on. It takes 256 senders to fill the session
-/// table with smaller ones.
+/// If the result of a write has at least this size, the sender acknowledges it promptly, so that the session table can
+/// free it. Smaller results can wait for the next request: it would take 256 senders to fill the table with them.
 const LARGE_ANSWER_BYTES: usize = 64 << 10;
 
 /// The handle of the retry thread. Dropping it fails all pending requests.
@@ -48,7 +50,7 @@ pub(super) struct Attempts {
     leader_cache: Arc<LeaderCache>,
     pub(super) requests: PendingRequests,
     ids: Arc<RequestIds>,
-    /// The feature level of the first group. All other groups follow it automatically.
+    /// The highest feature level that group 1 is known to have. All other groups automatically follow that level.
     pub(super) level: Arc<KnownLevel>,
     long_work: Arc<LongWork>,
     /// When the latest acknowledgement is due.
@@ -99,8 +101,8 @@ impl Drop for Requester {
     }
 }
 
-/// Fails the pending requests when a required thread has died. The retry thread usually does that, but it may be the
-/// one that died.
+/// Fails the pending requests when one of the node's essential threads has died. The retry thread normally fails them
+/// at shutdown, but it may be the thread that died.
 impl LossHandler for Attempts {
     fn on_loss(&self, _: &LostThread) {
         self.requests.close();
@@ -155,7 +157,8 @@ impl Attempts {
     /// Sends a request to the leader, unless an attempt is in flight to that leader. If no leader
     /// is known or no request id is free, schedules a retry instead.
     fn attempt(self: &Arc<Self>, id: PendingId) {
-        // The request is already pending, so it is retried if the leader changes after this line.
+        // The request is already registered as pending. So if the leader changes after this lookup, `retry_all` resends
+        // the request.
         let (leader, route) = self.leader_cache.route();
         if matches!(route, Route::Nowhere) {
             return self.requests.retry(id, RETRY_PAUSE);
@@ -178,7 +181,8 @@ impl Attempts {
         asked: Leader,
         route: &Route,
     ) {
-        // The leader cache owns the local replica, which a reply that never arrives must not keep alive.
+        // The callback holds only a weak reference. `self` owns the local replica through the leader cache, and a
+        // callback whose reply never arrives must not keep that replica alive.
         let attempts = Arc::downgrade(self);
         let on_reply = move |reply| {
             if let Some(attempts) = attempts.upgrade() {
@@ -219,7 +223,8 @@ impl Attempts {
         }
     }
 
-    /// One acknowledgement covers all answers that arrive before it is sent, so a busy sender adds few log entries.
+    /// Schedules an empty request that acknowledges the results received so far, unless one is already scheduled. It
+    /// covers all results that arrive before it is sent, so a busy sender adds few log entries.
     fn schedule_acknowledgement(&self) {
         let now = Instant::now();
         let mut due = self.acknowledges_at.lock();
@@ -277,8 +282,8 @@ impl Attempts {
                 }
                 DueRequest::GiveUp(request) => {
                     let asked = request.awaited_leader();
-                    // The RPC has no time-out of its own. Count this as a miss, so that the next request tries another
-                    // replica.
+                    // The replica has not replied before the deadline, and the RPC has no time-out of its own. Tell the
+                    // leader cache that this attempt has failed, so that the next request tries another replica.
                     if asked.is_some() {
                         self.leader_cache.on_miss((0, asked), None);
                     }

@@ -16,7 +16,8 @@ pub(crate) struct StatusReporter {
     key_counts: Arc<Mutex<KeyCounts>>,
     /// The `host:port` at which each member serves clients, as far as this node has been told.
     client_addrs: Mutex<BTreeMap<PeerId, String>>,
-    /// Why the node may not bootstrap. Raft only knows that it may not.
+    /// The reason why the node must not bootstrap a cluster. Raft knows only that it is forbidden, so the status takes
+    /// the explanation from here.
     objection_to_bootstrap: Option<String>,
 }
 

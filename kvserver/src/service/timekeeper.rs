@@ -4,16 +4,18 @@
 //!
 //! - While the node leads, it appends *ticks*: entries that only advance the replicated clock, so that keys expire even
 //!   if no client writes.
-//! - It asks the other nodes for their time every 5 s, and whenever the leader changes. These polls do not use the node
-//!   heartbeat, because a new leader must ask at once, and each sample needs the time at which it was requested.
+//! - It asks the other nodes for their time every 5 s, and whenever the leader changes. These polls are separate from
+//!   the periodic heartbeat between nodes, for two reasons: a new leader must ask at once, and each reading needs the
+//!   exact time at which it was requested.
 //! - It wakes the leader's queue when a new leader may timestamp requests.
 //!
-//! A new leader delays its timestamps until it has heard enough of the other clocks, for about half a second at most.
-//! The very first timestamp of a group sets its Unix time, so it waits for at least one other clock, for about 2 s.
-//! After that the first group uses its own clock, and any other group rejects the request.
+//! A new leader creates no timestamps until it has readings from enough of the other nodes' clocks, but waits for about
+//! half a second at most. The very first timestamp of a group is more critical, because it sets the group's Unix time.
+//! For that one, the leader waits up to about 2 s for at least one other clock. If none replies, group 1 uses the
+//! leader's own clock, and any other group rejects the request.
 //!
-//! In every group, the wall clocks that count are those of the first group's voters. So a group with a single replica
-//! does not depend on the clock of that one node.
+//! Every group estimates Unix time from the wall clocks of the nodes that vote in group 1, and not from those of its
+//! own members. So a group with a single replica does not depend on the clock of that one node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -32,16 +34,19 @@ use crate::service::messages::{KV_CLOCK, Request};
 
 /// How often the other nodes are asked for their time. They are also asked when the leader changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause before the next poll while a request or a tick waits for the answers, and before the next tick after one
-/// has failed, as ticks do while the disks are full.
+/// The interval between clock polls while a request or a tick is waiting for their replies. It is also the delay before
+/// a failed tick is retried. Ticks fail, for example, while the disks are full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A new leader waits for this many polls for the missing clocks. Then it uses those that it has heard.
+/// The number of polls for which a new leader waits for missing clock readings. After that, it uses the readings that
+/// it has.
 const DOUBTING_POLLS_MAX: u32 = 5;
 
-/// The first timestamp of a group waits for a second clock for this many polls. After that, a group other than the
-/// first rejects its requests. The first group uses its own clock: a leader that cannot reach a majority would have
-/// stepped down by then, so its connections must be ones that do not carry `Kv.Clock`.
+/// The number of unanswered polls for which the first timestamp of a group waits for another node's clock. After that,
+/// every group except group 1 rejects requests that need a timestamp.
+///
+/// Group 1 uses the leader's own clock instead. A leader that cannot reach a majority would have stepped down by then.
+/// So the other nodes must be reachable, and their connections just do not serve `Kv.Clock`.
 const UNANSWERED_POLLS_MAX: u32 = 20;
 
 /// A node's clock, shared between the threads that stamp requests and the clock thread.
@@ -50,7 +55,7 @@ pub(crate) struct Timekeeper {
     started: Instant,
     /// No other lock is taken under this one.
     state: Mutex<State>,
-    /// Predicate: a task is due before `wakes_at`, or `is_closed`.
+    /// Wakes the clock thread. It is notified when a task becomes due before `wakes_at`, and when `is_closed` is set.
     changed: Condvar,
 }
 
@@ -78,13 +83,16 @@ struct Polls {
     last_at: Option<Duration>,
     /// The latest term in which this node has led.
     term: Term,
-    /// The polls since that term began. Before the first, the node may not know which clocks count.
+    /// The number of polls since that term began. Before the first poll, the node may not know which nodes' clocks it
+    /// needs.
     in_term: u32,
-    /// Whether the wait at the beginning of that term is over.
+    /// Whether this node has finished waiting for the other nodes' clocks, as every new leader does at the start of its
+    /// term.
     is_wait_over: bool,
-    /// The polls in that term since the last answer with a wall clock.
+    /// The number of polls in that term since another node last replied with its wall clock.
     unanswered: u32,
-    /// Whether a stamp was denied in that term since the queue was last woken.
+    /// Whether a request is waiting for a timestamp. It is set when a timestamp is refused, and cleared when the queue
+    /// is woken.
     is_stamp_wanted: bool,
 }
 
@@ -99,7 +107,7 @@ impl Polls {
 pub(crate) enum NoStamp {
     /// It waits for the other nodes' clocks. The clock thread wakes the queue when that wait is over.
     NotYet,
-    /// The state's first stamp needs a second clock, and no other node answers.
+    /// The group's first timestamp needs a reading from another node's clock, and no other node replies.
     NoOtherClock,
 }
 
@@ -109,7 +117,7 @@ enum ClockTask {
     Poll {
         term: Term,
     },
-    /// Requests can be stamped, or it is clear that they cannot.
+    /// Wake the leader's queue, because waiting requests can now either be timestamped or be rejected.
     WakeQueue,
     Tick(Stamp),
 }
@@ -122,7 +130,8 @@ impl State {
         }
     }
 
-    /// Ends the wait of a new leader, if it has heard enough or has asked often enough.
+    /// Ends a new leader's wait for the other nodes' clocks, if its estimate of the time is conclusive or it has polled
+    /// more than `DOUBTING_POLLS_MAX` times.
     fn review_wait(&mut self, now: Now) {
         let Polls { in_term, is_wait_over, .. } = &mut self.polls;
         *is_wait_over = *is_wait_over
@@ -190,7 +199,8 @@ impl State {
         Some(ClockTask::Tick(self.clock.stamp(self.leads_in?, now)))
     }
 
-    /// Records that a poll of the `others` begins, which was due in `term`.
+    /// Records the start of a poll of the nodes `others`. The poll was scheduled in `term`, and is counted only if this
+    /// node has not begun to lead a newer term since.
     fn begin_poll(&mut self, term: Term, others: impl IntoIterator<Item = PeerId>) {
         self.clock.set_members(others);
         if term == self.polls.term {
@@ -239,7 +249,9 @@ impl Timekeeper {
         self.state.lock().clock.must_stamp(ops)
     }
 
-    /// Whether the state's Unix time is that from before an outage, and a tick of this leader is about to correct it.
+    /// Whether the replicated Unix time is still behind because of an outage, and this leader's first tick is about to
+    /// correct it. Returns false if the last tick has failed, so that reads do not wait for a tick that may never
+    /// commit.
     pub(crate) fn awaits_first_tick(&self) -> bool {
         let state = self.state.lock();
         !state.has_tick_failed && state.clock.is_from_before_outage(state.leads_in, self.now())
@@ -267,8 +279,8 @@ impl Timekeeper {
         self.update(|state, _| state.is_closed = true);
     }
 
-    /// The body of the clock thread of the peer `me`. A further group has the node's peer of the
-    /// `first_group`.
+    /// The body of the clock thread of the peer `me`. `first_group` is this node's Raft peer in group 1, whose voters
+    /// supply the wall clocks. It is `None` if this is group 1 itself.
     pub(crate) fn run(
         self: &Arc<Self>,
         me: PeerId,

@@ -1,9 +1,9 @@
 //! Appends a request that is too large for one log entry, in pieces.
 //!
-//! One large entry would delay Raft's heartbeats and cause an election. Each piece is appended only after the previous
-//! one has been applied, so heartbeats and reads pass in between. The state machine holds the pieces of at most one
-//! request, so the [queue](super::queue) allows one upload at a time. A request has no effect until its last piece is
-//! applied.
+//! One large entry would delay Raft's heartbeats and cause an election. Each piece is therefore appended only after the
+//! previous one has been applied, so that heartbeats and reads can be handled in between. The state machine holds the
+//! pieces of at most one request, so the [queue](super::queue) allows only one such *upload* at a time. A request has
+//! no effect until its last piece is applied.
 
 use std::sync::Arc;
 
@@ -15,8 +15,9 @@ use super::maintenance::Maintenance;
 use super::messages::KvReply;
 use crate::machine::{ApplyResult, KvMachine};
 
-/// A heartbeat waits while a piece is copied, and every election restarts the upload. So a piece must be small enough
-/// to pass quickly even on a node that gets little CPU time.
+/// The size of one piece. Raft's heartbeats are delayed while a piece is copied, and if that causes an election, the
+/// whole request must be sent again. So a piece must be small enough to copy quickly even on a node that gets little
+/// CPU time.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Receives the result of the last piece, or the reason why an earlier one failed.

@@ -1,6 +1,7 @@
 //! The leader watcher: one thread for each replica, which runs on every leader change and at least every 200 ms.
 //!
-//! On a leader change it informs the timekeeper, and has all pending requests retried. In every round it also:
+//! When the leader changes, the thread informs the `Timekeeper`, and triggers a retry of all pending requests. Each
+//! time it runs, it also:
 //!
 //! - expires old events of the change feed, and drives the first group's feed reader;
 //! - judges whether the replica is caught up ([`Freshness`]);
@@ -49,7 +50,8 @@ pub(super) fn run(
         seen = node.replicated.wait_for_leader_change(seen, Instant::now() + TICK);
         match seen.1 {
             Some(_) => watcher.on_leader(seen),
-            // Blocked clients then retry, and get the same error as any other command.
+            // The leader was lost. Wake the blocked clients, so that they retry and get the same error as any other
+            // command.
             None if had_leader => node.listeners.wake_all(),
             None => {}
         }
@@ -74,13 +76,14 @@ struct Watcher<'a> {
     last_leader: Leader,
     freshness: FreshnessMonitor,
     grace: Grace,
-    /// Every maintenance entry except `Stall` holds a reference until it is applied or has failed.
+    /// Counts the maintenance entries in flight. Each entry except `Stall` holds a clone until it has been applied or
+    /// has failed. New entries are appended only when no clone is left.
     maintenance_in_flight: Arc<()>,
 }
 
 impl Watcher<'_> {
-    /// Tells the timekeeper of a new leader, and sends all pending requests to it: the previous one may
-    /// never answer them.
+    /// Handles a possibly new leader. If it has changed, informs the timekeeper and resends all pending requests,
+    /// because the previous leader may never answer them.
     fn on_leader(&mut self, leader: Leader) {
         if std::mem::replace(&mut self.last_leader, leader) == leader {
             return;
@@ -147,9 +150,9 @@ impl Watcher<'_> {
         executor.evictor.evict_if_due();
     }
 
-    /// Updates the replica's [`Freshness`], and disconnects the subscribers of a node that gets no entries of the first
-    /// group. That group holds the users and the list of groups. Without it, the node cannot tell who may receive a
-    /// message, or which group's change feed carries it.
+    /// Updates the replica's [`Freshness`]. If this is group 1, and the replica has received no entries for a whole
+    /// request timeout, it also disconnects the node's subscribers. Group 1 holds the ACL and the list of groups.
+    /// Without its entries, the node cannot tell who may receive a message, or which group's change feed carries it.
     fn update_freshness(&mut self, now: Instant) {
         let freshness = self.freshness.evaluate(&self.node.replicated, now);
         let is_hidden =

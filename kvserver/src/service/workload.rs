@@ -1,8 +1,9 @@
 //! Distinguishes a leader that is working on a slow command from one that has failed.
 //!
 //! A request times out after 2 s by default, so that a client soon learns that there is no leader. But a slow command
-//! may legitimately take minutes. So while a request is slow, its sender asks the leader for its [`Workload`], and
-//! stops the deadline clock for as long as the leader reports that it is working.
+//! may legitimately take minutes. So while a request is waiting for its reply, the node or gateway that sent it
+//! periodically asks the leader for its [`Workload`]. Time in which the leader reports `Working` does not count towards
+//! the time-out.
 //!
 //! The same observations tell the [leader watcher](super::watcher) for how long writes have been stalled.
 
@@ -22,18 +23,20 @@ use crate::service::timing::FAILOVER_MAX;
 /// The method that asks a member for its `Workload`.
 pub const KV_WORKLOAD: Method = Method::urgent("Kv.Workload");
 
-/// While writes are stalled, the leader appends a `Stall` entry at this interval.
+/// While writes are blocked behind a slow command, the leader appends a `Stall` entry at this interval. That entry
+/// pauses key expiry and extends the leases of popped elements.
 pub(super) const STALL_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The leader still counts as working for this long after a slow command, while it encodes the reply and serves the
 /// requests that have queued up.
 const WIND_DOWN: Duration = Duration::from_secs(1);
 
-/// For this long after a slow command, entries may be waiting for the snapshot of what it has written. The leader
-/// counts as working while they do.
+/// A slow command may write so much that later entries must wait for a snapshot. So for this long after a slow command,
+/// the leader reports `Working` whenever it has unapplied entries.
 const AFTERMATH: Duration = Duration::from_secs(60);
 
-/// A leader that has committed none of its entries for this long is not working, but stuck.
+/// If a leader has uncommitted entries and commits none of them for this long, it is considered stuck, and reports
+/// `NoService`.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// A member's answer to [`KV_WORKLOAD`].
@@ -67,8 +70,8 @@ impl LongWork {
         *self.leader_reported_at.lock() = Some(Instant::now());
     }
 
-    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long). A leader's report stays valid through an
-    /// election, during which no leader could renew it.
+    /// See [`Store::is_working_long`](crate::resp::Store::is_working_long). A leader's `Working` report stays valid for
+    /// as long as a failover may take, because no leader can renew the report during an election.
     pub(crate) fn are_recent(&self) -> bool {
         self.is_own_within(WIND_DOWN)
             || self.leader_reported_at.lock().is_some_and(|at| at.elapsed() < FAILOVER_MAX)
@@ -83,7 +86,8 @@ impl LongWork {
 pub(crate) struct WorkloadWatch {
     pub(crate) commands: Arc<LongCommands>,
     pub(crate) long_work: Arc<LongWork>,
-    /// Each request that has claimed a slow-command slot, and has no reply yet, holds a reference.
+    /// Counts the pending slow commands. Each request that is waiting for a slow-command slot, or is running in one,
+    /// holds a clone of this `Arc`.
     pub(super) claims: Arc<()>,
     /// Whether this leader has appended a `Stall` entry since the last slow command ended.
     pub(super) has_noted_stall: AtomicBool,
@@ -171,11 +175,13 @@ impl WorkloadWatch {
         self.activity.lock().committing.duration()
     }
 
-    /// The workload of this replica, which leads and has this `status`. If its state `has_pieces`, it may be
-    /// decoding the long request of an earlier leader.
+    /// Computes the workload of this replica, which is the leader and has the Raft `status`. `has_pieces` says whether
+    /// the state holds pieces of a large request. If so, the applier may be busy decoding that request, even if an
+    /// earlier leader appended it.
     pub(super) fn as_leader(&self, status: &Status, has_pieces: bool) -> Workload {
-        // A follower that is executing the same slow command accepts only as many entries as its memory allows. So a
-        // recent slow command takes precedence over a lack of commits.
+        // Check for a recent slow command before checking for a stuck leader. The followers execute the same slow
+        // command, and meanwhile accept only as many entries as their memory allows. So a lack of commits is expected
+        // then.
         let is_stuck = self.uncommitted_for() >= STUCK_AFTER;
         let has_entries = status.last_applied < status.last_index;
         if self.long_work.is_own_within(WIND_DOWN) {

@@ -1,7 +1,8 @@
 //! A released level has exactly the commands that it had in its release.
 //!
-//! The seeded logs cannot show this, because they contain only commands that were known when they were written. A
-//! script that called an unknown command has stored an error, and must store the same error when it is replayed.
+//! The generated replay logs cannot check this, because they contain only commands that existed when they were written.
+//! It matters because of scripts: a script that called an unknown command got an error, and must get the same error
+//! when a newer build replays it.
 
 use oarlock_keyspace::commands::DATA_COMMANDS;
 use oarlock_kvserver::Level;

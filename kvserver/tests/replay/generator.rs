@@ -1,4 +1,5 @@
-//! Generates the entries of the pinned logs. Any change here changes the logs, and so their digests.
+//! Generates the entries of the logs whose digests the replay tests compare with those of a release. Any change here
+//! changes the logs, and so their digests.
 
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{Bytes, Condition, Expiry, Op, VALUE_BYTES_MAX};
@@ -43,8 +44,8 @@ const DUMP: &[u8] = b"\x00\xc3\x0b<\x03oaro\xe0-\x02\x01ar\n\x00\xaf?\x0c\xa2\x8
 const CALLER: &str = "redis.setresp(3) return {redis.pcall(unpack(ARGV)), \
     tostring(pcall(redis.acl_check_cmd, ARGV[1]))}";
 
-/// The random numbers of a script depend on the steps of the scripts before it in the entry. So this
-/// script's reply shows if any price has changed.
+/// A script that detects changes in the cost of commands. Its random number depends on how many work steps the earlier
+/// scripts in the entry have used. So its reply changes if the cost of any of their commands changes.
 const PRICE_PROBE: &str = "return math.random(1e9)";
 
 /// The key of the largest value.
@@ -62,7 +63,7 @@ impl Generator {
         }
     }
 
-    /// The operations of an entry that reaches the limit of its answers with its last operations.
+    /// The operations of an entry whose answers are so large that its last operations hit the reply size limit.
     pub(crate) fn entry_at_limit(&mut self) -> Vec<Op> {
         let mut ops = vec![command(&["SETRANGE", LARGE, &(VALUE_BYTES_MAX - 1).to_string(), "x"])];
         ops.extend(vec![Op::Get { key: LARGE.into() }; 11]);

@@ -1,10 +1,11 @@
-//! What the pinned logs need of a cluster with several groups.
+//! Helpers that let the replay tests cover a sharded cluster.
 
 use oarlock_keyspace::commands::DATA_COMMANDS;
 use oarlock_kvserver::sharding::{Key, Scope, ShardCall, ShardState, Sharding, scope_of};
 use oarlock_kvserver::{Answer, Answers, KvMachine, Level, Op, keys_of};
 
-/// How the front end routes `op`. It refuses the commands above `level`, so they need no group.
+/// Describes how the front end routes `op` to a group. The front end refuses commands that need a feature level above
+/// `level`, so those are not routed to any particular group.
 pub(crate) fn routing_of(op: &Op, level: Level) -> String {
     match op.words() {
         Some(words) if DATA_COMMANDS.resolve_at(level, words).is_err() => {

@@ -1,5 +1,5 @@
-//! No result depends on its batch: a command behind other clients' work either does what it does
-//! alone, or is postponed without any effect.
+//! Checks that a command's result does not depend on the other commands in its batch. After other clients have used the
+//! batch's work budget, a command either has the same result as when it runs alone, or is postponed without any effect.
 
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{Answer, Batch, KvMachine, Level, Op, Request};
@@ -7,10 +7,11 @@ use oarlock_sync::random::SplitMix64;
 
 use crate::generator::Generator;
 
-/// A script that uses up its steps at once, by the price of a string that it never builds.
+/// A script that exhausts its work budget immediately. It is charged for a huge string, and is aborted before it builds
+/// that string.
 const WASTEFUL: &str = "return string.rep('x', 60000000)";
 
-/// This many such scripts end a batch.
+/// The number of `WASTEFUL` scripts that exhausts the work budget of a whole batch.
 const WASTEFUL_CLIENTS: usize = 12;
 
 fn machine() -> KvMachine {
@@ -30,7 +31,7 @@ fn answer(machine: &mut KvMachine, index: u64, op: &Op, others: usize) -> Answer
     machine.execute_at(index, &ops)[others].clone()
 }
 
-/// Gives a key a value that is too large to be copied or read in a batch that has ended.
+/// Gives a key a value that is too large to be copied or read once the batch's work budget is exhausted.
 fn enlarge(key: &str) -> Op {
     let words = ["SETRANGE", key, "9000", "7"].map(Into::into).into();
     Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }

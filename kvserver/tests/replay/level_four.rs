@@ -1,7 +1,8 @@
-//! Level 4 replays as in release 0.4.0. The seeded logs are those of `level_three`.
+//! Checks that logs of feature level 4 replay exactly as in release 0.4.0. The generated logs are the same as in
+//! `level_three`.
 //!
-//! The scenes pin what is new: a full store judges a write by its effect, a Unix time outlasts an outage, and
-//! scripts have Valkey's names.
+//! The hand-written logs cover what is new in level 4. A full store accepts or refuses a write depending on how much it
+//! grows the data. Keys with an absolute expiry time expire correctly across an outage. Scripts can use Valkey's names.
 
 use std::time::Duration;
 
@@ -58,7 +59,8 @@ fn messages_and_wake_ups_replay_as_released() {
     assert_eq!(events::replay(Level::FOUR), 0x6d87_9661);
 }
 
-/// Sends the commands that `;` separates as one client's transaction, and shows the last answer.
+/// Sends `transaction`, a list of commands separated by `;`, as one client's transaction. Returns the last answer as
+/// text.
 fn send(scene: &mut Scene, is_consumer: bool, transaction: &str) -> String {
     let mut flags = ClientFlags::default();
     flags.wants_taken_answers = true;
@@ -77,7 +79,8 @@ fn is_refusal(shown: &str) -> bool {
     ["OutOfMemory", "DisksAreFull", "-OOM", "-MISCONF"].iter().any(|error| shown.contains(error))
 }
 
-/// Repeats `transaction` until it is refused, which it must not be at first. `#n` is another number each time.
+/// Repeats `transaction` until the store refuses it, and checks that the first repetition was accepted. `#n` in the
+/// text is replaced by the number of the repetition.
 fn fill(scene: &mut Scene, is_consumer: bool, transaction: &str) {
     let mut texts = (0..400).map(|nth| transaction.replace("#n", &nth.to_string()));
     let taken = texts.position(|text| is_refusal(&send(scene, is_consumer, &text)));
@@ -175,7 +178,8 @@ fn unix_times_across_an_outage_replay_as_released() {
     scene.check("HSETEX hash EXAT 2000000030 FIELDS 1 absolute 1", ":1");
     scene.check("HSETEX hash EX 30 FIELDS 1 relative 1", ":1");
 
-    // A new leader's clock goes on where the last one has ended, whatever the wall clock says.
+    // After the outage, relative TTLs continue from the last leader's timestamp, so the outage does not count. Absolute
+    // expiry times follow the wall clock.
     scene.clients.outage(Duration::from_secs(60));
     scene.tick();
     scene.store.restart();

@@ -1,7 +1,7 @@
-//! A log of all that level 2 added replays as in release 0.2.0, byte by byte.
+//! Checks that a log with all features of level 2 replays exactly as in release 0.2.0, byte for byte.
 //!
-//! The log begins at level 1 and is raised. The digest covers each encoded request, each encoded reply,
-//! and the snapshots. The store restarts from each of these snapshots.
+//! The log begins at feature level 1, and is then raised to level 2. The digest covers each encoded request, each
+//! encoded reply, and the snapshots. The store restarts from each of these snapshots.
 
 use oarlock_kvserver::{KvMachine, Level, Request};
 
@@ -12,7 +12,7 @@ use crate::workload::commands::LEVEL_TWO_VOCABULARY;
 use crate::workload::marks::Mark;
 use crate::workload::store::Store;
 
-/// So many steps come before the raise. The store must refuse their commands of level 2.
+/// The number of generator steps before the level is raised. The store must refuse the level 2 commands among them.
 const STEPS_AT_LEVEL_ONE: usize = 300;
 
 /// Applies the log of `seed` to `machine`.
@@ -44,12 +44,13 @@ fn all_kinds_of_entries_of_one_group_replay_as_released() {
 fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
     let store = replay(one_of_several(), 8, 6000);
 
-    // Such a store has no sessions in front of its commands.
+    // In a sharded store, these commands bypass the session table, so duplicates cannot occur.
     store.marks.assert_all_reached_except(&[Mark::Duplicate, Mark::Forgotten]);
     assert_eq!(store.digest(), 0x1281_40f9, "seed 8");
 }
 
-/// Peers of different builds compare the digests of their states, so those are pinned too.
+/// Replicas that run different builds compare the digests of their states, so this test also checks those digests
+/// against fixed values.
 #[test]
 fn a_replica_that_restarts_has_the_digests_of_one_that_keeps_parts_of_its_snapshots() {
     let last_digest = |machine: fn() -> KvMachine, seed| {

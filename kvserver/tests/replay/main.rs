@@ -1,11 +1,13 @@
-//! Replaying a log must reproduce the results that clients got. So seeded logs must give the same results and states as
-//! in the release that froze their feature level. That is 4eba479 for level 1, bbccc67a for level 2, 70417d92 for level
-//! 3, and version 0.4.0 for level 4.
+//! Replay tests. Replaying a log must reproduce the results that its clients originally got. So these tests generate
+//! logs from fixed seeds, and require the same results and states as in the release that froze the log's feature level.
 //!
-//! The logs hold every command on data, directly and in scripts, with good and bad arguments. Those of
-//! this file are about strings and keys, and the `level_…` modules have the rest. Each test compares
-//! a digest of a transcript with the digest that the release produces. To see where two builds differ,
-//! run the test in both with `-- --nocapture` and `OARLOCK_TRANSCRIPT=1`.
+//! That release is commit 4eba479 for level 1, bbccc67a for level 2, 70417d92 for level 3, and version 0.4.0 for level
+//! 4.
+//!
+//! The logs contain every data command, directly and in scripts, with valid and invalid arguments. The logs in this
+//! file cover strings and keys, and the `level_…` modules cover the rest. Each test records a transcript of the
+//! results, and compares its digest with the digest that the release produces. To see where two builds differ, run the
+//! test in both with `-- --nocapture` and `OARLOCK_TRANSCRIPT=1`.
 #![cfg(feature = "scripts")]
 
 mod command_lists;

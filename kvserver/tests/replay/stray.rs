@@ -1,5 +1,6 @@
-//! A clerk can put a stamp, a batch, a raise of the level or a call to the shard state anywhere in its
-//! list. Every such list replays as in the releases bbccc67a and 70417d92, which have produced the digests.
+//! A clerk builds its own list of operations, so it can put the special ones anywhere: a timestamp, a batch layout, a
+//! raise of the feature level, or a command for the shard state. This test checks that every such list replays as in
+//! the releases at commits bbccc67a and 70417d92, which produced the expected digests.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -62,7 +63,8 @@ fn op_of(kind: u64, index: u64, level: Level) -> Op {
     }
 }
 
-/// Applies every list, with and without a sequence number, and also reads those that only read.
+/// Applies every possible list of up to `LIST_LEN_MAX` operations, with and without a sequence number. A list that only
+/// reads is also executed as a read.
 fn replay_all_lists(mut machine: KvMachine, level: Level, transcript: &mut String) {
     let mut index = 1;
     machine.apply_at(index, Request::raise_level(level)).unwrap();

@@ -1,5 +1,5 @@
-//! Checks that digests raise no false alarm: replicas with the same log have the same digest, whether their records are
-//! in memory or in snapshot files.
+//! Checks that comparing state digests reports no false divergence. Replicas with the same log must have the same
+//! digest, whether their records are in memory or in snapshot files.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ pub(crate) fn digest_of(machine: &mut KvMachine) -> Digest {
     Digest::of(machine.view().unwrap()).unwrap()
 }
 
-/// A second replica, which never restarts, and writes snapshots of several parts while it goes on.
+/// A second replica that applies the same log but never restarts. It writes incremental snapshots of several files
+/// while it continues to apply entries.
 pub(crate) struct Twin {
     pub(crate) machine: KvMachine,
     frozen: Option<Box<dyn Frozen>>,

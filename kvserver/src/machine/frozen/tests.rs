@@ -1,4 +1,5 @@
-//! A real peer compacts its snapshot files while it takes more snapshots, and is killed in the middle of that.
+//! Tests in which a real Raft peer compacts its snapshot files while it takes more snapshots, and is killed in the
+//! middle of that.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use crate::{ClientId, KvMachine, Level, Op, Request};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// A peer that takes a snapshot when it is asked, and then writes only the changes.
+/// Opens a peer that takes snapshots only on request. Each snapshot reuses all earlier files, and writes only the
+/// changes.
 fn open(dir: &Path) -> Replicated<KvMachine> {
     let mut machine = KvMachine::default();
     machine.set_keep(|parts, _, _| parts.len());
@@ -30,7 +32,8 @@ fn open(dir: &Path) -> Replicated<KvMachine> {
     peer
 }
 
-/// Writes and deletes at `level`, with 60 snapshots and a few kills. Returns the names of the last files.
+/// Runs random writes and deletions at feature `level`, with 60 snapshots and a few crashes. Returns the names of the
+/// files that remain at the end.
 fn files_after_many_snapshots(level: Level) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let mut peer = open(dir.path());

@@ -6,7 +6,7 @@ use oarlock_keyspace::{Answer, Batch, Bytes, Level, Op, Protocol};
 use super::*;
 use crate::{ClientId, Request};
 
-/// A store of the highest level that restarts from a snapshot after each entry, and its last index.
+/// A store at the highest feature level, and the index of its last entry. It restarts from a snapshot after each entry.
 struct Replica(KvMachine, u64);
 
 fn stamp_at(seconds: i64) -> Stamp {

@@ -100,7 +100,7 @@ fn error_names_an_unknown_snapshot_version() {
     assert_eq!(reason, "snapshot version 9, but this build reads 4 to 6");
 }
 
-/// Bytes of a snapshot without sessions and index: `keys`, each with an empty value.
+/// Encodes a snapshot that has no sessions and no index. It contains the given `keys`, each with an empty value.
 fn snapshot_with_keys(keys: &[&str]) -> Vec<u8> {
     let value = Some(Value::default());
     let records = keys.iter().map(|key| Record { key: KeyRef::of(0, key.as_bytes()), value });

@@ -1,5 +1,5 @@
-//! Peers that open snapshots of 0.1.0 at different indexes end with equal states. `tests/released`
-//! has real ones.
+//! Checks that replicas end with equal states even if they open version 4 snapshots (from release 0.1.0) that were
+//! taken at different log indexes. The snapshots here are synthetic; `tests/released` has real ones.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! The client inside a node, on whole nodes: requests that are answered, lost, rejected or
-//! abandoned.
+//! Tests of `LocalClient` on complete nodes, with requests that are answered, lost, rejected or abandoned.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The replicated clock under changing leaders and wrong wall clocks. The tests state the time, in
+//! Tests of the replicated clock with changing leaders and wrong wall clocks. The tests pass in the time, in
 //! milliseconds, instead of waiting for it.
 
 use std::time::Duration;
@@ -114,7 +114,8 @@ fn stamp_of_an_earlier_term_is_refused() {
 
 #[test]
 fn unix_time_follows_the_wall_clocks_of_a_majority() {
-    // The Unix time after one second, given the errors of the leader's and the others' wall clocks.
+    // Returns the replicated Unix time after one second. `own` is the error of the leader's wall clock, and `others`
+    // has the errors of the other nodes' clocks.
     let after = |own, others: &[i64]| {
         let mut leader = node(led_until(0), 0);
         leader.set_members([PeerId(0), PeerId(1)]);
@@ -148,8 +149,9 @@ fn tick_is_due_only_while_a_key_has_a_deadline() {
     assert_eq!(pause(Some(7), 1000), Some(5), "keys that are overdue remain to be deleted");
 }
 
-/// A leader with this many other nodes, whose own wall clock is off by `own`. It has applied `clock`, and at the time
-/// 1000 has received reports from clocks that are off by `heard`.
+/// Creates the clock of a leader with `others` other nodes, whose own wall clock is off by `own`. The leader has
+/// applied `clock`. At time 1000, it has received one report for each element of `heard`, from a clock that is off by
+/// that amount.
 fn leader_among(others: u64, clock: Clock, own: i64, heard: &[i64]) -> NodeClock {
     let mut leader = node(clock, 0);
     leader.set_members((0..others).map(PeerId));
@@ -159,8 +161,8 @@ fn leader_among(others: u64, clock: Clock, own: i64, heard: &[i64]) -> NodeClock
     leader
 }
 
-/// The error of the replicated Unix time after such a leader's timestamp. `before` is its previous error, if it was
-/// set.
+/// Returns the error of the replicated Unix time after a timestamp from the leader that `leader_among` creates.
+/// `before` is the error before that timestamp, or `None` if the Unix time was not set yet.
 fn error_after(others: u64, before: Option<i64>, own: i64, heard: &[i64]) -> i64 {
     let set = |wrong| Clock::default().after(&NodeClock::default().stamp(1, at(0, wrong))).unwrap();
     let clock = before.map(set).unwrap_or_default();

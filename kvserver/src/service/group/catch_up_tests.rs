@@ -1,4 +1,5 @@
-//! How many questions the catch-ups of a node send to a leader that is slow to answer them.
+//! Tests of how many change feed polls a node sends when several catch-ups overlap and the leader is slow to reply. A
+//! catch-up waits until the node has the events of all acknowledged writes.
 
 use std::sync::mpsc::channel;
 
@@ -11,7 +12,8 @@ use super::*;
 use crate::service::feed_poll::{FeedPoll, KV_NEWS};
 use crate::service::messages::KvReply;
 
-/// Gives each caller a higher read index, and leaves the questions for news open.
+/// A mock leader. It returns a higher read index for each request, and leaves change feed polls unanswered until the
+/// test answers them.
 #[derive(Default)]
 struct SlowLeader {
     read_index: Mutex<Index>,
@@ -34,14 +36,14 @@ impl End for SlowLeader {
 }
 
 impl SlowLeader {
-    /// The index and the completion of the only open catch-up question.
+    /// Removes the only unanswered catch-up poll, and returns the log index that it waits for and its completion.
     fn take_question(&self) -> (Index, Completion) {
         let mut open = std::mem::take(&mut *self.catch_ups.lock());
         assert_eq!(open.len(), 1, "each answer would be a copy of the same news");
         open.remove(0)
     }
 
-    /// Answers that question, and returns its index.
+    /// Answers the only unanswered catch-up poll, and returns the log index that it waited for.
     fn answer(&self) -> Index {
         let (through, done) = self.take_question();
         let batch = FeedBatch {
@@ -67,7 +69,8 @@ fn start() -> (GroupClient, Arc<SlowLeader>) {
     (client, leader)
 }
 
-/// Begins `count` catch-ups. The result counts those that have succeeded, and those that have failed, since its last call.
+/// Begins `count` catch-ups. Each call of the returned function reports how many of them have succeeded and how many
+/// have failed since its previous call.
 fn catch_up(client: &GroupClient, count: usize) -> impl Fn() -> (usize, usize) + use<> {
     let (sender, results) = channel();
     for _ in 0..count {

@@ -1,4 +1,5 @@
-//! When the deadline of a request stands, at a leader that answers nothing but probes.
+//! Tests of when a request's deadline clock stops. They use a leader that answers only workload probes, and never the
+//! request itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};

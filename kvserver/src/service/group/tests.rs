@@ -1,4 +1,4 @@
-//! The messages of a further group, at a node that has no replica of it.
+//! Tests of pub/sub messages from a group other than group 1, at a node that has no replica of that group.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::{KvExtras, KvOptions, KvServer};
 const LONG: Duration = Duration::from_secs(20);
 const TEND_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The node has a first group of its own, so it learns of a change only when the test makes it there.
+/// The test setup. The node's group 1 is separate from the publishing group, so the node sees an ACL change only when
+/// the test also makes it in group 1.
 struct Scene {
     client: GroupClient,
     /// The payloads of the node's messages, and `gap`.
@@ -72,7 +73,7 @@ impl Scene {
         Self { client, heard, tell, _feed: feed, second, _holder: holder, node }
     }
 
-    /// Publishes `payload` in the further group, and lets the node's relay read it.
+    /// Publishes `payload` in the second group, and makes the node's feed reader catch up with that group.
     fn publish(&self, payload: &str) -> Result<(), ExecuteError> {
         execute(&self.second, &format!("PUBLISH news {payload}"));
         self.catch_up()

@@ -1,4 +1,5 @@
-//! The rule for a raise, and whole nodes of mixed levels on the simulated network.
+//! Tests of the rule for raising the feature level, and of complete nodes with different levels on the simulated
+//! network.
 
 use std::sync::Arc;
 use std::thread;
@@ -88,12 +89,12 @@ fn a_report_is_encoded_as_it_always_was() {
 enum Build {
     New,
     Holding,
-    /// Like release 0.1.0, the node never raises the level and does not know the question for it.
+    /// Like release 0.1.0: the node never raises the feature level, and does not know the RPC `Kv.Level`.
     Old,
     Down,
 }
 
-/// The services of a node, without the question for its level.
+/// The services of a node, except for the RPC `Kv.Level`.
 struct WithoutLevels(Router);
 
 impl Service for WithoutLevels {

@@ -243,8 +243,8 @@ fn raise() -> Op {
     Request::raise_level(Level::TWO).ops.remove(0)
 }
 
-/// Every list of up to four operations out of a put and those whose position matters, with each kind
-/// of sequence number.
+/// Builds every list of up to four operations, chosen from a `Put` and the special operations whose position in the
+/// list matters. Each list is combined with each kind of sequence number.
 fn all_short_requests() -> Vec<Request> {
     let stamp = Op::Stamp(Box::new(stamp()));
     let ops = [put(), sharded(), raise(), read_index_question(), Op::Batch(batch()), stamp];

@@ -59,8 +59,9 @@ fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
     }
 }
 
-/// A cluster with changed settings, whose leader has committed the raise to level 3. Its applier stands still
-/// before that entry, as while a long log is replayed, until the sender is dropped.
+/// Returns a cluster with changed settings, whose leader has committed the raise to level 3 but has not applied it. The
+/// leader's applier is blocked before that entry, as it would be during the replay of a long log. Dropping the returned
+/// `Sender` unblocks it.
 fn cluster_before_its_raise() -> (Cluster, mpsc::Sender<()>) {
     let cluster = Cluster::start_holding(Some(Level::TWO), 3, steady());
     let leader = &cluster.servers[cluster.leader()];

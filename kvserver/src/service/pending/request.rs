@@ -6,26 +6,31 @@
 //!
 //! # Late writes
 //!
-//! A write is *late* once [`LATE_AFTER`] has passed since its front end last knew that its clients were connected. They
-//! may have given up and written a newer value through another node, so the operations must not be executed any more.
-//! The request *goes back* to the front end instead: each operation is answered with [`OpError::Deferred`], and the
-//! front end resends the operations of the clients that are still connected.
+//! A write is *late* once [`LATE_AFTER`] has passed since its front end last knew that its clients were connected.
+//! Those clients may have given up and written a newer value through another node, so the operations must no longer be
+//! executed. The request *goes back* to the front end instead, which means that each operation is answered with
+//! [`OpError::Deferred`]. The front end then resends the operations of the clients that are still connected.
 //!
 //! The next attempt of a late write is therefore a *cancellation*: the request id without any operation. If an earlier
 //! attempt was executed, the session returns its answers. Otherwise the cancellation uses up the id, so that no earlier
 //! attempt can be executed later, and the request goes back.
 //!
-//! A write that is not in doubt sends a cancellation too. Going back starts a new deadline, so without proof that the
-//! group commits entries, a client would never get an error during an outage. The exception is a leader that is known
-//! to be working: the deadline does not run then, and the cancellation would wait for the end of a long command.
+//! A late write sends a cancellation even if no attempt can have been executed. The committed cancellation proves that
+//! the group is available. Without that proof, the write would go back and get a new deadline again and again, and its
+//! client would never get an error during an outage.
+//!
+//! Such a write skips the cancellation only if the leader is known to be working on a slow command. The deadline clock
+//! is stopped then anyway, and the cancellation would have to wait for that command.
 //!
 //! # Evicted sessions
 //!
-//! If the store has evicted the session, a write that is not in doubt simply takes an id in a new session. A write in
-//! doubt gets a session of its own, whose creation index (`born`) is an index that was applied before the first
-//! attempt. If an attempt had been executed, the evicted session would have been used after that index, and the
-//! [session table](oarlock_sessions::table) would refuse to create a session with it. So the new session is admitted
-//! only if the write has not been executed.
+//! If the store has evicted the session, a write that is not in doubt simply takes an id in a new session.
+//!
+//! A write in doubt must not be executed twice, so it gets a new session of its own. That session's creation index
+//! (`born`) is set to a log index that was applied before the write's first attempt. The [session
+//! table](oarlock_sessions::table) refuses to create a session if an evicted session was used after its `born` index.
+//! If an attempt had been executed, the evicted session would have been used after that index. So the new session is
+//! accepted only if the write has not been executed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,7 +68,7 @@ pub(in crate::service) enum NextStep {
     Send(Arc<ServiceRequest>, Attempt),
     /// Send nothing: the same leader has not yet answered the last attempt.
     InFlight,
-    /// Send nothing for now: the window of request ids is full.
+    /// Send nothing for now: the session has too many unfinished writes, so no request id is available.
     NoRequestId,
     /// Stop sending: the request is late, and [goes back](PendingRequest::go_back) to its front end.
     GoBack,
@@ -96,7 +101,8 @@ struct History {
     in_flight: u32,
     last_leader: Leader,
     awaited: Option<Awaited>,
-    /// Whether the leader has sent the last attempt back, as it does every second while a request waits there.
+    /// Whether the last reply was `Superseded`, which asks for a retry. The leader replies that once per second while a
+    /// write waits in its queue.
     was_sent_back: bool,
     /// Whether an attempt has ended with an unknown result: it was executed, or may still be.
     may_be_executed: bool,
@@ -111,13 +117,15 @@ pub(in crate::service) struct PendingRequest {
     pub(super) added_at: Instant,
     /// On the [`DeadlineClock`](crate::service::deadline_clock::DeadlineClock).
     pub(super) deadline: Duration,
-    /// `None` if the caller waits in this process, so that the request is never late.
+    /// When the request becomes late, so that its clients may have disconnected. `None` if the caller is code in this
+    /// process instead of a network client; such a request never becomes late.
     late_at: Option<Instant>,
     /// A read needs no request id, since executing it twice does no harm.
     pub(in crate::service) is_read_only: bool,
     /// See [`GroupClient::submit_for_all_groups`](crate::service::group::GroupClient::submit_for_all_groups).
     pub(in crate::service) involves_other_groups: bool,
-    /// False if the node that serves a gateway replaces the request id, so that every attempt may be executed.
+    /// Whether the session table detects repeated attempts of this request. It is false for a gateway's request whose
+    /// id the receiving node replaces, so that every attempt may be executed.
     pub(in crate::service) is_deduplicated: bool,
     /// An index that the group had applied before the first attempt.
     pub(in crate::service) applied_before: Index,
@@ -143,7 +151,8 @@ impl PendingRequest {
         }
     }
 
-    /// A request whose only effect is that the session drops the answers that this process has received.
+    /// Creates a write without operations. It only acknowledges the results that this process has received, so that the
+    /// session table can free them.
     pub(in crate::service) fn acknowledgement() -> Self {
         Self { is_read_only: false, ..Self::new(empty_request(), Box::new(drop)) }
     }
@@ -189,8 +198,9 @@ impl PendingRequest {
         NextStep::Send(request, attempt)
     }
 
-    /// Begins a hedge if the leader has left the request unanswered for `delay`. Also returns which of the `detours`
-    /// is next, each of which is tried once.
+    /// Begins an extra attempt through another node (a *hedge*), if the last attempt or hedge has had no reply for
+    /// `delay`. `detours` is the number of such nodes, and each is tried once. Returns the index of the node to use,
+    /// the request and the attempt.
     pub(super) fn begin_hedge(
         &mut self,
         delay: Duration,
@@ -215,7 +225,8 @@ impl PendingRequest {
         let mut cancellation = is_cancellation.then(|| Arc::new(empty_request()));
         let shared = cancellation.as_mut().unwrap_or(&mut self.request);
 
-        // This also drops an earlier attempt of a read that still waits at this peer.
+        // If an earlier attempt of a read still waits at the local replica, it has only a weak reference to the
+        // request. `make_mut` invalidates that reference, and so cancels that attempt.
         let request = Arc::make_mut(shared);
         if let Some(id) = &self.request_id {
             request.client = id.client;
@@ -284,8 +295,10 @@ impl PendingRequest {
                 self.on_forgotten()
             };
         }
-        // The write was executed, so its operations are harmless from here on. They are sent once more, because the node
-        // that serves a gateway needs them to complete the answers: it counts subscribers, and passes settings on.
+        // The cancellation has returned stored answers, so an earlier attempt was executed. Resending the operations is
+        // now harmless, because the session table will not execute them again. Send them once more, because the node
+        // that serves a gateway needs them to complete the reply: it counts the subscribers of a `PUBLISH`, and passes
+        // changed settings on to the other groups.
         if attempt.is_cancellation {
             self.history.may_be_executed = true;
             self.history.awaited = None;
@@ -297,7 +310,8 @@ impl PendingRequest {
             RequestOutcome::NotRouted { .. } => {
                 RequestOutcome::HandedBack(Arc::clone(&self.request))
             }
-            // Reads go back too, because `CLIENT PAUSE` may last for longer than any request may wait.
+            // The node is in `CLIENT PAUSE`, and the request is late. Return it to the front end, even if it is a read,
+            // because the pause may last longer than any request is allowed to wait.
             RequestOutcome::Paused(_) if self.is_late(Instant::now()) && !self.is_in_doubt() => {
                 self.deferred()
             }
@@ -328,7 +342,9 @@ impl PendingRequest {
         AfterReply::Retry(Duration::ZERO)
     }
 
-    /// The session table does not know whether the request was executed. Only an attempt in flight can tell.
+    /// Handles a reply that says that the session table no longer has the request's result. An attempt that is still in
+    /// flight may yet return the result, so wait for it. Without one, the result is unknown if an attempt may have been
+    /// executed, and otherwise the request returns to its front end.
     fn on_forgotten(&self) -> AfterReply {
         if self.history.in_flight > 0 {
             AfterReply::Wait
@@ -339,7 +355,8 @@ impl PendingRequest {
         }
     }
 
-    /// The outcome of a request that goes back. A call to a shard state counts as one operation.
+    /// The outcome of a request that returns to its front end unexecuted: `OpError::Deferred` for each operation. A
+    /// command for the shard state counts as one operation.
     fn deferred(&self) -> RequestOutcome {
         let count = self.request.ops().len().max(1);
         RequestOutcome::Answered(vec![Answer::Error(OpError::Deferred); count].into())
@@ -349,8 +366,8 @@ impl PendingRequest {
         ExecuteError::UnknownResult { id: self.history.entry, term: self.history.last_leader.0 }
     }
 
-    /// Delivers `result`. The request id is released first, so that the callback's next request
-    /// finds room in the window.
+    /// Delivers `result` to the caller. The request id is released first, because a session has a limited number of
+    /// open ids, and the callback may need one for its next request.
     pub(super) fn end(self, result: Result<RequestOutcome, ExecuteError>) {
         let Self { request_id, request, done, .. } = self;
         drop(request_id);
@@ -389,7 +406,7 @@ impl PendingRequest {
     }
 }
 
-/// A request without operations. Every level executes it, in any group, and answers it with an empty list.
+/// A request without operations. Any group executes it at any feature level, and answers it with an empty list.
 fn empty_request() -> ServiceRequest {
     ServiceRequest::new(Action::Execute(Vec::new()), None)
 }

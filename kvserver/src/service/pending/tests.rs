@@ -13,7 +13,7 @@ const LEADER: Option<PeerId> = Some(PeerId(1));
 const PATH: PathStatus =
     PathStatus { leader: (1, LEADER), is_transferring: false, is_cut_off: false, detours: 2 };
 
-/// A front end's write, which is sent to the leader of another term each time.
+/// A write from a front end. Each of its attempts is sent to the leader of a new term.
 struct Write {
     request: PendingRequest,
     ids: Arc<RequestIds>,
@@ -53,7 +53,7 @@ fn goes_back() -> AfterReply {
     AfterReply::End(Ok(RequestOutcome::Answered(deferred())))
 }
 
-/// The detours that are taken after the delay of a hedge.
+/// Waits until hedges are due, and returns the indexes of the nodes through which they are sent.
 fn hedges_in_a_while(requests: &PendingRequests, path: PathStatus) -> Vec<usize> {
     std::thread::sleep(requests.probe_interval * HEDGE_AFTER_PROBES);
     requests.begin_probe(path).iter().map(|it| it.detour).collect()
@@ -79,7 +79,8 @@ fn busy_or_full_leader_ends_a_request_only_if_no_other_attempt_may_execute() {
     }
 }
 
-/// Otherwise a request that times out between two attempts would report that there is no leader.
+/// If the leader did not count as awaited, a request that times out between two attempts would wrongly report that
+/// there is no leader.
 #[virtual_time::test]
 fn a_leader_that_sends_a_request_back_is_still_awaited() {
     let mut write = Write::new();

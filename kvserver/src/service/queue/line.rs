@@ -1,35 +1,41 @@
-//! The order in which requests get one slow-command slot. The requests themselves stay in their groups' queues.
+//! The waiting line for one slow-command slot, which is the permit to run a slow command. The line holds only a *claim*
+//! for each request. The requests themselves stay in their groups' queues.
 //!
-//! The slot goes to the oldest claim. A request times out of its queue every second, so its claim keeps its place and
-//! its age, and the retry takes the claim over.
+//! The slot goes to the oldest claim. A waiting request is returned to its sender every second, and the sender retries
+//! it. Its claim keeps its place and its age meanwhile, and the retry takes the claim over.
 //!
-//! A request waits for as long as the commands before it do useful work. A use of the slot is *wasted* if a limit ends
-//! its command. A request that would wait too long behind wasted uses is refused. So no backlog of endless scripts
-//! outlasts the clients that caused it.
+//! A request may wait indefinitely as long as the commands before it finish normally. If a command is aborted because
+//! it exceeds a limit, as a runaway script is, its use of the slot is *wasted*. A request that would wait too long
+//! behind wasted uses is refused. So a backlog of runaway scripts does not keep running long after their clients have
+//! given up.
 
 use std::time::{Duration, Instant};
 
 use crate::service::timing::QUEUE_WAIT_MAX;
 
-/// Behind a wasted use, a claim stays only if the next use is likely to end before the claim is this old.
+/// After a command was aborted by a limit, the next command is assumed to take just as long. A waiting claim is refused
+/// at once if it would be older than this by the time that next command ends.
 const REFUSAL_DEADLINE: Duration = Duration::from_millis(1500);
 
-/// A slow command holds the other groups up for this long. It may take minutes.
+/// How long a slow command has the slot to itself. A command may take minutes, so after this time a slow command of
+/// another group may run concurrently.
 const EXCLUSIVE_FOR: Duration = Duration::from_secs(5);
 
-/// A new request is refused if this many claims wait. As many are kept for retries.
+/// The maximum number of waiting claims; additional requests are refused. The same limit applies separately to the
+/// claims that are kept for a retry (`ClaimState::Away`).
 const WAITING_MAX: usize = 200;
 
 /// Identifies a claim.
 pub(super) type Ticket = u64;
 
-/// Tells the owner of a claim that has had to wait that the claim is granted or refused.
+/// A callback that tells the owner of a waiting claim that the claim has been granted or refused.
 pub(super) type Wake = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClaimState {
     Waiting,
-    /// The request has timed out, and may be sent again. The claim is passed over meanwhile.
+    /// The request has been returned to its sender, and may be retried. The claim keeps its place, but cannot be
+    /// granted until the retry arrives.
     Away {
         since: Instant,
     },
@@ -44,7 +50,8 @@ struct Claim {
     group: u64,
     /// Recognizes a retry of the request.
     fingerprint: u64,
-    /// Since when the request has waited behind nothing but wasted uses.
+    /// The time from which the claim's age is measured. It is reset whenever a command finishes normally, so the age
+    /// counts only the time spent behind aborted commands.
     since: Instant,
     state: ClaimState,
     wake: Option<Wake>,
@@ -59,7 +66,8 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Adds a claim of `group`, or takes over the one that an earlier attempt with this `fingerprint` has left.
+    /// Adds a claim for a request of `group`, and returns its ticket. If an earlier attempt with the same `fingerprint`
+    /// has left a claim in the line, the new claim takes its place.
     pub(super) fn join(
         &mut self,
         group: u64,
@@ -76,7 +84,8 @@ impl Line {
             |it: &Claim| is_away(it.state) && (it.group, it.fingerprint) == (group, fingerprint);
         let nth = self.claims.iter().position(is_left_for_it).unwrap_or(self.claims.len());
         if let Some(left) = self.claims.get_mut(nth) {
-            // After a longer absence this may be another request, which must not be refused for the age of the first.
+            // Inherit the old claim's age only if the retry came promptly. A later request with the same fingerprint
+            // may be a different request, which must not be refused because of the first one's age.
             if matches!(left.state, ClaimState::Away { since } if now < since + QUEUE_WAIT_MAX) {
                 claim.since = left.since;
             }
@@ -89,7 +98,8 @@ impl Line {
         }
         self.grant_next(now);
 
-        // The caller sees an immediate decision itself. Waking its queue would check every waiting request in vain.
+        // Store the callback only if the claim has to wait. If it was granted or refused at once, the caller sees that
+        // itself, and the callback would needlessly recheck every request in its queue.
         let claim = &mut self.claims[nth];
         claim.wake = (claim.state == ClaimState::Waiting).then_some(wake);
         ticket
@@ -99,8 +109,8 @@ impl Line {
         self.position(ticket).map_or(ClaimState::Refused, |nth| self.claims[nth].state)
     }
 
-    /// Keeps a claim for a retry of its request. The place is kept without a time limit, because a long request may
-    /// need many seconds to be sent again.
+    /// Keeps the place of a claim whose request is being returned to its sender, so that the retry can take it over.
+    /// The place has no time limit, because resending a large request may take many seconds.
     pub(super) fn keep_place(&mut self, ticket: Ticket, now: Instant) {
         let Some(nth) = self.position(ticket) else { return };
         self.claims[nth].state = ClaimState::Away { since: now };
@@ -125,11 +135,13 @@ impl Line {
         self.refuse_older_than(QUEUE_WAIT_MAX, &busy_groups, now);
         self.grant_next(now);
 
-        // The others can be refused only when the next use ends, which may take as long as this one.
+        // The remaining claims have their next chance to be refused only when the next command ends, which may take as
+        // long as this one did. So refuse those now that would exceed `REFUSAL_DEADLINE` by then.
         self.refuse_older_than(REFUSAL_DEADLINE.saturating_sub(now - at), &busy_groups, now);
     }
 
-    /// Grants the oldest claim whose group holds no slot, unless another group's command holds it up.
+    /// Grants the slot to the oldest waiting claim whose group does not already hold it. Does nothing if a current
+    /// holder has had the slot for less than `EXCLUSIVE_FOR`.
     pub(super) fn grant_next(&mut self, now: Instant) {
         if self.holders().any(|(_, at)| now < at + EXCLUSIVE_FOR) {
             return;
@@ -149,7 +161,8 @@ impl Line {
         self.claims.iter_mut().filter(is_decided).filter_map(|it| it.wake.take()).collect()
     }
 
-    /// Refuses the claims that have waited for longer than `age`. Those of the `busy_groups` wait for another command.
+    /// Refuses the claims that have waited for longer than `age`. Claims of the `busy_groups` are exempt, because they
+    /// are waiting for a command of their own group that is still running.
     fn refuse_older_than(&mut self, age: Duration, busy_groups: &[u64], now: Instant) {
         for claim in &mut self.claims {
             let is_old = now - claim.since > age && !busy_groups.contains(&claim.group);

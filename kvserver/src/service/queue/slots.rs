@@ -1,7 +1,8 @@
 //! The slow-command slots of one node.
 //!
-//! Slow commands slow each other down once they outnumber the cores, so the groups that a node leads share a few slots.
-//! A slot decides when a request runs, and never changes its result.
+//! A slow-command slot is a permit to run a slow command. Slow commands delay each other once they outnumber the cores,
+//! so the groups that a node leads share a few slots. A slot only affects when a request runs, and never changes its
+//! result.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZero;
@@ -15,10 +16,12 @@ use parking_lot::Mutex;
 use super::line::{ClaimState, Line, Ticket, Wake};
 use crate::service::request::{Action, ServiceRequest};
 
-/// Slow commands get one of this many cores. The others are for short commands, Raft and clients.
+/// A node has one slow-command slot for this many cores. The remaining cores are left for short commands, Raft and
+/// client connections.
 const CORES_PER_SLOT: usize = 2;
 
-/// A fingerprint covers the length of each argument, and this many of its bytes.
+/// The fingerprint that identifies a retried request hashes the length of each argument, and at most this many bytes
+/// from its beginning.
 const FINGERPRINT_BYTES: usize = 1024;
 
 /// The slots of one node. All its groups share them.
@@ -32,7 +35,8 @@ impl Default for Slots {
 }
 
 impl Slots {
-    /// Claims the slot of `group` for `request`. The claim holds `counted` until its command has ended.
+    /// Puts `request` in the line for the slot that `group` uses. The claim keeps the reference `counted` until its
+    /// command has ended. The reference count tells the leader that it has slow commands pending.
     pub(super) fn claim(
         &self,
         group: u64,
@@ -46,7 +50,8 @@ impl Slots {
         SlotClaim { slot, ticket, is_wasted: false, counted: Some(counted) }
     }
 
-    /// Grants the slot of `group` once more, if its holders have held the other groups up for long enough.
+    /// Called periodically. Grants the slot that `group` uses to an additional group, if all current holders have had
+    /// it for longer than their exclusive period.
     pub(super) fn tick(&self, group: u64) {
         self.slot_of(group).update(Line::grant_next);
     }
@@ -75,13 +80,16 @@ impl Slot {
     }
 }
 
-/// A request's claim to a slot, and once it is granted, the slot itself. Drop it under no lock.
+/// A request's place in the line for a slow-command slot. Once it is granted, it represents the slot itself, and
+/// dropping it releases the slot. Hold no lock when dropping it, because that may run the callbacks of waiting
+/// requests.
 pub(super) struct SlotClaim {
     slot: Arc<Slot>,
     ticket: Ticket,
     /// Whether a limit has ended the command.
     is_wasted: bool,
-    /// Makes the leader report that it is working, so that the sender's deadline stands still.
+    /// A clone of `WorkloadWatch::claims`. While it exists, the leader reports that it is working, so the senders'
+    /// requests do not time out.
     counted: Option<Arc<()>>,
 }
 
@@ -95,7 +103,8 @@ impl SlotClaim {
         self.slot.update(|line, now| line.keep_place(self.ticket, now));
     }
 
-    /// Records the end of the command. The leader counts as working until the result is dropped.
+    /// Records that the command has ended, and whether a limit has aborted it. The leader keeps reporting that it is
+    /// working until the caller drops the returned reference.
     pub(super) fn finish(&mut self, is_wasted: bool) -> Option<Arc<()>> {
         self.is_wasted = is_wasted;
         self.counted.take()
@@ -108,8 +117,9 @@ impl Drop for SlotClaim {
     }
 }
 
-/// Recognizes a retry by its content. A request id would not do: a read has none, and a write that has gone back to
-/// its front end gets a new one. Two requests with the same fingerprint can only swap their places in the line.
+/// Hashes the content of `request`, so that a retry can find the place of its earlier attempt in the line. The request
+/// id cannot be used: a read has none, and a write gets a new one if its front end resends it. A collision is harmless,
+/// because the two requests can only swap their places in the line.
 fn fingerprint(request: &ServiceRequest) -> u64 {
     let mut hasher = DefaultHasher::new();
     let mut add = |bytes: &[u8]| {

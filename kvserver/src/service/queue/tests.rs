@@ -70,7 +70,8 @@ fn a_write_that_no_tick_has_timed_out_is_not_appended_either() {
     assert_eq!(reply.recv_timeout(LONG), Ok(KvReply::Superseded));
 }
 
-/// For some of these durations, the short write is on its way back from its sender when the first command ends.
+/// The test tries a range of durations for the first slow command. For some of them, the command ends just after the
+/// short write has timed out in the queue, and before its retry has arrived.
 #[virtual_time::test]
 fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
     let cluster = steady_cluster();
@@ -99,7 +100,8 @@ fn a_short_write_that_has_timed_out_still_waits_for_only_one_slow_command() {
 #[virtual_time::test]
 fn a_follower_names_its_leader_even_if_the_line_for_its_slot_is_full() {
     let cluster = steady_cluster();
-    // Until the follower has applied the feature level, it replies before it claims a slot.
+    // Wait until the follower has applied the feature level. Before that, it would reply without reaching the code that
+    // claims a slot.
     sleep(2 * QUEUE_WAIT_MAX);
     let follower = cluster.node(cluster.a_follower());
     let slow = Arc::new(ServiceRequest::new(Action::Execute(get("k")), Some(batch(true))));
@@ -112,8 +114,9 @@ fn a_follower_names_its_leader_even_if_the_line_for_its_slot_is_full() {
     assert_eq!(reply.recv_timeout(LONG), Ok(KvReply::NotLeader { leader }));
 }
 
-/// A cluster whose leader is confirmed by a follower that takes no entries, and whose write `ops` is overdue. Also
-/// returns the leader, and the other follower, which is cut off.
+/// Returns a cluster in which the write `ops` has been uncommitted for too long. One follower confirms the leader but
+/// accepts no entries, and the other is disconnected. Also returns the indexes of the leader and of the disconnected
+/// follower.
 fn cluster_with_write_in_doubt(ops: Vec<Op>) -> (Cluster, usize, usize) {
     let cluster = steady_cluster();
     let leader = cluster.leader();
@@ -180,7 +183,8 @@ fn a_read_does_not_wait_for_writes_that_fall_into_doubt_after_its_arrival() {
     assert!(in_doubt.holds(&read, &mut None, Instant::now()), "a new read waits for it");
 }
 
-/// A retry would wait for later writes too, so a read of a busy key would never be served while commits are slow.
+/// The read must wait within a single attempt. A retry would also wait for later writes, so a read of a frequently
+/// written key would never be served while commits are slow.
 #[virtual_time::test]
 fn a_read_waits_for_a_write_in_doubt_within_one_attempt_until_its_request_deadline() {
     let (cluster, leader, cut_off) = cluster_with_write_in_doubt(append("busy", "x"));

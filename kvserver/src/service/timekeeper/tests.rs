@@ -1,5 +1,5 @@
-//! Ticks on whole nodes and the simulated network; and a leader's wait for the other nodes' clocks, in
-//! stated time.
+//! Tests of clock ticks, on complete nodes and the simulated network. Also tests of how a new leader waits for the
+//! other nodes' clocks, in which the test passes in the time.
 
 use oarlock_keyspace::clock::Clock;
 
@@ -68,7 +68,7 @@ fn new_leader_notes_a_stall_before_its_first_tick_can_end_a_lock() {
     assert_eq!(cluster.servers[0].client().key_counts().expired, 0);
 }
 
-/// A leader of term 1 with two other nodes, at which a request waits for its stamp.
+/// The state of a leader of term 1 that has two other nodes. A request is waiting for this leader to timestamp it.
 fn waiting_leader(is_first_group: bool, clock: Clock) -> State {
     let mut state = State { is_first_group, leads_in: Some(1), ..State::default() };
     state.clock.observe(Timing { clock, next_deadline: None }, at(Duration::ZERO));
@@ -80,8 +80,8 @@ fn at(monotonic: Duration) -> Now {
     Now { monotonic, wall: monotonic }
 }
 
-/// Runs the polls, which the first `answering` other nodes answer. Returns what the request gets when the
-/// queue is woken, and the number of polls.
+/// Runs clock polls until the queue is woken. Only the first `answering` of the other nodes reply. Returns the
+/// timestamp or the error that the waiting request then gets, and the number of polls.
 fn poll_until_done(state: &mut State, answering: u64) -> (Result<Stamp, NoStamp>, u32) {
     let mut now = at(Duration::ZERO);
     loop {

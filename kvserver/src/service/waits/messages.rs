@@ -13,8 +13,8 @@ use crate::service::messages::KvCall;
 /// The method that carries a [`WaitCall`]. Every node of a store at level 2 has it.
 pub(crate) const KV_WAIT: Method = Method::urgent("Kv.Wait");
 
-/// A node holds a sleeping clerk's call this long, and the clerk then sends another. So each side
-/// notices when the other is gone. The network gives up a call after 5 s.
+/// How long a node keeps a blocked clerk's call open before it replies `Sleep`. The clerk then calls again, so each
+/// side notices when the other is gone. It must be shorter than the 5 s after which the network abandons a call.
 pub(crate) const HOLD: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,7 +32,8 @@ impl Wire for WaitCall {
 pub(crate) enum WaitStep {
     /// Adds the clerk to the queue, for the command with these arguments. The reply comes at once.
     Join(Vec<Bytes>),
-    /// The clerk's attempt has found nothing, or was a probe that has found data.
+    /// Reports the result of the clerk's last attempt. `is_ready` is true if a read-only check has found data, and
+    /// false if the attempt has found nothing.
     Report { is_ready: bool },
     /// The clerk still sleeps.
     Renew,

@@ -1,8 +1,9 @@
-//! Blocking commands for clerks: keeps a clerk's place in this node's queue of blocked clients.
+//! Blocking commands for clerks (Rust clients outside the cluster). This module keeps a clerk's place in this node's
+//! queue of blocked clients.
 //!
-//! The node does not execute the command. It holds the clerk's `Kv.Wait` call, and replies when the clerk should make
-//! an attempt. One thread serves all clerks, and is started when the first one calls. If a clerk stops calling, it is
-//! removed from the queue, and the next blocked client is woken instead.
+//! The node does not execute the command. It keeps the clerk's `Kv.Wait` call open, and replies when the clerk should
+//! try its command again. One thread serves all clerks, and is started when the first one calls. If a clerk stops
+//! calling, it is removed from the queue, and the next blocked client is woken instead.
 
 pub(crate) mod messages;
 
@@ -52,7 +53,8 @@ enum Event {
 impl Waits {
     /// Handles a clerk's call, without blocking.
     pub(crate) fn serve(&self, node: &Node, call: WaitCall, slot: ReplySlot) {
-        // A node without a leader sees no writes, so the clerk must wait at another one.
+        // A node without a leader receives no writes, and could never wake the clerk. So tell the clerk to wait at
+        // another node.
         let (_, leader) = node.replicated.leader();
         let is_cut_off = leader.is_none() || node.replicated.raft().stopped().is_some();
         if is_cut_off && !matches!(call.step, WaitStep::Leave { .. }) {
@@ -99,7 +101,8 @@ fn start(node: &Node) -> io::Result<State> {
         bytes: 0,
     };
 
-    // The caller is a thread of the network, which the embedding program may have started.
+    // This runs on a network thread, which the embedding program may have started outside the node's thread supervisor.
+    // Enter the supervisor, so that it watches the new thread.
     let _entered = node.replicated.raft().thread_supervisor().enter();
     let thread =
         Thread::needed(format!("kv{}-waits", node.me)).spawn(move || clerks.run(&events))?;
@@ -202,7 +205,8 @@ impl WaitingClerks {
         Some((WaitingClerk { waiter, bytes, held: None, deadline: Instant::now() }, first))
     }
 
-    /// Wakes a clerk whose call is held. Any other clerk learns of the attempt when it calls.
+    /// Tells a woken clerk to make an attempt, by replying to its open call. If the clerk has no open call, it is told
+    /// when it next calls.
     fn on_woken(&mut self, ticket: u64) {
         let sleeping = self.by_ticket.get(&ticket).filter(|clerk| clerk.held.is_some());
         if let Some(attempt) = sleeping.and_then(|clerk| clerk.waiter.take_call()) {

@@ -1,4 +1,5 @@
-//! Tests of the queue of waiting clerks. The test plays the role of its thread, and passes in the time.
+//! Tests of the queue of blocked clerks. Each test calls the methods that the queue's thread would call, and passes in
+//! the time.
 
 use super::*;
 

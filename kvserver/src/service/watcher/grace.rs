@@ -6,8 +6,9 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
-/// Expiry stays paused until writes have flowed freely for this long. Not all delayed writes are at the leader when the
-/// stall ends: some are in a front end, or behind another command of their connection.
+/// Key expiry stays paused until writes have been processed without delay for this long. The delayed writes need that
+/// time, because not all of them are at the leader when the stall ends. Some are still in a front end, or are queued
+/// behind another command of their connection.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
 
 /// The pause ends this long after the last `Stall` entry, even if writes stay slow.
@@ -23,7 +24,8 @@ pub(super) struct Observation {
 
 pub(super) struct Grace {
     last_observation: Observation,
-    /// When this peer last appended a `Stall` entry, or inherited one from an earlier leader.
+    /// When this peer last appended a `Stall` entry, which pauses key expiry. If an earlier leader began the pause, it
+    /// is the time at which this peer noticed the pause or a change of leader.
     noted_at: Option<Instant>,
     /// Writes may have waited until this time.
     held_up_until: Instant,
@@ -41,7 +43,8 @@ impl Grace {
         if has_pause_begun {
             self.note_stall(now);
         }
-        // A wait that the previous observation saw may have ended only just now.
+        // If the previous observation saw writes being delayed, that delay may have lasted until just now. So it also
+        // restarts the grace period.
         if has_pause_begun || observation.is_held_up || earlier.is_held_up {
             self.held_up_until = self.held_up_until.max(now);
         }

@@ -1,4 +1,5 @@
-//! What level 3 has added to batches: the terms of deliveries, the callers of operations, and a client's linked parts.
+//! Replay tests of what level 3 has added to batches: the rules for leases on popped elements, the ACL users of
+//! operations, and a client's commands that are split into several linked parts.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ fn deliveries_and_their_settlements_replay_as_released() {
         settle(&mut scene, second, Settlement::HandBack);
         scene.tick();
 
-        // This delivery becomes overdue.
+        // This element is never acknowledged, so its lease expires.
         pop(&mut scene, line);
         scene.store.restart();
         scene.clients.wait(Duration::from_secs(11));
@@ -69,7 +70,7 @@ fn pops_without_room_for_their_deliveries_replay_as_released() {
         receipts.push(pop(&mut scene, "BLPOP jobs 0"));
     }
 
-    // The rest of the room is kept for small pops.
+    // The remaining space for leased elements is reserved for small pops.
     scene.check("RPUSH jobs <65536> <65537>", ":2");
     receipts.push(pop(&mut scene, "BLPOP jobs 0"));
     scene.check("BLPOP jobs 0", "List([])");

@@ -1,6 +1,7 @@
 //! The events that the commands of level 3 produce: pub/sub messages, and whether an entry may wake a blocked client.
 //!
-//! A state machine hands these to its listeners at once, so this log runs on a bare keyspace.
+//! A `KvMachine` passes these events to its listeners immediately, so a test could not inspect them. This log therefore
+//! runs directly on a `Keyspace`.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Each family of commands has a log and a digest of its own, so that a failure names the family.
 //!
-//! A log sends the family's commands directly, in batches and from scripts, with good and bad arguments. A few
-//! commands of other families make the data that it needs.
+//! A log sends the family's commands directly, in batches and from scripts, with valid and invalid arguments. It also
+//! has a few commands of other families, which create the data that it needs.
 
 use std::collections::BTreeSet;
 
@@ -86,8 +86,9 @@ pub(crate) fn replay_at(level: Level, name: &str) -> u32 {
     scene.digest()
 }
 
-/// Chance alone would miss some errors. So each command of `template` is also cut off at each argument, and gets a key
-/// of another type in its place. That key's name is also invalid as a number or an option.
+/// Sends systematically wrong versions of each command of `template`, because random arguments alone would miss some
+/// errors. The command is truncated at each argument in turn. Each argument is also replaced by the name of a key of
+/// another type, which is invalid as a number or an option too.
 fn send_with_each_mistake(scene: &mut Scene, template: &str) {
     /// Further arguments only repeat earlier ones.
     const WORDS_MAX: usize = 12;
@@ -121,7 +122,7 @@ fn send(scene: &mut Scene, words: Vec<Bytes>) -> Answer {
     scene.send(sent, vec![op]).remove(0)
 }
 
-/// Whether later commands take the reply of this command in the place of `<last>`.
+/// Whether the reply to this command is saved, to be substituted for the placeholder `<last>` in later commands.
 fn has_reply_to_keep(words: &[Bytes]) -> bool {
     let begins_with = |names: &[&str]| {
         words

@@ -1,8 +1,8 @@
 //! A full store still accepts the writes that queue workers need in order to drain it. It recognises them by their key
 //! names.
 //!
-//! Each accepted write is listed next to similar ones that are refused, so the test fails if a rule becomes wider or
-//! narrower.
+//! The lists here put each accepted write next to similar writes that are refused. So the test fails if the store
+//! starts to accept more writes or fewer.
 
 use oarlock_kvserver::sharding::Maintenance;
 use oarlock_kvserver::{Answer, Op};
@@ -144,8 +144,8 @@ fn full_store(are_disks_full: bool) -> Scene {
     scene
 }
 
-/// Sends the `writes` to a full store, first with a reserve and then without. Commands with `;` between them are a
-/// transaction.
+/// Sends the `writes` to a full store twice. The first time, the store still has its reserve (the extra space for queue
+/// workers), and the second time the reserve is used up. Commands that are separated by `;` form a transaction.
 fn replay(writes: &[(Accepted, &str)]) -> u32 {
     let mut scene = full_store(true);
     for has_reserve in [true, false] {

@@ -1,5 +1,5 @@
-//! The limits of long commands: those that follow the members' memory, the credit from a backlog, the prices of large
-//! scripts and functions, and work in bulk.
+//! Replay tests of the limits on slow commands: the size limits that depend on the members' memory, the extra work
+//! budget that existing data earns, the costs of large scripts and functions, and bulk operations.
 
 use oarlock_kvserver::sharding::Maintenance;
 use oarlock_kvserver::{Batch, ClientId, Op, Request};
@@ -120,8 +120,8 @@ fn the_extra_budget_from_a_backlog_replays_as_released() {
     }
     scene.check_sent(Sent::Alone, &visit, "visited");
 
-    // Existing data earns extra budget once, and data that the script writes earns none. A script may use only a part
-    // of that budget without running commands.
+    // A script earns extra work budget for existing data that it accesses, but only once, and not for data that it has
+    // written itself. It may spend only a part of that extra budget on Lua code that runs no commands.
     for endless in [
         format!("while true do redis.call('get', 'text') {BURN} end"),
         format!(
@@ -139,7 +139,8 @@ fn the_extra_budget_from_a_backlog_replays_as_released() {
 #[test]
 fn costs_of_large_scripts_and_functions_replay_as_released() {
     let mut scene = Scene::new();
-    // The price of long strings grows with the square of their number, here beyond the discount for cached code.
+    // The cost of long string literals grows with the square of their number. In this test it grows beyond the discount
+    // for cached code.
     for lines in [10, 1000, 4600] {
         let body = format!("text = '{}'\n", "x".repeat(44)).repeat(lines);
         let unused = format!("local function unused(text)\n{body}end");
@@ -201,7 +202,8 @@ fn trims_that_copy_the_rest_of_a_stream_replay_as_released() {
     let fill = "for n = 1, 10320 do redis.call('xadd', 'stream', n, 'job', n) end return 'filled'";
     scene.check(&format!("EVAL `{fill}` 0"), "filled");
 
-    // A trim copies if it removes 10,000 entries, and 32 for each that stays.
+    // `XTRIM` copies the remaining entries instead of deleting the others if it removes at least 10,000 entries, and at
+    // least 32 for each entry that remains. These cases are on both sides of those thresholds.
     for (removed_before, kept) in [(311, 10), (310, 10), (0, 313), (0, 312)] {
         scene.check("COPY stream copy REPLACE", ":1");
         scene.check(&format!("XTRIM copy MINID {}", removed_before + 1), ":");

@@ -1,4 +1,5 @@
-//! The entries that a leader appends for its store: pieces of requests, pauses of expiry, ticks and evictions.
+//! Replay tests of the entries that a leader appends on its own initiative: pieces of large requests, pauses of key
+//! expiry, clock ticks and evictions.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub(super) fn pieces_of(request: &Request, number: u64) -> Vec<Maintenance> {
     bytes.chunks(bytes.len().div_ceil(PIECES)).enumerate().map(piece).collect()
 }
 
-/// A choice of these `keys` as they are now. How a leader chooses is no part of a level.
+/// Builds the content of an eviction entry for these `keys`, in their current versions. The test names the keys itself,
+/// because the leader's algorithm for choosing them is not fixed by the feature level.
 pub(super) fn choice_of(
     machine: &KvMachine,
     keys: impl IntoIterator<Item: AsRef<str>>,
@@ -142,7 +144,7 @@ fn evict_by(scene: &mut Scene, policy: &str) {
         .send(Sent::InTurn, names.iter().enumerate().map(add).map(|line| command(&line)).collect());
     scene.check("EXPIRE key2 900", ":1");
 
-    // A small excess spares the key that was written after the choice.
+    // If the data is only slightly above the limit, a key that was written after the leader chose it is not evicted.
     let data_bytes = scene.store.machine().gauges().data_bytes.load(Ordering::Relaxed);
     let choice = choice_of(scene.store.machine(), &names, false);
     scene.check("APPEND key1 x", ":11");
@@ -156,7 +158,7 @@ fn evict_by(scene: &mut Scene, policy: &str) {
     scene.check("EXISTS key1", ":1");
     scene.store.restart();
 
-    // A large excess does not.
+    // If the data is far above the limit, such a key is evicted anyway.
     scene.check("CONFIG SET maxmemory 10", "+OK");
     scene.check("SET more 1 EX 900", if policy == "noeviction" { "OutOfMemory" } else { "+OK" });
     scene.maintenance(&Maintenance::Evict(choice));

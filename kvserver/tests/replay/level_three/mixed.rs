@@ -1,5 +1,5 @@
-//! All kinds of entries meet in one seeded log. It begins at level 1, and has data, users and deliveries of level 2
-//! when it is raised to level 3 or above.
+//! Replays one generated log that mixes all kinds of entries. The log begins at feature level 1. By the time it is
+//! raised to level 3 or above, the store has data, users and leased elements from level 2.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ fn evict(clients: &mut Clients, store: &mut Store) {
     clients.send(store, vec![command("CONFIG SET maxmemory 0")]);
 }
 
-/// Lets a delivery become overdue, if the settings ask for one.
+/// Pops an element and lets its lease expire, if the current settings make pops use leases.
 fn pause_with_delivery(clients: &mut Clients, store: &mut Store) {
     let mut batch = Batch::default();
     batch.notes_deliveries = true;
@@ -133,7 +133,7 @@ fn prolong_or_reset(clients: &mut Clients, store: &mut Store) {
 fn all_kinds_of_entries_of_one_group_replay_as_released() {
     let store = replay(Level::THREE, KvMachine::default, 13);
 
-    // `full_store` has a snapshot with garbage.
+    // A snapshot with garbage is covered by the tests in `full_store` instead.
     store.marks.assert_all_reached_except(&[
         Mark::UnknownBeforeRaise,
         Mark::SnapshotWithGarbage,
@@ -146,7 +146,8 @@ fn all_kinds_of_entries_of_one_group_replay_as_released() {
 fn all_kinds_of_entries_of_one_of_several_groups_replay_as_released() {
     let store = replay(Level::THREE, one_of_several, 14);
 
-    // Such a store has no sessions in front of its commands. The other log has the rarest cases.
+    // In a sharded store, these commands bypass the session table, so duplicates cannot occur. The rarest cases are
+    // covered by the unsharded log.
     store.marks.assert_all_reached_except(&[
         Mark::UnknownBeforeRaise,
         Mark::SnapshotWithGarbage,

@@ -1,6 +1,7 @@
 //! `RESTORE` of payloads that other servers have made, and of damaged ones.
 //!
-//! `payloads.txt` has the samples that `keyspace/testdata/dumps.txt` had in the release. That file may grow.
+//! `payloads.txt` is a copy of the samples that `keyspace/testdata/dumps.txt` had in the release. The test needs its
+//! own copy, because samples may be added to the original.
 
 use oarlock_kvserver::Op;
 use oarlock_kvserver::resp::Protocol;
@@ -38,7 +39,9 @@ fn restore(scene: &mut Scene, value: &[u8]) -> String {
     show(&scene.send(Sent::InTurn, vec![op, command("DUMP key")])[0])
 }
 
-/// A list of a string whose item has 16,383 bytes, and of `A`. Servers differ in the back-length of that item.
+/// Builds the payload of a list with two elements: a string whose listpack entry has 16,383 bytes, and `A`.
+/// `back_length` is the encoded length that follows the first entry. Servers encode that field differently at this
+/// size.
 fn list_with_back_length(back_length: &[u8]) -> Vec<u8> {
     let long = [&[0xf0][..], &16_378_u32.to_le_bytes(), &vec![b'x'; 16_378]].concat();
     let items = [&long, back_length, b"\x81A\x02\xff"].concat();

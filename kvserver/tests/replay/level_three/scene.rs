@@ -1,7 +1,7 @@
 //! A store of level 3 or above whose log a test writes by hand.
 //!
-//! The digest covers every byte of every answer. The test also names a part of each answer, which shows that the entry
-//! has taken the path that it is meant to pin.
+//! The digest covers every byte of every answer. A test also states some text that each answer must contain. That shows
+//! that the entry has really exercised the case that the test is meant to cover.
 
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::sharding::Maintenance;

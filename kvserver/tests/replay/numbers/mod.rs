@@ -1,9 +1,13 @@
-//! Scripts and commands compute what a release computes when GCC has built it for plain x86-64 with the
-//! GNU C library, whatever has built this program. `.ci/processors` runs these tests in other builds.
-//! Only a power of two literals comes from the C library below level 3, so those digests need the GNU one.
+//! Checks that numeric results of scripts and commands do not depend on the compiler, the processor or the C library.
+//! The reference is the release as built by GCC for baseline x86-64 with the GNU C library. `.ci/processors` runs these
+//! tests in other builds.
 //!
-//! Each script of this folder makes its input from a seed, and replies with a line for each call. Any
-//! change of a script, also of a comment, changes the digests: scripts see their addresses and prices.
+//! There is one exception. Below feature level 3, the C library computes a power whose base and exponent are both
+//! literals. So the digests of those levels require the GNU C library.
+//!
+//! Each script in this folder generates its input from a seed, and replies with one line for each call that it tests.
+//! Any change to a script changes the digests, even a change to a comment, because the results include memory addresses
+//! and work costs.
 
 use oarlock_kvserver::{Answer, KvMachine, Level, Op, Request};
 

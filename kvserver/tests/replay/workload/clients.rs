@@ -1,5 +1,5 @@
-//! The front ends, clerks and leaders that write a seeded log. Like the real ones, they send a
-//! postponed command again, and settle the deliveries that they were told of.
+//! Simulates the front ends, clerks and leaders that write a generated log. Like the real ones, they resend a postponed
+//! command, and acknowledge or return the elements that they have popped.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::generator::Generator;
 /// The time from one request to the next.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(37);
 
-/// After this pause all pending deliveries are overdue.
+/// After a pause of this length, the leases of all unacknowledged popped elements have expired.
 const PAUSE: Duration = Duration::from_secs(11);
 
 /// The wall time at which the log begins.
@@ -97,14 +97,16 @@ impl Clients {
         store.apply(&Request::tick(self.stamp())).unwrap();
     }
 
-    /// The first tick returns what was handed back, so the second returns only overdue deliveries.
+    /// Appends a tick, lets `PAUSE` pass, and appends another tick. The first tick requeues the popped elements that
+    /// clients have returned. The second therefore requeues only elements whose leases have expired.
     pub(crate) fn pause(&mut self, store: &mut Store) {
         self.tick(store);
         self.wait(PAUSE);
         self.tick(store);
     }
 
-    /// A new leader ticks, and then a request with the stamp of the old one reaches the log.
+    /// Simulates a leader change. The new leader appends a tick, and then a request with a timestamp from the old
+    /// leader reaches the log, where it must be refused.
     fn change_leader(&mut self, store: &mut Store) {
         let ops = vec![self.any_op()];
         let mut late = self.request(ops);
@@ -116,13 +118,14 @@ impl Clients {
     }
 
     fn repeat_request(&mut self, store: &mut Store) {
-        /// Of so many requests, the sessions have forgotten the oldest.
+        /// The duplicate is chosen among this many recent requests. That is enough for the session table to have
+        /// discarded the results of the oldest ones.
         const REPEATED_AMONG: u64 = 12;
 
         let age = self.random.below(REPEATED_AMONG) as usize;
         if let Some(mut request) = self.sent.iter().rev().nth(age).cloned() {
             request.stamp(self.stamp());
-            // The transcript has the outcome, and a refusal is as good as answers here.
+            // The duplicate may be answered or refused. Either is fine here, and the transcript records which.
             drop(store.apply(&request));
         }
     }
@@ -145,7 +148,8 @@ impl Clients {
         self.send(store, ops);
     }
 
-    /// A clerk's request. If its fast attempt is postponed, it is logged again under the same number.
+    /// Sends a request as a leader does for a clerk: first as a fast attempt with a small work budget. If that attempt
+    /// is postponed, the request is logged again with the same sequence number and the full budget.
     fn send_trial(&mut self, store: &mut Store) {
         let ops = vec![self.any_op(), self.long_op()];
         let mut request = self.request(ops);
@@ -185,7 +189,8 @@ impl Clients {
         }
     }
 
-    /// Settles about half of the open deliveries. A few of them will be settled a second time.
+    /// Returns operations that acknowledge or return about half of the leased elements. A few receipts are kept, so
+    /// that their elements are settled a second time later.
     fn settlements(&mut self) -> Vec<Op> {
         let mut ops = Vec::new();
         for receipt in std::mem::take(&mut self.receipts) {

@@ -142,12 +142,13 @@ const RULES: &str = "+@all|-@write|+@list|-@hash|-lpop|+xgroup|-@dangerous|~{a}*
     resetchannels|(~{b}* +@read)|clearselectors|nopass|+geoadd|+hexpire|+fcall|nonsense|\
     #2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
 
-/// Runs the command in its arguments. `os.clock` counts steps, so the reply shows the command's price.
+/// A script that runs the command in its arguments. In a script, `os.clock` counts work steps instead of time, so the
+/// reply also shows the command's cost.
 pub(crate) const CALLER: &str = "redis.setresp(2 + #ARGV % 2) local reply = redis.pcall(unpack(ARGV)) \
     return {string.format('%.9f', os.clock()), tostring(pcall(redis.acl_check_cmd, unpack(ARGV))), reply}";
 
-/// Writes, and then logs as many lines as its argument says. A line costs 2000 steps, and takes little
-/// time. If the script is postponed or exceeds its limit, the write is rolled back.
+/// A script that writes to a list, and then logs as many lines as its argument says. Each line costs 2000 work steps
+/// but takes little real time. If the script is postponed or exceeds its limit, the write is rolled back.
 pub(crate) const WORKER: &str = "redis.pcall('rpush', KEYS[1], 'work') \
     for _ = 1, ARGV[1] + 0 do redis.log(redis.LOG_DEBUG, '') end return 'done'";
 
@@ -155,17 +156,19 @@ pub(crate) const WORKER: &str = "redis.pcall('rpush', KEYS[1], 'work') \
 pub(crate) const RESTORER: &str =
     "return redis.call('restore', KEYS[2], 0, redis.call('dump', KEYS[1]), 'replace')";
 
-/// Adds so many entries to a stream that it needs chunks, and makes them pending in a group.
+/// A script that adds enough entries to a stream that it is stored in several chunks. It then reads them in a consumer
+/// group, so that they become pending.
 pub(crate) const PRODUCER: &str = "for n = 1, 60 do redis.call('xadd', KEYS[1], '*', 'n', \
     string.rep(n, 50)) end return #redis.pcall('xreadgroup', 'group', 'g1', 'ann', 'streams', KEYS[1], '>')";
 
-/// Replaces a stream by one whose entries are pending, and have ids that the templates name.
+/// A script that recreates a stream with fixed entry ids, which the command templates refer to. It reads most of the
+/// entries in a consumer group, so that they become pending.
 pub(crate) const NUMBERER: &str = "redis.call('del', KEYS[1]) \
     for _, id in ipairs{'1-0', '1-1', '1-2', '2-0', '2-1', '7-0'} do redis.call('xadd', KEYS[1], id, 'f', id) end \
     redis.call('xgroup', 'create', KEYS[1], 'g1', 0) \
     return redis.call('xreadgroup', 'group', 'g1', 'bo', 'count', 5, 'streams', KEYS[1], '>')";
 
-/// Uses the libraries and the conversions of numbers, which the dialect of a level fixes.
+/// A script that uses the Lua libraries and the number conversions, whose behaviour is fixed for each feature level.
 pub(crate) const LIBRARIES: &str = "local n = tonumber(ARGV[1]) or 0.1 \
     return {cjson.new().encode({n, {a = ARGV[1]}}), cmsgpack.pack(n, {ARGV[1]}), bit.tohex(7), \
     struct.pack('>d', n), tostring(n / 3), redis.sha1hex(ARGV[1]), math.random(1e9), \
@@ -183,7 +186,8 @@ const SCRIPTS: &str = "return {KEYS[1], ARGV[1], true, false, 1.5, {double = 0.5
     #!lua\nreturn redis.call('set', KEYS[1], 2)|#!lua flags=no-writes\nreturn redis.call('del', KEYS[1])|\
     #!lua flags=allow-oom,no-cluster\nreturn 2 ^ 0.5 .. ''|#!lua flags=nonsense\nreturn 1|#!js\nreturn 1";
 
-/// Libraries of functions: two versions of one, another, one that takes a used name, and some that do not load.
+/// Sources for `FUNCTION LOAD`: two versions of one library, a second library, a library that reuses an existing
+/// function name, and several that fail to load.
 const FUNCTION_LIBRARIES: &str = "\
     #!lua name=shop\nredis.register_function('add', function(keys, args) \
     return redis.call('incrby', keys[1], args[1]) end) redis.register_function{function_name = 'look', \
@@ -274,7 +278,7 @@ fn word_for<'a>(random: &mut SplitMix64, word: &'a str) -> &'a str {
     choose(random, choices)
 }
 
-/// A value that is long enough for the prices of bytes to show.
+/// A value that is long enough for its per-byte cost to affect the cost of a command.
 fn long_value(random: &mut SplitMix64) -> Bytes {
     let part = random.below(1 << 20).to_string();
     part.repeat(random.below(300) as usize).as_str().into()

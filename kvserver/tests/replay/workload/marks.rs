@@ -1,5 +1,5 @@
-//! The cases that a seeded log is meant to pin. A digest alone would not show that the log has
-//! missed one of them.
+//! Tracks which cases (*marks*) a generated log has exercised, so that a test can require all of them. The digest alone
+//! would not show that a random log has missed a case.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -95,7 +95,7 @@ const ALL_MARKS: [Mark; 31] = [
     Mark::SnapshotWithUsers,
 ];
 
-/// The numbers of a state whose changes show what an entry has done.
+/// Counters from the state. Comparing them before and after an entry shows what the entry has done.
 #[derive(Clone, Copy)]
 pub(crate) struct Counts {
     level: Level,
@@ -119,7 +119,7 @@ pub(crate) struct Marks {
     reached: BTreeSet<Mark>,
     /// The commands that have had a reply which is neither an error nor empty.
     succeeded: BTreeSet<String>,
-    /// The types of which a snapshot has had a collection of several chunks.
+    /// The data types for which some snapshot has contained a collection of several chunks.
     large_types: BTreeSet<String>,
     /// The ids of the requests that have been executed.
     executed: BTreeSet<(ClientId, u64)>,
@@ -254,7 +254,8 @@ fn mark_of_answer(op: &Op, answer: &Answer) -> Option<Mark> {
     Some(mark)
 }
 
-/// The names of the commands in these `lists` of templates. A blank stands before the name of a subcommand.
+/// The names of the commands in these `lists` of templates. A subcommand is named by both words, with a space between
+/// them, as in `CONFIG SET`.
 pub(crate) fn names_in(lists: &[&str]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for template in lists.iter().flat_map(|templates| templates.split("; ")) {

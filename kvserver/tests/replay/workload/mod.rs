@@ -1,9 +1,9 @@
 //! Makes and applies the seeded logs that pin level 2 and the later levels.
 //!
-//! `commands` makes the commands, `clients` makes requests of them, `store` applies those, and `marks`
-//! checks that a log has reached each case that it is meant to pin. Any change in the first three
-//! changes the logs, and so their digests. None of them reads the table of commands or names the highest
-//! level, so a later level leaves the logs as they are.
+//! `commands` generates the commands, `clients` builds requests from them, and `store` applies the requests. `marks`
+//! checks that a log has exercised each case that it is meant to cover. Any change in the first three modules changes
+//! the logs, and so their digests. None of the modules reads the command table or uses `Level::HIGHEST`, so adding a
+//! feature level does not change the logs.
 
 pub(crate) mod clients;
 pub(crate) mod commands;

@@ -1,6 +1,7 @@
 //! Applies the encoded entries of a seeded log, and writes the transcript.
 //!
-//! From level 3 on the transcript also has the charges after each entry, and the digest of the state at each restart.
+//! From feature level 3 on, the transcript also records the charged costs after each entry, and the digest of the state
+//! at each restart.
 
 use oarlock_keyspace::Charges;
 use oarlock_kvserver::sharding::Maintenance;
@@ -117,7 +118,8 @@ impl Store {
         let snapshot = self.machine.to_bytes();
         self.transcript.note_state(&snapshot);
         if self.level() >= Level::THREE {
-            // A CRC does not see a change in bytes that are followed by their own CRC.
+            // Hash the snapshot with `SipHasher13`. The transcript's CRC alone would miss a change in bytes that are
+            // followed by their own CRC.
             let hash = SipHasher13::new().hash(&snapshot);
             self.transcript
                 .note(&format!("snapshot {hash:016x}, digest {}", digest_of(&mut self.machine)));
@@ -142,7 +144,8 @@ fn apply(machine: &mut KvMachine, index: u64, request: &Request) -> ApplyResult 
         return machine.apply_entry_at(index, &entry).unwrap();
     }
 
-    // The store is one of several groups. This is what its shard state does with a client's operations.
+    // The store is one of several groups. Do what a real shard state does with a client's operations: advance the
+    // clock, and execute them without the session table.
     let [ops @ .., Op::Stamp(stamp)] = &request.ops[..] else {
         panic!("{request:?} has no stamp");
     };

@@ -1,4 +1,4 @@
-//! The line for a slot, with stated times.
+//! Tests of the waiting line for a slow-command slot. The tests pass in the time instead of waiting for it.
 
 use super::*;
 
@@ -39,7 +39,8 @@ impl Scene {
         self.leave(request, false, millis);
     }
 
-    /// The requests that hold the slot, a slash, and those that are refused.
+    /// Describes the line as text: the letters of the requests that hold the slot, a slash, and the letters of the
+    /// refused requests.
     fn decided(&self) -> String {
         let letters = |is_chosen: fn(ClaimState) -> bool| -> String {
             let chosen = self.line.claims.iter().filter(|it| is_chosen(it.state));
