@@ -1,8 +1,7 @@
 //! Replay tests. Replaying a log must reproduce the results that its clients originally got. So these tests generate
 //! logs from fixed seeds, and require the same results and states as in the release that froze the log's feature level.
 //!
-//! That release is commit 4eba479 for level 1, bbccc67a for level 2, 70417d92 for level 3, and version 0.4.0 for level
-//! 4.
+//! Level 1 was frozen by commit 4eba479, level 2 by bbccc67a, level 3 by 70417d92, and level 4 by version 0.4.0.
 //!
 //! The logs contain every data command, directly and in scripts, with valid and invalid arguments. The logs in this
 //! file cover strings and keys, and the `level_…` modules cover the rest. Each test records a transcript of the
